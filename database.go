@@ -38,7 +38,8 @@ type DBConfig = datasource.Config
 
 // database is a pool that an App has opened.
 type database struct {
-	// pool is weak, so that it can be freed if the application closes it. An open pool is kept alive by its own goroutine.
+	// pool is a weak pointer, so that the pool can be freed if the application closes it. An open pool is kept alive by
+	// its own goroutine.
 	pool weak.Pointer[sql.DB]
 	mode datasource.Mode
 }
@@ -86,9 +87,12 @@ func (a *App) OpenDBWith(ctx context.Context, cfg DBConfig) (*sql.DB, error) {
 	return db, nil
 }
 
-// maxCreating is how many undo tables are created at once. An application may open all its tenants at the same time.
+// maxCreating limits how many undo tables are created concurrently, because an application may open the databases of
+// all its tenants at the same time.
 const maxCreating = 4
 
+// createUndoTable creates the undo table over a temporary database/sql connection. It waits while maxCreating other
+// tables are being created.
 func (a *App) createUndoTable(ctx context.Context, cfg DBConfig) error {
 	select {
 	case a.creating <- struct{}{}:

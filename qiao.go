@@ -26,8 +26,9 @@ type App struct {
 	// creating is a semaphore for the connections that create undo tables.
 	creating chan struct{}
 
+	// poolCheck runs checkPoolLimits at the first transaction.
 	poolCheck    sync.Once
-	warnedRoutes sync.Map // the routes of requests that have lost their context
+	warnedRoutes sync.Map // warnedRoutes is the set of routes for which warnOfLostContext has logged.
 
 	mu        sync.Mutex
 	closed    bool

@@ -14,8 +14,8 @@ var (
 	// ErrLockConflict means that the transaction was rolled back because another one changed the same row. Run it
 	// again, or set Options.Retries.
 	ErrLockConflict = tm.ErrLockConflict
-	// ErrOutcomeUnknown means that the commit was requested, but its answer was lost. The transaction is still atomic,
-	// but it may have committed, so do not simply run it again.
+	// ErrOutcomeUnknown means that the commit was requested, but the response was lost. The transaction is still
+	// atomic, but it may have committed, so do not simply run it again.
 	ErrOutcomeUnknown = tm.ErrOutcomeUnknown
 )
 

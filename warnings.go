@@ -12,16 +12,19 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// This file warns of two mistakes that are common when an existing service adopts Qiao, and that cause no error.
+// This file warns about two mistakes that are common when an existing service adopts Qiao: limiting the pool with
+// SetMaxOpenConns, and sending an HTTP request without the transaction's context. Neither mistake causes an error.
 
-// enterTransaction calls the application's part of a transaction. Its frame on the call stack shows that the code above
-// it should have the transaction's context.
+// enterTransaction calls work, which is the application's code in a global transaction. The function also serves as a
+// marker on the call stack: transactionOnStack looks for its frame to find out whether the running code should have a
+// transaction's context.
 func enterTransaction(ctx context.Context, a *App, work func()) {
 	a.poolCheck.Do(func() { a.checkPoolLimits(ctx) })
 	work()
 }
 
-// checkPoolLimits warns of SetMaxOpenConns. It runs at the first transaction, because that limit is set after OpenDB.
+// checkPoolLimits logs a warning for each AT database on which SetMaxOpenConns has set a limit. It runs at the first
+// transaction, because the application sets that limit only after OpenDB has returned.
 func (a *App) checkPoolLimits(ctx context.Context) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -37,15 +40,17 @@ func (a *App) checkPoolLimits(ctx context.Context) {
 	}
 }
 
-// transport warns of a request that has lost its transaction's context. The called service cannot notice that if its
-// handler uses Run. The request is still sent, because it may be meant for a third party.
+// transport is the http.RoundTripper of App.Transport. It logs a warning if code in a transaction sends a request
+// without the transaction's context. The called service cannot notice this mistake if its handler uses Run, which then
+// begins a separate transaction. The request is still sent, because it may be meant for a third party.
 type transport struct {
 	qiaohttp.Transport
 	app *App
 }
 
 func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
-	// AllowLocal and tm.Suspend store an empty XID, so their contexts count as intended.
+	// AllowLocal and tm.Suspend store an empty XID in the context. Such a context lacks a transaction on purpose, so it
+	// causes no warning.
 	if mayWrite(r) && r.Context().Value(xid.ContextKey) == nil && transactionOnStack() {
 		t.app.warnOfLostContext(r)
 	}
@@ -60,7 +65,7 @@ func mayWrite(r *http.Request) bool {
 	return false
 }
 
-// transactionOnStack reports whether enterTransaction is among the callers.
+// transactionOnStack reports whether enterTransaction is on the current goroutine's call stack.
 func transactionOnStack() bool {
 	marker := runtime.FuncForPC(reflect.ValueOf(enterTransaction).Pointer()).Name()
 	var callers [128]uintptr
@@ -76,7 +81,8 @@ func transactionOnStack() bool {
 	}
 }
 
-// warnOfLostContext logs once for each route.
+// warnOfLostContext logs that r was sent without its transaction's context. It logs only once for each route (method,
+// host and path).
 func (a *App) warnOfLostContext(r *http.Request) {
 	a.mu.Lock()
 	route := a.routes.Of(r.Method + " " + r.URL.Host + r.URL.Path)

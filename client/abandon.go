@@ -8,21 +8,26 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// abandoned is the Cause of a protocol.Unavailable whose caller has stopped waiting while nothing was wrong.
+// abandoned is the Cause of a protocol.Unavailable if the caller's context ended while the request was waiting for a
+// healthy node. It distinguishes an impatient caller from a coordinator failure. attempt is the error of the
+// interrupted attempt, and ended is the context's error.
 type abandoned struct{ attempt, ended error }
 
 func (a abandoned) Error() string   { return a.ended.Error() }
 func (a abandoned) Unwrap() []error { return []error{a.ended, a.attempt} }
 func (abandoned) Abandoned()        {}
 
-// rollBackLateBegin ends the transaction of an abandoned begin, which would otherwise stay until its time-out.
+// rollBackLateBegin waits for the response to a begin request whose caller has stopped waiting, and rolls the new
+// transaction back. The application never learns the XID, so the transaction would otherwise stay open until its
+// timeout.
 func (c *Client) rollBackLateBegin(late <-chan attemptResult, wait time.Duration) {
 	select {
 	case h := <-late:
 		if begun, ok := h.answer.Message.(*protocol.GlobalBeginResult); ok && begun.XID != "" {
 			ctx, cancel := context.WithTimeout(context.Background(), preventCommitWait)
 			defer cancel()
-			_, _ = transactions{c}.Rollback(txlabel.Cause.With(ctx, "its caller did not wait for the begin"), begun.XID) // it is empty
+			// The transaction has no branches, so a failure is harmless.
+			_, _ = transactions{c}.Rollback(txlabel.Cause.With(ctx, "its caller did not wait for the begin"), begun.XID)
 		}
 	case <-time.After(wait):
 	case <-c.stopped:

@@ -12,11 +12,14 @@ import (
 )
 
 const (
-	// attemptsPerTimeout is how many attempts share the time-out of a retryable request.
+	// attemptsPerTimeout is the number of attempts that share the timeout of a retryable request. For example, a
+	// request with a timeout of 15 s is sent again after 5 s without a response.
 	attemptsPerTimeout = 3
-	// minAttemptTimeout keeps short time-outs from being divided, which would add load to a busy coordinator.
+	// minAttemptTimeout is the shortest timeout of one attempt. Dividing a short timeout further would only add load to
+	// a busy coordinator.
 	minAttemptTimeout = time.Second
-	// lateAnswers is how many responses to earlier attempts are buffered for one request.
+	// lateAnswers is the number of attempt results that are buffered for one request, including late responses to
+	// earlier attempts.
 	lateAnswers = 8
 )
 
@@ -27,7 +30,7 @@ type attemptResult struct {
 	err    error
 }
 
-// cause is the reason for another attempt.
+// cause describes why the attempt failed: either the transport error, or the node's refusal.
 func (h attemptResult) cause() error {
 	if h.err != nil {
 		return fmt.Errorf("%s: %w", h.from.address, h.err)
@@ -36,27 +39,31 @@ func (h attemptResult) cause() error {
 	return fmt.Errorf("%s refused: %s (%s)", h.from.address, refusal.Message, refusal.Exception)
 }
 
-// attempts tracks the attempts of one request. Late responses still count, so that a slow node does not fail a
-// request that it would have answered.
+// attempts tracks the attempts to send one request. Client.call uses one for each request. A late response to an
+// earlier attempt is still accepted, so that a request does not fail only because its node is slow.
+//
+// Values are recycled through pool.released, to save allocations.
 type attempts struct {
 	pool *pool
 	ctx  requestContext
-	// timeout is that of one attempt, and 0 until one goes to a node of Qiao. limit is that of the request, whatever its
-	// caller's deadline.
+	// timeout is the timeout of one attempt. It is 0 until the first attempt is sent to a Qiao node. limit is the
+	// timeout of the whole request, regardless of the caller's deadline.
 	timeout, limit time.Duration
-	// awaited counts the attempts whose results have not been taken.
+	// awaited counts the attempts whose results have not yet been received from the results channel.
 	awaited int
 
-	// The other fields serve one request after another.
+	// The remaining fields are reused by the next request when the value is recycled.
 	results chan attemptResult
 	timer   *time.Timer
 	head    ext.Head
-	// deliver takes the results of attempts on link.
+	// deliver is the callback for attempts on link, and sends their results to the results channel. It is cached, so
+	// that consecutive attempts on the same link share one closure.
 	link    *link
 	deliver func(rpc.Response, error)
 }
 
-// newAttempts begins a request. Nothing may use its ctx after release.
+// newAttempts returns the state for a new request with the given timeout. The caller must call release, and must not
+// use the ctx field after that.
 func (p *pool) newAttempts(caller context.Context, limit time.Duration) *attempts {
 	a, ok := p.released.Get().(*attempts)
 	if !ok {
@@ -68,7 +75,7 @@ func (p *pool) newAttempts(caller context.Context, limit time.Duration) *attempt
 	return a
 }
 
-// release leaves a to a later request, unless a result may still arrive.
+// release ends the request. It recycles a for a later request, unless the result of an attempt may still arrive.
 func (a *attempts) release() {
 	a.ctx.release()
 	if a.awaited == 0 {
@@ -77,7 +84,7 @@ func (a *attempts) release() {
 	}
 }
 
-// expect returns the function that takes the result of a further attempt.
+// expect counts a new attempt on l as outstanding, and returns the callback that receives its result.
 func (a *attempts) expect(l *link) func(rpc.Response, error) {
 	a.awaited++
 	if a.link != l {
@@ -85,14 +92,15 @@ func (a *attempts) expect(l *link) func(rpc.Response, error) {
 		a.deliver = func(answer rpc.Response, err error) {
 			select {
 			case a.results <- attemptResult{l, answer, err}:
-			default: // who answers must not wait, and others have answered
+			default: // The callback must not block. The buffer is full, so other attempts have delivered results.
 			}
 		}
 	}
 	return a.deliver
 }
 
-// recording shows the answer to a begin to the link's throttle before respond gets it.
+// recording wraps the callback of a begin request, so that the link's throttle records the response before respond is
+// called.
 func (l *link) recording(respond func(rpc.Response, error)) func(rpc.Response, error) {
 	return func(answer rpc.Response, err error) {
 		if err == nil {
@@ -102,8 +110,11 @@ func (l *link) recording(respond func(rpc.Response, error)) func(rpc.Response, e
 	}
 }
 
-// send sends r to l and waits for a response, possibly to an earlier attempt. If a duplicate of r is harmless, the
-// wait has its own time-out. It also ends when l is unresponsive and another node is available.
+// send makes one attempt: it sends r over l, and waits for a response, which may belong to an earlier attempt.
+//
+// On a Qiao node, the wait can end before the request's deadline in two cases. If a duplicate of r is harmless, the
+// attempt has its own shorter timeout. The wait also ends if l is unresponsive and r can fail over to another node. On
+// a Java node, send waits until the deadline.
 func (a *attempts) send(l *link, r request) attemptResult {
 	ctx := &a.ctx
 	if h, ok := a.lateResult(); ok {
@@ -128,7 +139,7 @@ func (a *attempts) send(l *link, r request) attemptResult {
 	if a.timeout == 0 {
 		a.timeout = r.keptFor + max((wait-r.keptFor)/attemptsPerTimeout, minAttemptTimeout)
 	}
-	if begins { // for rollBackLateBegin
+	if begins { // Listen past the caller's deadline, for rollBackLateBegin.
 		wait = a.limit
 	}
 	respond := a.expect(l)
@@ -146,7 +157,7 @@ func (a *attempts) send(l *link, r request) attemptResult {
 	return attemptResult{from: l, err: &rpc.Error{Op: "call", Type: message.TypeCode(), Sent: true, Err: err}}
 }
 
-// lateResult returns a response to an abandoned attempt, if one has arrived.
+// lateResult returns a response to an earlier attempt, if one has arrived. It discards the errors of earlier attempts.
 func (a *attempts) lateResult() (h attemptResult, ok bool) {
 	for len(a.results) > 0 {
 		h = <-a.results
@@ -158,11 +169,14 @@ func (a *attempts) lateResult() (h attemptResult, ok bool) {
 	return attemptResult{}, false
 }
 
-// errUnresponsive is why a request fails over while its first node may still execute it.
+// errUnresponsive is the error of an attempt that was given up so that the request can fail over. The unresponsive node
+// may still execute the request.
 var errUnresponsive = fmt.Errorf("%w: the node has not even answered a heartbeat for %v", rpc.ErrTimeout, answerIdle)
 
-// await waits for an answer of l, or of a node that was given up before, until ctx ends. For a repeatable request it
-// gives up after the attempt's time-out, and for a movable one as soon as l is unresponsive and there is another node.
+// await waits for the result of the attempt on l, or for a late response from a node that was tried earlier. It returns
+// an error when the request's context ends, and earlier in two cases:
+//   - If repeatable is true, it gives up after the timeout of one attempt.
+//   - If movable is true, it gives up as soon as l is unresponsive and another node is available.
 func (a *attempts) await(l *link, repeatable, movable bool) (attemptResult, error) {
 	ctx := &a.ctx
 	wait := ctx.timeLeft()
@@ -172,7 +186,8 @@ func (a *attempts) await(l *link, repeatable, movable bool) (attemptResult, erro
 	}
 	a.timer.Reset(wait)
 	defer a.timer.Stop()
-	done := ctx.callerDone() // ctx.Done is asked only when it is about to be closed
+	// ctx.Done allocates a timer and a channel, so it is called only when the context is about to end.
+	done := ctx.callerDone()
 	var silent, changed <-chan struct{}
 	if movable {
 		silent = l.conn.Silent()

@@ -17,14 +17,15 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// preventCommitWait bounds the attempt to roll back a transaction whose commit must
-// be ruled out in another process.
+// preventCommitWait is the timeout of a rollback that the client requests on its own initiative. See preventCommit and
+// rollBackLateBegin.
 const preventCommitWait = 5 * time.Second
 
-// branches is the Client as a rm.Coordinator.
+// branches implements rm.Coordinator on top of a Client. It has the requests of resource managers, such as registering
+// a branch and checking row locks. Client.RM returns it.
 type branches struct{ c *Client }
 
-// RegisterResource registers with all connected nodes, and with the others when they connect.
+// RegisterResource registers r with all connected nodes. The other nodes learn of r when they connect.
 func (b branches) RegisterResource(ctx context.Context, r rm.Resource) error {
 	const op = "register resource"
 	c := b.c
@@ -59,7 +60,7 @@ func (b branches) RegisterResource(ctx context.Context, r rm.Resource) error {
 	for range links {
 		select {
 		case <-told:
-		case <-ctx.Done(): // take says why
+		case <-ctx.Done(): // awaitRegistration reports the error.
 		}
 	}
 	if err := b.awaitRegistration(ctx, generation); err != nil {
@@ -69,13 +70,15 @@ func (b branches) RegisterResource(ctx context.Context, r rm.Resource) error {
 	return nil
 }
 
-// awaitRegistration waits until a node knows the resources of a generation. Under DoNotWait it does not wait for nodes
-// that are down, since every new connection registers all resources.
+// awaitRegistration waits until at least one node has confirmed the resource with the given generation (see
+// pool.generation). With Config.DoNotWait, it does not wait for an outage to end, because every new connection
+// registers all resources anyway.
 func (b branches) awaitRegistration(ctx context.Context, generation int) error {
 	registered := func(l *link) bool { return l.resources >= generation }
 	if b.c.cfg.DoNotWait {
 		_, err := b.c.pool.pick(ctx, criteria{fits: registered, maxOutage: registerLaterAfter, singleAttempt: true})
-		// A refusal is a wrong setting, not an outage. A refused resource would also make every later connection fail.
+		// Do not ignore a refusal, which indicates a wrong setting rather than an outage. A refused resource would also
+		// make every later connection fail.
 		if errors.Is(err, errOutage) && !isRefusal(err) {
 			return nil
 		}
@@ -84,7 +87,8 @@ func (b branches) awaitRegistration(ctx context.Context, generation int) error {
 	return err
 }
 
-// AfterClose calls f when the client closes. Package datasource uses it for resources that have no other owner.
+// AfterClose calls f when the client closes, or immediately if it is already closing. Package datasource uses it to
+// release resources that have no other owner.
 func (b branches) AfterClose(f func()) {
 	if !b.c.spawn(func() { <-b.c.stopped; f() }) {
 		f()
@@ -97,26 +101,32 @@ func (b branches) registerAt(ctx context.Context, l *link, id string, generation
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), b.c.cfg.ConnectTimeout)
 	defer cancel()
 	if err := b.c.registerResources(ctx, l, []string{id}); err != nil {
-		// The connection is of no use without the resource. The next one begins
-		// with all of them.
+		// The connection is useless without the resource, so close it. The next connection registers all resources in
+		// its handshake.
 		l.conn.Close(fmt.Errorf("register resource %q: %w", protocol.HideCredentials(id), err))
 		return
 	}
 	b.c.pool.markRegistered(l, generation)
 }
 
-// RegisterBranch retries with its idempotency key, within ctx and Config.RMTimeout, while the registration is in
-// doubt: the connection broke, no response came, or the coordinator's store did not confirm the write.
+// RegisterBranch registers a branch with the coordinator, and returns the branch's id.
 //
-// A coordinator without keys, such as Java's, would create a second branch. There, only two kinds are retried: AT
-// after a broken connection, since its branch does nothing before the local commit, and sagas, whose branches get no
-// phase-two requests. In other modes a duplicate branch would be confirmed twice, so remaining doubt prevents the
-// commit.
+// The outcome of an attempt is unknown if the connection broke, no response came, or the coordinator's store did not
+// confirm the write. RegisterBranch then retries with the same idempotency key, until ctx ends or Config.RMTimeout has
+// passed.
+//
+// A coordinator without idempotency keys, such as Java's, would create a second branch for the retry. With such a
+// coordinator, only two kinds of branch are retried:
+//   - AT branches after a broken connection, because an AT branch has no effect before its local commit;
+//   - saga branches, because they get no phase-two requests.
+//
+// In other modes, a duplicate branch would be confirmed twice. So if the outcome of their registration remains unknown,
+// RegisterBranch prevents the transaction's commit.
 func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64, error) {
 	if err := inflight.CallerTimeoutOf(ctx).AdmitBranch(ctx, r.XID); err != nil {
 		return 0, fmt.Errorf("register branch: %w", err)
 	}
-	messages := new([2]protocol.BranchRegister) // in one allocation
+	messages := new([2]protocol.BranchRegister) // One allocation serves both messages.
 	message, hinted := &messages[0], &messages[1]
 	*message = protocol.BranchRegister{
 		XID: r.XID, Type: r.Type, ResourceID: r.ResourceID,
@@ -152,8 +162,10 @@ func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64,
 	return result.BranchID, nil
 }
 
-// preventCommit keeps a transaction with a registration in doubt from committing. It marks it rollback-only if this
-// process began it, and otherwise rolls it back. If that fails, only the caller's error prevents the commit.
+// preventCommit stops transaction x from committing, because it is unknown whether one of its branches was registered.
+// If this process began the transaction, preventCommit marks it rollback-only. Otherwise it asks the coordinator to
+// roll it back. If that fails too, the commit is prevented only if the application passes the registration's error on
+// to the initiator.
 func (b branches) preventCommit(ctx context.Context, x string, cause error) {
 	if tm.SetRollbackOnly(ctx, cause) {
 		return
@@ -166,7 +178,8 @@ func (b branches) preventCommit(ctx context.Context, x string, cause error) {
 		if err == nil && status != protocol.StatusFinished {
 			return
 		}
-		// A node that does not know the transaction may not be the one that has it, and lost the registration.
+		// The status Finished means that this node does not know the transaction. Another node may have the transaction
+		// and its unconfirmed branch, so try again.
 		if err != nil || !sleep(ctx, delay(n)) {
 			b.c.log.WarnContext(ctx, "a transaction that must not commit could not be rolled back; the process that began it must be told of the error, or it may commit",
 				"xid", x, "cause", cause, "error", err)
@@ -189,12 +202,14 @@ func (b branches) ReportBranch(ctx context.Context, r rm.Report) error {
 	return err
 }
 
-// wait caps how long a node keeps a request, which must be answered before it counts as lost.
+// wait limits how long a node may hold a request while it waits for row locks. The limit is half the timeout of one
+// attempt, so that the response arrives before the client considers the request lost.
 func (b branches) wait(wait time.Duration) ext.Millis {
 	longest := max(b.c.timeouts.Load().rm/attemptsPerTimeout, minAttemptTimeout) / 2
 	return ext.MillisOf(min(max(wait, 0), longest))
 }
 
+// CheckLocks checks that no other transaction holds the rows in lockKey. It does not wait for them.
 func (b branches) CheckLocks(ctx context.Context, x string, t protocol.BranchType, resourceID, lockKey string) error {
 	return b.AwaitLocks(ctx, x, t, resourceID, lockKey, 0)
 }
@@ -215,6 +230,7 @@ func (b branches) AwaitLocksHolding(ctx context.Context, x string, t protocol.Br
 	return b.checkLocks(ctx, request{message: &message, forQiao: &hinted, xid: x, wait: b.wait(wait)})
 }
 
+// checkLocks sends a lock query, and returns a *rm.LockConflict if the rows are not free.
 func (b branches) checkLocks(ctx context.Context, r request) error {
 	answer, err := b.call(ctx, "check locks", r)
 	if err != nil {
@@ -230,8 +246,9 @@ func (b branches) checkLocks(ctx context.Context, r request) error {
 	return nil
 }
 
-// CheckDecided sends an ext.CheckDecided. A held row is a *rm.LockConflict, beside the rest of the answer. That is zero
-// if the coordinator has only checked the locks.
+// CheckDecided sends an ext.CheckDecided request for the rows in lockKey. If another transaction holds one of the rows,
+// it returns a *rm.LockConflict together with the ext.Decided. The ext.Decided is zero if the coordinator does not know
+// the extension, and has only checked the locks.
 func (b branches) CheckDecided(ctx context.Context, x, resourceID, lockKey string, q ext.CheckDecided) (ext.Decided, error) {
 	const op = "check that rows are decided"
 	answer, err := b.call(ctx, op, request{
@@ -265,8 +282,9 @@ func (b branches) CheckTables(ctx context.Context, x, resourceID string, tables 
 	return err
 }
 
-// queryConfirmed sends a lock query without rows. A coordinator that does not know its operation finds them all free,
-// so an answer without a confirmation is errors.ErrUnsupported.
+// queryConfirmed sends an extension request that has the form of a lock query. A coordinator that does not know the
+// extension treats it as an ordinary lock query, and would report success for a query without rows. So if the response
+// does not confirm the extension, queryConfirmed returns errors.ErrUnsupported.
 func (b branches) queryConfirmed(ctx context.Context, op string, r request) (reply, *protocol.GlobalLockQueryResult, error) {
 	answer, err := b.call(ctx, op, r)
 	if err != nil {
@@ -279,6 +297,8 @@ func (b branches) queryConfirmed(ctx context.Context, op string, r request) (rep
 	return answer, result, err
 }
 
+// lockConflict builds the error for a refused lock request. It adds the holder and the deadlock report, which Qiao's
+// nodes send in the response's head map.
 func lockConflict(answer rpc.Response, result protocol.TxResult) *rm.LockConflict {
 	c := ext.ParseConflict(answer.Head)
 	return &rm.LockConflict{
@@ -287,6 +307,8 @@ func lockConflict(answer rpc.Response, result protocol.TxResult) *rm.LockConflic
 	}
 }
 
+// call sends a resource manager's request within Config.RMTimeout, plus the time that the node may hold a reservation.
+// It converts a refusal to an error of package rm.
 func (b branches) call(ctx context.Context, op string, r request) (reply, error) {
 	answer, err := b.c.call(ctx, b.c.timeouts.Load().rm+r.keptFor, op, r)
 	if err != nil {

@@ -17,43 +17,49 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// errRequestTimeout ends a request that has waited for its configured time.
+// errRequestTimeout is the cause of a request's context when the client's own timeout, such as Config.TMTimeout, has
+// expired. It distinguishes that timeout from the caller's deadline.
 var errRequestTimeout = errors.New("no answer within the configured time")
 
-// request is a message for the coordinator, with what its routing and retries need.
+// request is a message for the coordinator, together with the information that Client.call needs to route and retry it.
+// Qiao's extensions travel in the frame's head map (ext.Head), which is sent only to Qiao's nodes.
 type request struct {
 	message protocol.Message
-	// forQiao, if not nil, replaces message for Qiao's nodes.
+	// forQiao, if not nil, is sent instead of message to Qiao's nodes.
 	forQiao protocol.Message
-	// xid is the transaction it is about; its node is preferred. May be empty.
+	// xid identifies the request's transaction, and may be empty. The node that began the transaction is preferred.
 	xid string
-	// key, wait, shared and groups are as in ext.Register.
+	// key is the idempotency key. It and the next three fields correspond to the fields of ext.Register.
 	key    string
 	wait   ext.Millis
 	shared int
 	groups protocol.LockGroups
-	// head is the extension of any request but a registration or a check of rows.
+	// head is the head map to send. It is unset for a branch registration or a plain lock query, whose head maps
+	// messageFor builds.
 	head ext.Head
-	// needs is what a node must support, or the request fails with errors.ErrUnsupported.
+	// needs lists the capabilities that the node must have. Otherwise the request fails with errors.ErrUnsupported.
 	needs ext.Capabilities
-	// prefers is what the node of a begin should support, if any of the connected ones does.
+	// prefers applies to begin requests. A connected node with these capabilities is preferred, if there is one.
 	prefers ext.Capabilities
-	// keptFor is how long the node may keep a reservation.
+	// keptFor is how long the node may hold a reservation request in its lock queue. It is added to the request's
+	// timeouts.
 	keptFor time.Duration
 }
 
-// nodeOf returns the address of the node that has begun a transaction, or "".
+// nodeOf returns the address of the node that began transaction x, which is part of the XID. It returns "" if the XID
+// has no valid address.
 func nodeOf(x string) (node string) {
-	if x == "" { // Parse would allocate an error for each begin
+	if x == "" { // Parse would allocate an error for every begin request.
 		return ""
 	}
 	if address, _, err := xid.Parse(x); err == nil {
-		node, _ = naming.FromSeata(address) // what is no address matches no node
+		node, _ = naming.FromSeata(address) // An invalid address simply matches no node.
 	}
 	return node
 }
 
-// choose returns the criteria for the link of the attempt after last.
+// choose returns the criteria that select the link for the next attempt. last is the link of the previous attempt, or
+// nil, and v is the retry decision after that attempt.
 func (r request) choose(last *link, v retryDecision) criteria {
 	c := criteria{avoid: last, address: nodeOf(r.xid)}
 	switch {
@@ -72,12 +78,13 @@ func (r request) choose(last *link, v retryDecision) criteria {
 	return c
 }
 
-// messageFor returns the message and head map to send over l. It may use the empty map spare.
+// messageFor returns the message and the head map to send over l. spare is an empty map that it may fill and return, to
+// avoid an allocation.
 func (r request) messageFor(l *link, spare ext.Head) (protocol.Message, ext.Head) {
 	if !l.qiao() {
 		return r.message, nil
 	}
-	// These are on the hot path, so they are encoded only for a node that reads them.
+	// These requests are on the hot path, so their head maps are built only here, once the node is known to read them.
 	switch r.message.(type) {
 	case *protocol.BranchRegister:
 		r.head = ext.Register{RequestKey: r.key, Wait: r.wait, Shared: r.shared, Groups: r.groups}.AddTo(spare)
@@ -89,16 +96,21 @@ func (r request) messageFor(l *link, spare ext.Head) (protocol.Message, ext.Head
 	return cmp.Or(r.forQiao, r.message), r.head
 }
 
-// reply is the response to a request. inDoubt: an earlier or unanswered attempt may have been executed.
+// reply is the result of Client.call: the coordinator's response, and details about the attempts that led to it.
 type reply struct {
 	rpc.Response
+	// inDoubt is true if an earlier or unanswered attempt may have been executed.
 	inDoubt bool
-	// fromSeata: the node that answered has no extensions.
+	// fromSeata is true if the response came from a node without Qiao's extensions.
 	fromSeata bool
 }
 
-// call sends r to a suitable node, and retries as retryState.next decides until ctx or timeout ends. op names the
-// request in errors.
+// call sends r to a suitable node, and returns the response. All requests of transactions and branches that need
+// retries go through it. It retries as retryState.next decides, until the caller's context ends or timeout has passed.
+// op names the request in errors and traces.
+//
+// A refusal by the coordinator is normally returned as a response, not as an error. If call gives up, the error is a
+// *protocol.Unavailable, whose SafeToRetry is false if an attempt may have been executed.
 func (c *Client) call(caller context.Context, timeout time.Duration, op string, r request) (answer reply, err error) {
 	caller, span := tracing.Start(caller, "qiao "+op, r.xid)
 	tracing.SetBusinessKey(span, ext.ParseBegin(r.head).BusinessKey)
@@ -106,7 +118,7 @@ func (c *Client) call(caller context.Context, timeout time.Duration, op string, 
 		if begun, ok := answer.Message.(*protocol.GlobalBeginResult); ok {
 			tracing.SetXID(span, begun.XID)
 		}
-		if errors.Is(err, errors.ErrUnsupported) { // an answer, not a fault
+		if errors.Is(err, errors.ErrUnsupported) { // A missing capability is not a failure of the span.
 			tracing.End(span, nil)
 			return
 		}
@@ -126,7 +138,7 @@ func (c *Client) call(caller context.Context, timeout time.Duration, op string, 
 		wanted.oneCoordinator = c.cfg.safeguards.Has(OneCoordinator) && r.isNewWork(caller)
 		l, err := c.pool.pick(ctx, wanted)
 		if err == nil && cause != nil {
-			err = ended(ctx) // nil if it has not
+			err = ended(ctx) // This is nil while ctx has not ended.
 		}
 		if err != nil {
 			if cause != nil {
@@ -157,21 +169,22 @@ func (c *Client) call(caller context.Context, timeout time.Duration, op string, 
 		case giveUp:
 			return reply{Response: h.answer, inDoubt: s.inDoubt}, &protocol.Unavailable{Op: op, SafeToRetry: !s.inDoubt, Cause: h.cause()}
 		}
-		if cause == nil || ctx.Err() == nil { // else what went wrong before tells more
+		if cause == nil || ctx.Err() == nil { // If ctx ended this attempt, the previous error is more informative.
 			cause = h.cause()
 		}
 		last = l
 		switch {
 		case s.outcome == leaving:
 			c.pool.markLeaving(h.from)
-		case !errors.Is(h.err, rpc.ErrClosed): // else taking a link is wait enough
+		case !errors.Is(h.err, rpc.ErrClosed): // A closed connection needs no backoff, because pick waits for a link.
 			sleep(ctx, max(delay(s.retries)/2, busyDelay(h.answer, s.retries)))
 		}
 	}
 }
 
-// busyDelay is the back-off for an overloaded node. It grows with each refusal, and has jitter so that clients do not
-// retry in step.
+// busyDelay returns the backoff after an overloaded node has refused a request, or 0 for any other response. The node
+// suggests the initial delay, which doubles with each refusal, up to five times. Jitter keeps clients from retrying at
+// the same moment.
 func busyDelay(answer rpc.Response, refusals int) time.Duration {
 	millis := ext.ParseFailure(answer.Head).Busy.N
 	if millis <= 0 || millis > math.MaxUint16 {
@@ -181,7 +194,7 @@ func busyDelay(answer rpc.Response, refusals int) time.Duration {
 	return least + rand.N(least)
 }
 
-// refusalIn is the reason why the coordinator refused a request, or nil.
+// refusalIn converts a response with a failure code to an error. It returns nil for any other response.
 func refusalIn(answer rpc.Response) error {
 	if result, ok := protocol.ResultOf(answer.Message); ok && result.Code != protocol.ResultSuccess {
 		return fmt.Errorf("%s (%s)", result.Message, result.Exception)
@@ -189,7 +202,7 @@ func refusalIn(answer rpc.Response) error {
 	return nil
 }
 
-// expect returns an answer as the type that belongs to the request.
+// expect converts m to the response type A. If m has another type, it returns an error that wraps refused.
 func expect[A protocol.Message](m protocol.Message, op string, refused error) (A, error) {
 	a, ok := m.(A)
 	if !ok {

@@ -11,7 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// claim is a claim.Func.
+// claim asks the coordinator whether delivery is the first delivery of the message r in its transaction. Only the first
+// delivery may run. It implements claim.Func.
 func (b branches) claim(ctx context.Context, r claim.Request, delivery string) (bool, error) {
 	const op = "claim request"
 	_, result, err := b.queryConfirmed(ctx, op, request{

@@ -20,8 +20,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// Client is an application's connection to the coordinator. It reconnects by itself, for as long as it is open;
-// requests made meanwhile wait. It is safe for concurrent use.
+// Client is an application's connection to the coordinator. It reconnects automatically until it is closed, and
+// requests wait while no node is connected. It is safe for concurrent use.
 type Client struct {
 	cfg       Config
 	log       *slog.Logger
@@ -31,7 +31,7 @@ type Client struct {
 	hazards   reporter
 	leases    leases
 	shortened shortenedTimeouts
-	olderNode sync.Once // of warnOfOlderNode
+	olderNode sync.Once // olderNode makes warnOfOlderNode log only once.
 	traces    tracing.Branches
 	tm        *tm.Manager
 	timeouts  atomic.Pointer[timeouts]
@@ -44,18 +44,22 @@ type Client struct {
 
 	mu      sync.Mutex
 	closing bool
-	// running counts the goroutines that end with stop.
+	// running counts the goroutines started by spawn, which end when stop is called.
 	running sync.WaitGroup
 
+	// sharing and readTracking cache whether the coordinator supports shared locks and read tracking. See
+	// branches.supports.
 	sharing, readTracking atomic.Pointer[feature]
 }
 
-// Open connects to the coordinator and returns when the application is
-// registered with one node, or at once with Config.DoNotWait. It waits as long
-// as ctx and Config.TMTimeout allow; the error then wraps tm.ErrUnavailable and
-// says what is wrong with each node, and nothing is left behind. It does not wait when
-// every node refuses the client, as for the lack of a certificate. The Client
-// outlives ctx: Close ends it.
+// Open connects to the coordinator, and returns once the application is registered with one node. With
+// Config.DoNotWait, it returns immediately.
+//
+// Open waits until ctx ends or Config.TMTimeout has passed. It then releases everything that it has started, and
+// returns an error that wraps tm.ErrUnavailable and describes each node's problem. It fails without waiting if every
+// node refuses the client, for example because a certificate is missing.
+//
+// The Client outlives ctx. Call Close to end it.
 func Open(ctx context.Context, cfg Config) (*Client, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
@@ -72,9 +76,11 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 	}
 	c.phaseTwo = newDispatcher(c.resources, &c.traces, cfg)
 	c.phaseTwo.withdraw = func(conn *rpc.Conn, resource string) {
-		// Most Java coordinators do not know the message, and earlier releases of Qiao cannot read it in protobuf.
+		// Send UnregisterRM only to Qiao's nodes, because most Java coordinators do not know that message. Earlier
+		// releases of Qiao cannot decode it in protobuf.
 		if c.pool.isQiao(conn) && cfg.codec != rpc.CodecProtobuf {
-			_ = conn.Send(&protocol.UnregisterRM{Identity: c.identity(), ResourceIDs: resource}) // else the next order has it told again
+			// If this fails, the next phase-two request for the resource triggers it again.
+			_ = conn.Send(&protocol.UnregisterRM{Identity: c.identity(), ResourceIDs: resource})
 		}
 	}
 	c.tm = tm.NewManager(transactions{c}, cfg.TM)
@@ -118,12 +124,12 @@ func (c *Client) RM() rm.Coordinator { return branches{c} }
 // closeGrace is how long Close waits for the client's own goroutines after its context has ended.
 const closeGrace = time.Second
 
-// Close refuses new transactions and waits for those that this client has begun (see tm.Manager.Shutdown). It then
-// refuses all requests, waits for the phase-two requests that run, and disconnects.
+// Close shuts the client down gracefully. It refuses new transactions, and waits for the transactions that this client
+// has begun (see tm.Manager.Shutdown). It then refuses all requests, waits for running phase-two requests, and
+// disconnects.
 //
-// When ctx ends first, Close rolls back the open transactions, cancels phase two, and returns the context's error
-// within two seconds. A resource that ignores its context may then still be at work. Close may be called more than
-// once.
+// If ctx ends first, Close rolls back the open transactions, cancels phase two, and returns the context's error within
+// two seconds. A resource that ignores its context may then still be running. Close may be called more than once.
 func (c *Client) Close(ctx context.Context) error {
 	err := c.tm.Shutdown(ctx, ErrClosed)
 	c.pool.close()
@@ -140,8 +146,8 @@ func (c *Client) Close(ctx context.Context) error {
 	return nil
 }
 
-// disconnectWithin is disconnect with a time limit: the goroutines call the application's resolver and dialer, which
-// may hang.
+// disconnectWithin calls disconnect, and waits for it until closeGrace after ctx has ended. The limit is needed because
+// the client's goroutines call the application's resolver and dialer, which may hang.
 func (c *Client) disconnectWithin(ctx context.Context) error {
 	done := make(chan struct{})
 	go func() {
@@ -161,7 +167,7 @@ func (c *Client) disconnectWithin(ctx context.Context) error {
 	}
 }
 
-// disconnect ends the goroutines of the connections and waits for them.
+// disconnect stops the client's goroutines, waits for them, and closes the resource manager.
 func (c *Client) disconnect() {
 	c.pool.close()
 	c.mu.Lock()
@@ -172,8 +178,8 @@ func (c *Client) disconnect() {
 	c.resources.Close()
 }
 
-// spawn runs fn on a goroutine that disconnect waits for. It returns false, and does not, when the client is already
-// closing.
+// spawn runs fn on a new goroutine, for which disconnect waits. If the client is already closing, spawn returns false
+// without running fn.
 func (c *Client) spawn(fn func()) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

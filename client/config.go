@@ -16,89 +16,101 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// Config describes a Client. Only an address and the ApplicationID are required.
+// Config holds the settings of a Client. Only ApplicationID and either Addresses or Resolver are required.
 type Config struct {
 	// Addresses are the coordinator's nodes, each host:port. Exactly one of
 	// Addresses and Resolver must be given.
 	Addresses []string
-	// Resolver finds the coordinator's nodes: see client/naming and the packages
-	// below it. One that has to be closed is closed after the Client.
+	// Resolver finds the coordinator's nodes. See client/naming and the packages below it. If the Resolver needs to be
+	// closed, close it after the Client.
 	Resolver naming.Resolver
 	// ResolveEvery is the interval at which the Resolver is polled. A naming.Watcher is also resolved at once after
 	// each change. Default 30 s.
 	ResolveEvery time.Duration
 
-	// ApplicationID names the application, the same in all its processes: a coordinator lets any of them finish the
-	// branches of another. Required.
+	// ApplicationID names the application. It must be the same in all the application's processes, because the
+	// coordinator lets any process with that name finish the branches of another. Required.
 	ApplicationID string
 	// Group is the transaction service group, which a coordinator may map to a
 	// cluster. Default "default_tx_group".
 	Group string
 
-	// Preset gives the transaction manager, the data sources and the filters the safe defaults of that number. Use 2, the
-	// newest: a released preset never changes. Settings that are not zero take precedence. Filters have no client, so they
-	// follow every open one of the process. Zero means no preset. See docs/preset.md.
+	// Preset selects a numbered set of safe defaults for the transaction manager, the data sources and the RPC filters.
+	// Use 2, the newest. A released preset never changes. Zero means no preset.
+	//
+	// Settings that are not zero take precedence over the preset. Filters have no client, so they apply the safeguards
+	// of all open clients in the process. See docs/preset.md.
 	Preset int
 	// Without turns safeguards of the Preset off, as in Without: client.CommittedReads | client.StrictWrites.
 	Without Safeguard
 
-	// TLS, when not nil, encrypts the connections to a Qiao server that has a certificate.
-	// RootCAs are the authorities that issued it (nil: the system's), Certificates the client's
-	// own, if the server wants one. ServerName is filled in from each node's address.
+	// TLS, if not nil, encrypts the connections to a Qiao server that has a certificate. Its RootCAs are the
+	// authorities that issued the server's certificate; nil means the system's authorities. Its Certificates
+	// authenticate the client, if the server asks for that. ServerName is filled in from each node's address.
 	TLS *tls.Config
 
-	// Token returns the secret that authenticates this application, if the server has a credentials-file: see
-	// TokenFile and TokenVariable. It is called for each connection, so that a new secret needs no restart. Do not
-	// send one over a network without TLS. A certificate in TLS can take its place. It must not block: Open and Close
+	// Token returns the secret that authenticates this application to a server that has a credentials-file. See
+	// TokenFile and TokenVariable. A client certificate in TLS can replace the token. Do not send a token over a
+	// network without TLS.
+	//
+	// Token is called for each connection, so a new secret needs no restart. It must not block, because Open and Close
 	// wait for it.
 	Token func() (string, error)
 
-	// Codec is the serialization of messages: "seata", the smallest and fastest, "protobuf" or "hessian", in any
-	// letter case. The coordinator answers in kind. A Java coordinator must have it among its
-	// seata.transport.serialization, and for protobuf the module seata-serializer-protobuf, whose format cannot carry
-	// lock keys that are not UTF-8 nor, at Java's end, XA branches. Default "seata".
+	// Codec selects the serialization of messages: "seata", "protobuf" or "hessian", in any letter case. The default is
+	// "seata", which is the smallest and fastest. The coordinator responds with the same codec.
+	//
+	// A Java coordinator must list the codec in seata.transport.serialization. For protobuf, it also needs the module
+	// seata-serializer-protobuf. That format cannot carry lock keys that are not UTF-8, and Java's implementation of it
+	// cannot carry XA branches.
 	Codec string
-	// Compressor compresses message bodies: "none", "gzip", "zip", "bzip2", "lz4", "deflater" or "zstd", in any
-	// letter case. The coordinator answers in kind. Most bodies are short, and compressing one costs more than it
-	// saves. Default "none".
+	// Compressor selects the compression of message bodies: "none", "gzip", "zip", "bzip2", "lz4", "deflater" or
+	// "zstd", in any letter case. The coordinator responds with the same compression. Most bodies are so short that
+	// compression costs more than it saves. Default "none".
 	Compressor string
 
-	// TMTimeout bounds requests about whole transactions (begin, commit, rollback, status), including the wait for a
-	// connection and all retries. A shorter context wins. Default 30 s.
+	// TMTimeout limits requests about whole transactions (begin, commit, rollback, status), including the wait for a
+	// connection and all retries. An earlier deadline of the context takes precedence. Default 30 s.
 	TMTimeout time.Duration
-	// RMTimeout does the same for requests about branches. A branch registration with a request key is retried after
-	// each third of this time without a response, and when the coordinator's store does not confirm it. Default 15 s.
+	// RMTimeout limits requests about branches in the same way. A branch registration with a request key (an
+	// idempotency key) is retried whenever a third of this time passes without a response. It is also retried if the
+	// coordinator's store does not confirm it. Default 15 s.
 	RMTimeout time.Duration
-	// ConnectTimeout bounds one attempt to connect to and register with a node.
-	// Default 5 s.
+	// ConnectTimeout limits one attempt to connect to a node and register with it. Default 5 s.
 	ConnectTimeout time.Duration
 
 	// TM configures the transaction manager: hooks, the failure handler, flow control and the degrade check. Its
 	// Logger defaults to the client's. Optional.
 	TM tm.Config
 
-	// DoNotWait lets a service start while the coordinator is down. Open returns at once, and data sources, TCC actions
-	// and saga engines are registered when a node connects. Transactions wait for that connection, but see FailFast.
+	// DoNotWait lets a service start while the coordinator is down. Open returns immediately, and data sources, TCC
+	// actions and saga engines are registered when a node connects. Transactions wait for that connection, unless the
+	// safeguard FailFast ends the wait.
 	DoNotWait bool
 
-	// FloatNumbers gives confirms, cancels and compensations a float64 for every number in an any of their argument, as
-	// encoding/json does. By default an integer is an int64, so that ids beyond 2^53 keep their digits.
+	// FloatNumbers changes how the argument of a confirm, cancel or compensation is decoded. If it is true, every
+	// number in a value of type any becomes a float64, as with encoding/json. By default, an integer becomes an int64,
+	// so that ids above 2^53 lose no digits.
 	FloatNumbers bool
-	// OrderConcurrency is how many phase-two requests run at once for each resource. By default 16 do, not counting
-	// those that have run for 2 s, and 64 in all: so a few calls that hang do not hold up the others. Commits of AT
-	// that wait for the shared deletion of their undo records do not count.
+	// OrderConcurrency limits how many phase-two requests ("orders", the coordinator's requests to commit or roll back
+	// a branch) run concurrently for each resource.
+	//
+	// By default, the limit is 16, but requests that have run for more than 2 s do not count, up to a total of 64. So a
+	// few hanging calls do not delay the other requests. AT commits never count while they wait for the batched
+	// deletion of their undo records.
 	OrderConcurrency int
-	// OrderTimeout bounds one phase-two request: the resource's context ends then. The coordinator retries a request
-	// that failed. Default 60 s.
+	// OrderTimeout limits one phase-two request: after this time, the context that the resource received ends. The
+	// coordinator retries a failed request. Default 60 s.
 	OrderTimeout time.Duration
 
 	// Logger logs connection changes and failed phase-two requests, but no message bodies. Nil means slog.Default.
 	Logger *slog.Logger
 
-	codec, compressor byte // the ids of Codec and Compressor
-	centre            *centreConfig
-	safeguards        Safeguard // those of Preset that are not turned off
-	// dial connects to a node. Nil: over TCP, with TLS if that is set.
+	codec, compressor byte // the protocol ids of Codec and Compressor
+	// centre is set by FromCentre, and is nil otherwise.
+	centre     *centreConfig
+	safeguards Safeguard // the safeguards of Preset that are not turned off
+	// dial, if not nil, replaces the default way to connect to a node, which is TCP with optional TLS.
 	dial func(ctx context.Context, address string) (net.Conn, error)
 }
 
@@ -108,7 +120,7 @@ const (
 	defaultRMTimeout = 15 * time.Second
 )
 
-// withDefaults returns a checked copy of cfg without zero values.
+// withDefaults validates cfg, and returns a copy in which unset fields have their defaults.
 func (cfg Config) withDefaults() (Config, error) {
 	if (len(cfg.Addresses) == 0) == (cfg.Resolver == nil) {
 		return cfg, errors.New("give either Addresses or a Resolver: they say where the coordinator is")
@@ -161,7 +173,7 @@ func (cfg Config) withDefaults() (Config, error) {
 	}
 	if cfg.TLS != nil && cfg.TLS.ClientSessionCache == nil {
 		cfg.TLS = cfg.TLS.Clone()
-		// A connection that comes back is spared most of the handshake.
+		// With a session cache, a reconnect skips most of the TLS handshake.
 		cfg.TLS.ClientSessionCache = tls.NewLRUClientSessionCache(0)
 	}
 	if cfg.Logger == nil {

@@ -10,11 +10,13 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// maxDatabases keeps the head map of a registration within a frame.
+// maxDatabases limits the length, in bytes, of each list that describeDatabases adds to a registration. It keeps the
+// head map within the size that a frame allows.
 const maxDatabases = 28 << 10
 
-// describeDatabases adds what these resources know of their databases. It adds nothing and returns false if that
-// would not fit into one registration.
+// describeDatabases adds two lists to hello: the identity of each resource's database, and the resource's latest
+// observation of that database's primary. The coordinator uses them to detect databases with several resource ids, and
+// failovers. If the lists are too long for one registration, describeDatabases adds nothing and returns false.
 func (c *Client) describeDatabases(hello *ext.Hello, ids []string) (fits bool) {
 	sightings := make([]string, len(ids))
 	for i, id := range ids {
@@ -36,7 +38,8 @@ func joinUnlessAllEmpty(texts []string) string {
 	return all
 }
 
-// announce registers a resource again in the background, so that the nodes learn what it now knows of its database.
+// announce reports the hazards, and registers a resource again in the background. The new registration gives the nodes
+// the resource's latest observation of its database. It is the callback of ext.Sighter.AnnounceBy.
 func (c *Client) announce(id string, hazards []ext.Hazard) {
 	for _, h := range hazards {
 		hazard.Report(hazard.NewContext(context.Background(), &c.hazards.Client), h)
@@ -49,7 +52,8 @@ func (c *Client) announce(id string, hazards []ext.Hazard) {
 			c.spawn(func() {
 				ctx, cancel := context.WithTimeout(context.Background(), c.cfg.ConnectTimeout)
 				defer cancel()
-				_ = c.registerResources(ctx, l, []string{id}) // the next connection tells the same
+				// If this fails, the next connection sends the same information.
+				_ = c.registerResources(ctx, l, []string{id})
 			})
 		}
 	}

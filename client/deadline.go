@@ -6,14 +6,15 @@ import (
 	"time"
 )
 
-// requestContext is context.WithTimeoutCause with errRequestTimeout. It creates that context, with its timer and channel,
-// only once somebody waits on Done or finds it ended. A request that is answered in time needs neither.
+// requestContext behaves like context.WithTimeoutCause with the cause errRequestTimeout, but is cheaper. It creates the
+// real timeout context, with its timer and channel, only when Done is called or Err finds that the context has ended. A
+// request that gets its response in time needs neither the timer nor the channel.
 type requestContext struct {
-	context.Context // the caller's
+	context.Context // the caller's context
 	deadline        time.Time
 
 	mu    sync.Mutex
-	timed timedContext // zero until start
+	timed timedContext // zero until start is called
 }
 
 type timedContext struct {
@@ -21,7 +22,8 @@ type timedContext struct {
 	cancel context.CancelFunc
 }
 
-// withRequestTimeout returns a context that must not be used after its release.
+// withRequestTimeout returns a context that ends after timeout. The caller must call its release method, and must not
+// use the context afterwards.
 func withRequestTimeout(ctx context.Context, timeout time.Duration) *requestContext {
 	return &requestContext{Context: ctx, deadline: time.Now().Add(timeout)}
 }
@@ -42,7 +44,9 @@ func (c *requestContext) Err() error {
 	return c.start().Err()
 }
 
-// Value also leads context.Cause to the timed context, which Err has started if there is a cause.
+// Value looks key up in the timeout context if that exists, and otherwise in the caller's context. This also makes
+// context.Cause work, because Cause finds a context through Value. If there is a cause, Err has already created the
+// timeout context.
 func (c *requestContext) Value(key any) any {
 	c.mu.Lock()
 	from := c.timed.Context
@@ -53,6 +57,7 @@ func (c *requestContext) Value(key any) any {
 	return from.Value(key)
 }
 
+// start returns the real timeout context, and creates it on the first call.
 func (c *requestContext) start() context.Context {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -62,6 +67,7 @@ func (c *requestContext) start() context.Context {
 	return c.timed.Context
 }
 
+// release stops the timer, if start has created one.
 func (c *requestContext) release() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -70,7 +76,8 @@ func (c *requestContext) release() {
 	}
 }
 
-// callerDone is Done without the time-outs of requests, for a wait that has a timer of its own.
+// callerDone returns the Done channel of the caller's context, skipping any nested requestContext. It suits a wait that
+// has its own timer for the deadline, because it does not create the timeout context.
 func (c *requestContext) callerDone() <-chan struct{} {
 	if outer, ok := c.Context.(*requestContext); ok {
 		return outer.callerDone()

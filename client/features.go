@@ -10,25 +10,29 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// featureTTL is how long the client believes that the coordinator has or lacks a feature. That changes when a cluster's
-// last node is upgraded.
+// featureTTL is how long the client caches whether the coordinator supports a feature. Support can change, for example
+// when the last node of a cluster is upgraded.
 const featureTTL = 5 * time.Second
 
-// feature is the coordinator's last answer about a feature that depends on its store or its cluster.
+// feature caches whether the coordinator supports a feature that depends on its store or on its whole cluster. The
+// capabilities that one node lists at registration are not enough to decide that.
 type feature struct {
-	supported  bool
-	at         time.Time
+	supported bool
+	at        time.Time
+	// refreshing is set by the caller that renews an expired entry. Other callers use the old value meanwhile.
 	refreshing atomic.Bool
 }
 
 // SharesLocks implements rm.LockSharer.
 func (b branches) SharesLocks(ctx context.Context) bool {
-	shares, _ := b.supports(ctx, &b.c.sharing, "ask for shared locks", ext.OpAskSharing, ext.CanShare) // exclusive locks are always safe
+	// An error can be ignored, because exclusive locks are always safe.
+	shares, _ := b.supports(ctx, &b.c.sharing, "ask for shared locks", ext.OpAskSharing, ext.CanShare)
 	return shares
 }
 
-// supports reports whether the coordinator confirms an empty request of an operation. It fails only if the coordinator
-// has never answered.
+// supports reports whether the coordinator supports op. It sends an empty request of that operation, checks whether the
+// response confirms it, and caches the result for featureTTL. If the request fails, the cached result is kept. supports
+// returns an error only if there is neither a response nor a cached result.
 func (b branches) supports(ctx context.Context, cache *atomic.Pointer[feature], name string, op ext.Op, needs ext.Capabilities) (bool, error) {
 	last := cache.Load()
 	if last != nil && (time.Since(last.at) < featureTTL || last.refreshing.Swap(true)) {

@@ -16,16 +16,19 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/file"
 )
 
-// FromCentre returns cfg with its unset fields filled in from one of Seata's configuration centres, such as that of
-// zookeeper.Registry.Centre: the nodes of the cluster that serves the transaction service group, time-outs, codec and
-// compressor. Fields that cfg sets take precedence. The Client follows the centre while it is open: docs/centres.md
-// has the keys, and says which changes take effect at once. The returned Config is for one Client.
+// FromCentre fills in the unset fields of cfg from one of Seata's configuration centres, such as the source that
+// zookeeper.Registry.Centre returns. The centre provides the timeouts, the codec, the compressor, and the nodes of the
+// cluster that serves the transaction service group. Fields that are set in cfg take precedence. Use the returned
+// Config for only one Client.
 //
-// If cfg.Resolver is a registry (naming.Clustered), the nodes are looked up there, in the cluster to which the centre
-// maps the group. Otherwise the centre lists the nodes, too, unless cfg has them.
+// The Client watches the centre for changes while it is open. docs/centres.md lists the keys, and says which changes
+// take effect immediately.
 //
-// The last settings are kept in the user's cache directory, for a start while it is unreachable. It is an error if
-// neither has settings.
+// If cfg.Resolver is a registry (naming.Clustered), the centre maps the group to a cluster, and the registry provides
+// the nodes of that cluster. If cfg has neither Addresses nor a Resolver, the centre provides the nodes too.
+//
+// The latest settings are saved in the user's cache directory, so that the program can start while the centre is
+// unreachable. FromCentre fails if neither the centre nor the cache has settings.
 func FromCentre(ctx context.Context, source centre.Source, cfg Config) (Config, error) {
 	if cfg.Group == "" {
 		cfg.Group = defaultGroup
@@ -57,21 +60,24 @@ func FromCentre(ctx context.Context, source centre.Source, cfg Config) (Config, 
 // centreConfig holds the settings that a Client takes from a configuration centre.
 type centreConfig struct {
 	follower centre.Follower
-	given    Config // what the program has set
+	given    Config // the Config that the program passed to FromCentre
 	log      *slog.Logger
-	nodes    *groupNodes // nil where the program names them
+	nodes    *groupNodes // nil if the program specifies the nodes itself
 
-	current Config       // with the settings in force, and those that wait for the next start
-	changed func(Config) // nil before Open
+	// current combines given with the centre's latest settings, including settings that take effect only at the next
+	// start.
+	current Config
+	changed func(Config) // changed is called after each update. It is nil until Open sets it.
 }
 
-// centreField is a field of the Config that a key of Seata sets.
+// centreField maps one of Seata's configuration keys to a field of Config.
 type centreField struct {
 	key  string
 	text func(*Config) fieldText
 }
 
-// keys returns the keys to look up in a centre that cannot list its own.
+// keys returns the keys to look up in a centre that cannot list its keys. known holds the values read so far, which are
+// needed because the key of the node list contains the cluster's name.
 func (f *centreConfig) keys(known map[string]string) (keys []string) {
 	for _, field := range centreFields {
 		keys = append(keys, field.key)
@@ -86,7 +92,7 @@ func (f *centreConfig) keys(known map[string]string) (keys []string) {
 	return keys
 }
 
-// fieldText reads and writes a field.
+// fieldText reads and writes a field of Config as text.
 type fieldText interface {
 	isSet() bool
 	set(text string) error
@@ -101,6 +107,7 @@ var centreFields = []centreField{
 	{"transport.compressor", func(c *Config) fieldText { return name{&c.Compressor} }},
 }
 
+// millis is the fieldText of a duration, which the centre gives in milliseconds.
 type millis struct{ at *time.Duration }
 
 func (m millis) isSet() bool    { return *m.at != 0 }
@@ -114,13 +121,14 @@ func (m millis) set(text string) error {
 	return nil
 }
 
+// name is the fieldText of a string.
 type name struct{ at *string }
 
 func (n name) isSet() bool           { return *n.at != "" }
 func (n name) String() string        { return *n.at }
 func (n name) set(text string) error { *n.at = text; return nil }
 
-// apply applies the centre's settings, all or none.
+// apply validates and applies the centre's settings. If any setting is invalid, it applies none.
 func (f *centreConfig) apply(settings map[string]string) error {
 	next := f.given
 	var errs []error
@@ -152,7 +160,7 @@ func (f *centreConfig) apply(settings map[string]string) error {
 	return nil
 }
 
-// report logs what has changed.
+// report logs each field that differs between the current settings and next.
 func (f *centreConfig) report(next Config) {
 	for _, field := range centreFields {
 		before, after := logValue(field.text(&f.current)), logValue(field.text(&next))
@@ -175,10 +183,11 @@ func logValue(field fieldText) string {
 	return field.String()
 }
 
-// timeouts are the time-outs that may change while a Client is open.
+// timeouts holds the current values of Config.TMTimeout and Config.RMTimeout, which a configuration centre can change
+// while the Client is open.
 type timeouts struct{ tm, rm time.Duration }
 
-// setTimeouts takes the time-outs of a Config, or the defaults.
+// setTimeouts applies the timeouts in cfg. Unset timeouts get their defaults.
 func (c *Client) setTimeouts(cfg Config) {
 	c.timeouts.Store(&timeouts{tm: cmp.Or(cfg.TMTimeout, defaultTMTimeout), rm: cmp.Or(cfg.RMTimeout, defaultRMTimeout)})
 	c.tm.SetTimeout(cfg.TM.Timeout)

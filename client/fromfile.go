@@ -10,23 +10,25 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/file"
 )
 
-// ErrRegistry means that Seata's configuration file names a registry that is not a file.
+// ErrRegistry means that Seata's configuration file names a registry of a type other than "file". See FromFile.
 var ErrRegistry = errors.New("the nodes are in a registry")
 
-// FromFile returns the Config that a configuration file of Seata gives: the seatago.yml of seata-go, or
-// Java's application.yml, registry.conf or .properties (package client/naming/file has the forms). It
-// takes the application, the transaction service group, the serialization, the compressor, and where the
-// coordinator is. Change the other fields as you like before Open.
+// FromFile reads a Config from one of Seata's configuration files: the seatago.yml of seata-go, or Java's
+// application.yml, registry.conf or .properties file. Package client/naming/file describes the formats. FromFile reads
+// the application id, the transaction service group, the codec, the compressor and the coordinator's addresses. You can
+// change the other fields before calling Open.
 //
-// If the coordinator is in a registry such as etcd, Nacos or Eureka, the error wraps ErrRegistry and the Config only lacks
-// its Resolver: that comes from the registry's package, whose FromFile reads the same file.
+// If the coordinator is listed in a registry such as etcd, Nacos or Eureka, the error wraps ErrRegistry, and the
+// returned Config is complete except for its Resolver. Get the Resolver from the registry's package, whose FromFile
+// reads the same file.
 func FromFile(path string) (Config, error) {
 	s, err := file.Read(path)
 	if err != nil {
 		return Config{}, err
 	}
 	cfg := Config{
-		// Open branches and credentials belong to the name, so it must stay what earlier releases registered.
+		// Read the name literally, without expanding placeholders. Open branches and credentials are tied to the name,
+		// so it must stay the same as the name that earlier releases registered.
 		ApplicationID: cmp.Or(s.Literal("application-id"), s.Literal("applicationId"), s.Literal("spring.application.name")),
 		Group:         cmp.Or(s.Get("tx-service-group"), s.Get("txServiceGroup")),
 		Codec:         s.Get("transport.serialization"),

@@ -13,22 +13,25 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/file"
 )
 
-// groupNodes finds the nodes of the cluster to which a configuration centre maps a transaction service group.
+// groupNodes is the naming.Resolver that FromCentre installs. The configuration centre maps the transaction service
+// group to a cluster, and groupNodes finds the nodes of that cluster, either in a registry or in the centre itself. It
+// switches to another cluster when the mapping changes.
 type groupNodes struct {
 	source   centre.Source
 	group    string
-	registry naming.Clustered // lists the nodes; nil: the centre does
+	registry naming.Clustered // lists the nodes; nil if the centre lists them
 
 	mu       sync.Mutex
-	cluster  string          // of the group
-	nodes    []string        // of the cluster, unless the registry lists them
-	changed  chan struct{}   // closed and replaced with the settings
-	resolver naming.Resolver // of the cluster, when it was first asked for
-	close    func() error    // of resolver
-	ended    bool            // the client is closed, and would not close another resolver
+	cluster  string          // the cluster to which the group is mapped
+	nodes    []string        // the cluster's nodes, if registry is nil
+	changed  chan struct{}   // closed and replaced whenever settings are applied
+	resolver naming.Resolver // the registry's resolver for cluster; created on first use
+	close    func() error    // closes resolver
+	ended    bool            // ended is true once the client has closed. No resolver is created then, because nothing would close it.
 }
 
-// apply applies new settings. It rejects those that leave the group without nodes.
+// apply updates the cluster and its nodes from the centre's settings. It rejects settings that leave the group without
+// nodes.
 func (g *groupNodes) apply(values map[string]string, log *slog.Logger) error {
 	settings := file.Of("in the configuration centre", values)
 	cluster, err := settings.Cluster(g.group)
@@ -48,7 +51,7 @@ func (g *groupNodes) apply(values map[string]string, log *slog.Logger) error {
 		if err != nil {
 			return fmt.Errorf("the group %s is mapped to the cluster %q, which the registry cannot have: %w", g.group, cluster, err)
 		}
-		_ = shut() // it has not connected
+		_ = shut() // This resolver only validated the name, and has not connected.
 	}
 	switch {
 	case g.cluster == "": // the first settings
@@ -76,12 +79,13 @@ func (g *groupNodes) open(cluster string) (resolver naming.Resolver, shut func()
 // closeResolver closes the cluster's resolver. The caller holds mu.
 func (g *groupNodes) closeResolver() {
 	if g.close != nil {
-		_ = g.close() // it is of no more use
+		_ = g.close() // The resolver is being discarded, so the error does not matter.
 	}
 	g.resolver, g.close = nil, nil
 }
 
-// current returns the resolver, and a channel that signals when it may have been replaced.
+// current returns the resolver for the current cluster, and a channel that is closed when that resolver may be out of
+// date.
 func (g *groupNodes) current() (naming.Resolver, <-chan struct{}, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -116,7 +120,8 @@ func (g *groupNodes) Resolve(ctx context.Context) ([]string, error) {
 	return resolver.Resolve(ctx)
 }
 
-// Watch implements naming.Watcher. When it returns nobody needs the registry any more.
+// Watch implements naming.Watcher. ctx ends only when the client closes, so Watch closes the cluster's resolver before
+// it returns.
 func (g *groupNodes) Watch(ctx context.Context, changed func()) {
 	for ctx.Err() == nil {
 		resolver, other, _ := g.current()
@@ -139,7 +144,7 @@ func (g *groupNodes) Watch(ctx context.Context, changed func()) {
 	g.closeResolver()
 }
 
-// reopen makes g usable after an Open that has failed, which may be repeated.
+// reopen makes g usable again after Open has failed, because the program may call Open again with the same Config.
 func (g *groupNodes) reopen() {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -11,20 +11,23 @@ import (
 )
 
 const (
-	// reportEvery limits the rate at which hazards are sent.
+	// reportEvery is the interval at which queued hazard reports are sent.
 	reportEvery = 250 * time.Millisecond
-	// reportGrace is how long Close waits for the last of them.
+	// reportGrace is how long Close waits for the remaining reports to be sent.
 	reportGrace = time.Second
 )
 
-// reporter sends hazards to the coordinator in the background.
+// reporter sends hazards to the coordinator in the background. A hazard is a sign that a transaction may not be atomic,
+// such as a write after the commit. Package hazard queues the reports in Client.Unsent.
 type reporter struct {
 	hazard.Client
 	pool *pool
-	// flushes takes a channel to close after the next round.
+	// flushes receives requests to send immediately. The reporter closes the received channel once it has tried to send
+	// all queued reports.
 	flushes chan chan struct{}
 }
 
+// startReporter registers the client with package hazard, and starts the goroutine that sends reports until ctx ends.
 func (c *Client) startReporter(ctx context.Context) {
 	r := &c.hazards
 	r.Logger, r.Affinity, r.pool, r.flushes = c.log, c.pool.affinity, c.pool, make(chan chan struct{})
@@ -47,8 +50,9 @@ func (c *Client) startReporter(ctx context.Context) {
 	})
 }
 
-// send keeps a report until a node has answered it: to count one twice is better than to lose it. A call needs no
-// time-out, since the connection to a silent node is closed.
+// send sends each queued report to a node that understands its kind. A report stays queued until a node has responded,
+// because counting it twice is better than losing it. The calls need no timeout, because the connection to a silent
+// node is closed after readIdle.
 func (r *reporter) send(ctx context.Context) {
 	for _, h := range r.Unsent.Take() {
 		takesIt := takesReports
@@ -74,7 +78,8 @@ func (r *reporter) send(ctx context.Context) {
 	}
 }
 
-// flushHazards sends the last reports. Later ones go to the other clients of the process.
+// flushHazards sends the remaining reports while the client closes. Later hazards are reported through the other
+// clients in the process.
 func (c *Client) flushHazards(ctx context.Context) {
 	c.hazards.Unregister()
 	ctx, cancel := context.WithTimeout(ctx, reportGrace)
@@ -88,21 +93,25 @@ func (c *Client) flushHazards(ctx context.Context) {
 	}
 }
 
+// takesReports reports whether l leads to a healthy node that accepts hazard reports.
 func takesReports(l *link) bool { return l.can.Has(ext.CanReport) && l.alive() && !l.unresponsive() }
 
-// takesWarnings excludes the nodes that would count a warning as a problem of an unknown kind.
+// takesWarnings is like takesReports, but excludes older nodes that would count a warning as a problem of an unknown
+// kind.
 func takesWarnings(l *link) bool { return takesReports(l) && l.can.Has(ext.CanWarn) }
 
-// takesUnverifiedCalls also excludes the nodes that know only the earlier kinds of warning.
+// takesUnverifiedCalls is like takesReports, but excludes older nodes that do not know ext.HazardUnverifiedCall.
 func takesUnverifiedCalls(l *link) bool { return takesReports(l) && l.can.Has(ext.CanShowCalls) }
 
-// takesTwoCoordinators excludes the nodes from before that kind of warning.
+// takesTwoCoordinators is like takesReports, but excludes older nodes that do not know ext.HazardTwoCoordinators.
 func takesTwoCoordinators(l *link) bool { return takesReports(l) && l.can.Has(ext.CanIdentify) }
 
-// takesHiddenErrors excludes the nodes that would count a hidden error as an unknown kind, which fires an alert.
+// takesHiddenErrors is like takesReports, but excludes older nodes that would count ext.HazardHiddenError as an unknown
+// kind, which fires an alert.
 func takesHiddenErrors(l *link) bool { return takesReports(l) && l.can.Has(ext.CanShowHiddenErrors) }
 
-// affinity implements hazard.Client.Affinity.
+// affinity implements hazard.Client.Affinity. It gives 2 points if the client is connected to the node that began the
+// transaction, and 1 point if any node accepts reports.
 func (p *pool) affinity(xid string) (n int) {
 	address := nodeOf(xid)
 	if p.find(func(l *link) bool { return l.isKnownAs(address) }) != nil {
@@ -114,7 +123,7 @@ func (p *pool) affinity(xid string) (n int) {
 	return n
 }
 
-// find returns a link that fits, or nil. Unlike pick, it works while the client closes.
+// find returns the first link for which fits is true, or nil. Unlike pick, it also works while the client is closing.
 func (p *pool) find(fits func(*link) bool) *link {
 	p.mu.Lock()
 	defer p.mu.Unlock()

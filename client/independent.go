@@ -12,16 +12,17 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// Independent coordinators, such as two single servers, do not see each other's row locks. A client that lists both
-// would begin transactions at either, so it asks its nodes which coordinator they belong to, and compares the answers.
+// This file detects whether the listed addresses belong to independent coordinators, such as two single-node servers.
+// Independent coordinators do not see each other's row locks, and a client that lists both would begin transactions on
+// either. So the client asks each node which coordinator it belongs to, and compares the responses.
 //
-// Only nodes that are listed and connected at the same time are compared, by answers that they have just given. So a
-// restart, a restore or a move to another store cannot look like a second coordinator.
+// The client compares only nodes that are listed and connected at the same time, and only uses fresh responses. So a
+// restart, a restore or a move to another store cannot be mistaken for a second coordinator.
 const (
-	// identifyTimeout is how long a node has to say which coordinator it belongs to.
+	// identifyTimeout is the timeout of the request that asks a node which coordinator it belongs to.
 	identifyTimeout = 5 * time.Second
-	// firstComparisonWait is how long after the first connection OneCoordinator lets new transactions wait for the other
-	// listed nodes to connect and answer.
+	// firstComparisonWait applies under the safeguard OneCoordinator. After the first node has connected, new
+	// transactions wait at most this long for the other listed nodes to connect and be compared.
 	firstComparisonWait = time.Second
 )
 
@@ -31,7 +32,8 @@ func independentError(a, b *link) error {
 	return fmt.Errorf("%s and %s are independent coordinators, which do not see each other's row locks", min(a.address, b.address), max(a.address, b.address))
 }
 
-// compareNodes compares the listed nodes whenever they change, until ctx ends.
+// compareNodes compares the listed nodes whenever the set of connected nodes changes, until ctx ends. If the nodes
+// differ or some do not respond, it repeats the comparison with backoff.
 func (c *Client) compareNodes(ctx context.Context) {
 	var agreed []*link // the last nodes that all belonged to one coordinator
 	for attempts := 0; ; {
@@ -57,8 +59,8 @@ func (c *Client) compareNodes(ctx context.Context) {
 	}
 }
 
-// compare records which of the nodes are independent of each other. It returns true if all have answered, and belong to
-// one coordinator.
+// compare asks the nodes for their identities, and records which nodes are independent of each other. It returns true
+// if all nodes have responded and belong to the same coordinator.
 func (c *Client) compare(ctx context.Context, links []*link) bool {
 	if len(links) < 2 {
 		for _, l := range links {
@@ -68,7 +70,8 @@ func (c *Client) compare(ctx context.Context, links []*link) bool {
 	}
 	answers := identifyAll(ctx, links)
 	if !answers.agree() {
-		// A shared store may have lost its list of nodes between two answers, so only a repeated difference counts.
+		// A shared store may have lost its list of nodes between two responses, so ask again before trusting a
+		// difference.
 		answers = identifyAll(ctx, links)
 	}
 	for _, pair := range c.pool.recordComparison(answers) {
@@ -78,9 +81,11 @@ func (c *Client) compare(ctx context.Context, links []*link) bool {
 	return len(answers) == len(links) && answers.agree()
 }
 
-// identities has the answer of each node that has given one.
+// identities maps each node that has responded to the identity of its coordinator.
 type identities map[*link]ext.Identified
 
+// identifyAll asks all nodes concurrently which coordinator they belong to. Nodes that fail or give no identity are
+// left out of the result.
 func identifyAll(ctx context.Context, links []*link) identities {
 	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
 	defer cancel()
@@ -101,7 +106,7 @@ func identifyAll(ctx context.Context, links []*link) identities {
 	return all
 }
 
-// differ reports whether two nodes that have answered belong to different coordinators.
+// differ reports whether a and b belong to different coordinators. Both must be keys of the map.
 func (all identities) differ(a, b *link) bool { return a != b && !all[a].SameAs(all[b]) }
 
 func (all identities) agree() bool {
@@ -115,7 +120,8 @@ func (all identities) agree() bool {
 	return true
 }
 
-// reportIndependent reports a transaction that has begun at l, if it should have begun at another coordinator.
+// reportIndependent reports a hazard if response is the result of a successful begin on l, and l has a rival (see
+// rivalOf).
 func (c *Client) reportIndependent(l *link, response protocol.Message) {
 	begun, ok := response.(*protocol.GlobalBeginResult)
 	if !ok || begun.XID == "" {
@@ -130,8 +136,9 @@ func (c *Client) reportIndependent(l *link, response protocol.Message) {
 	}
 }
 
-// comparable returns the listed nodes that can identify their coordinator, and whether the client has tried to connect to
-// every listed node. changed is closed when to ask again.
+// comparable returns the links to listed nodes that can identify their coordinator. allTried is true if at least one
+// node is connected, and the client has tried to connect to every listed node. changed is closed when the results may
+// have changed.
 func (p *pool) comparable() (links []*link, allTried bool, changed <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -148,8 +155,8 @@ func (p *pool) comparable() (links []*link, allTried bool, changed <-chan struct
 	return links, allTried, p.changed
 }
 
-// recordComparison records which of the nodes that have answered are independent, and returns the addresses of the pairs
-// that are new. An earlier result stays for a node that has not answered.
+// recordComparison updates link.independent for each node in answers, and returns the addresses of newly found pairs of
+// independent nodes. For a node that has not responded, the earlier result is kept.
 func (p *pool) recordComparison(answers identities) (found [][2]string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -172,7 +179,9 @@ func (p *pool) recordComparison(answers identities) (found [][2]string) {
 	return found
 }
 
-// expectComparison prepares for the comparison of a link that is about to be added. The mutex must be held.
+// expectComparison is called before l is added to the pool. It marks l as uncompared if other nodes are connected. If l
+// is the first link, it also starts the wait for the first comparison, or skips that wait if there is nothing to
+// compare. The mutex must be held.
 func (p *pool) expectComparison(l *link) {
 	identifies := l.can.Has(ext.CanIdentify)
 	l.uncompared = identifies && len(p.links) > 0
@@ -195,9 +204,11 @@ func (p *pool) settle() {
 	}
 }
 
-// rivalOf returns a node of another coordinator that is listed beside l and begins transactions, or nil. A node that was
-// listed after l is no rival, so a running client stays with its coordinator while a replacement is listed beside it.
-// The mutex must be held.
+// rivalOf returns a rival of l, or nil. A rival is a connected node of another coordinator that is listed together with
+// l, and still accepts new transactions.
+//
+// A node that was listed later than l is not a rival of l. So a running client stays with its coordinator while a
+// replacement is also listed. The mutex must be held.
 func (p *pool) rivalOf(l *link) *link {
 	for _, other := range l.independent {
 		bothListed := p.listed[l.address] && p.listed[other.address]

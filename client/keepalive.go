@@ -13,18 +13,20 @@ import (
 )
 
 const (
-	// keepAliveEvery is the period of keep-alives. A transaction that is shorter causes none.
+	// keepAliveEvery is the interval between keep-alives. A transaction that ends sooner causes no keep-alive.
 	keepAliveEvery = 500 * time.Millisecond
-	// xidsPerKeepAlive keeps a request within the size of a head map.
+	// xidsPerKeepAlive limits the XIDs in one request, so that they fit into the head map.
 	xidsPerKeepAlive = 100
 )
 
-// leases are the transactions that the coordinator rolls back unless it hears of them: see tm.Config.RollbackIfGone.
+// leases tracks the open transactions that need keep-alives. The coordinator rolls such a transaction back if its
+// keep-alives stop, because its initiator has probably died. See tm.Config.RollbackIfGone.
 type leases struct {
 	mu   sync.Mutex
 	open []lease
 }
 
+// lease is a transaction that needs keep-alives until its ended channel is closed.
 type lease struct {
 	xid   string
 	since time.Time
@@ -46,7 +48,8 @@ func (s *leases) add(l lease) {
 	s.open = append(s.open, l)
 }
 
-// due returns the transactions that need a keep-alive.
+// due removes the transactions that have ended, and returns the XIDs of the transactions that have been open for at
+// least keepAliveEvery.
 func (s *leases) due() (xids []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -59,18 +62,19 @@ func (s *leases) due() (xids []string) {
 	return xids
 }
 
-// keepAlive renews the leases until ctx ends. It tells every node, so that one which is cut off costs no time.
+// keepAlive renews the leases until ctx ends. It sends each keep-alive to every Qiao node, so that an unreachable node
+// causes no delay.
 func (c *Client) keepAlive(ctx context.Context) {
 	for sleep(ctx, keepAliveEvery) {
 		if len(c.leases.due()) == 0 {
 			continue
 		}
 		if c.pool.find(func(l *link) bool { return !l.unresponsive() }) == nil {
-			for _, l := range c.pool.qiaoLinks() { // to wait for readIdle would outlast the leases
+			for _, l := range c.pool.qiaoLinks() { // Waiting for readIdle would let the leases expire.
 				l.conn.Close(errUnresponsive)
 			}
 		}
-		if _, err := c.pool.pick(ctx, criteria{}); err != nil { // a waiter shortens the back-off of reconnects
+		if _, err := c.pool.pick(ctx, criteria{}); err != nil { // Waiting in pick also shortens the reconnect backoff.
 			return
 		}
 		for xids := range slices.Chunk(c.leases.due(), xidsPerKeepAlive) {
@@ -82,7 +86,8 @@ func (c *Client) keepAlive(ctx context.Context) {
 	}
 }
 
-// qiaoLinks returns the links to Qiao's nodes. One of an earlier release still forwards to its leader.
+// qiaoLinks returns the links to Qiao's nodes. It includes nodes of earlier releases, which still forward a keep-alive
+// to their leader.
 func (p *pool) qiaoLinks() []*link {
 	p.mu.Lock()
 	defer p.mu.Unlock()

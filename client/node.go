@@ -20,40 +20,44 @@ import (
 )
 
 const (
-	// writeIdle is when a heartbeat is sent; a Seata server closes a connection
-	// on which it reads nothing for 15 s.
+	// writeIdle is the time without a write after which the client sends a heartbeat. A Seata server closes a
+	// connection on which it reads nothing for 15 s.
 	writeIdle = 2 * time.Second
-	// readIdle is when a node that answers not even heartbeats is given up: its machine may have died without closing
-	// the connection. Then there is time left to ask another one.
+	// readIdle is the time without any incoming data, even a heartbeat response, after which the client closes the
+	// connection. The node's machine may have died without closing it. The value leaves a request enough time to try
+	// another node.
 	readIdle = 8 * time.Second
-	// answerIdle is how long a node may answer neither a request nor a heartbeat before the request goes
-	// to another node. The connection stays until readIdle: the node may only be busy.
+	// answerIdle is how long a node may respond to neither a request nor a heartbeat before the request fails over to
+	// another node. The connection stays open until readIdle, because the node may only be busy.
 	answerIdle = 2 * time.Second
 
 	firstDelay = 100 * time.Millisecond
 	maxDelay   = 5 * time.Second
-	// maxUrgentAttempt caps the back-off while requests wait for a node.
+	// maxUrgentAttempt limits the reconnect backoff to that of this attempt number while requests are waiting for a
+	// node.
 	maxUrgentAttempt = 3
 )
 
-// delay returns the back-off before attempt n (from 0), with jitter so that clients do not retry in step.
+// delay returns the exponential backoff before attempt n, counted from 0. Jitter keeps clients from retrying at the
+// same moment.
 func delay(n int) time.Duration {
 	d := backoff.Delay(n, firstDelay, maxDelay)
 	return d/2 + rand.N(d)
 }
 
-// awaitReconnect backs off before connection attempt n. The wait is shorter while requests need a node, but not zero:
-// hundreds of clients must leave a node the time to start.
+// awaitReconnect waits before connection attempt n, and returns false if ctx ends first. The wait is shorter while
+// requests are waiting for a node. It is never zero, because hundreds of reconnecting clients must leave a node time to
+// start.
 func (c *Client) awaitReconnect(ctx context.Context, n int) bool {
 	whole := delay(n)
 	least := min(whole, delay(maxUrgentAttempt))
 	return sleep(ctx, least) && sleepUnless(ctx, whole-least, c.pool.demanded())
 }
 
-// sleep waits for d, or returns false when ctx ends first.
+// sleep waits for d. It returns false if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) bool { return sleepUnless(ctx, d, nil) }
 
-// sleepUnless waits for d or until woken, or returns false when ctx ends first.
+// sleepUnless waits for d, or until it can receive from woken. It returns false if ctx ends first.
 func sleepUnless(ctx context.Context, d time.Duration, woken <-chan struct{}) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -67,8 +71,8 @@ func sleepUnless(ctx context.Context, d time.Duration, woken <-chan struct{}) bo
 	}
 }
 
-// watchNodes keeps a connection to every node that the Resolver names, until ctx
-// ends and all of them are closed.
+// watchNodes polls the Resolver, and keeps a connection to every node that it lists. It returns once ctx has ended and
+// all connections are closed.
 func (c *Client) watchNodes(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -78,7 +82,7 @@ func (c *Client) watchNodes(ctx context.Context) {
 			w.Watch(ctx, func() {
 				select {
 				case changed <- struct{}{}:
-				default: // a question is due already
+				default: // A lookup is already pending.
 				}
 			})
 		})
@@ -108,7 +112,7 @@ func (c *Client) watchNodes(ctx context.Context) {
 	}
 }
 
-// resolve calls the Resolver. Addresses that come with an error are stale.
+// resolve calls the Resolver. It may return stale addresses together with an error.
 func (c *Client) resolve(ctx context.Context) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.ConnectTimeout)
 	defer cancel()
@@ -122,13 +126,13 @@ func (c *Client) resolve(ctx context.Context) ([]string, error) {
 	return addresses, nil
 }
 
-// registry is a server that names the nodes, or has the settings.
+// registry provides the wording of TLS advice for errors of a registry or a configuration centre.
 var registry = certs.Other{
 	Name: "the registry", Encrypt: "set TLS in its Config", Authorities: "the RootCAs of TLS in its Config", Own: "the Certificates of TLS in its Config",
 }
 
-// withRemedy adds to an error of a registry what to do about TLS, or the lack of it. Libraries for registries say no more
-// than that the connection ended.
+// withRemedy adds advice about TLS settings to an error of a registry, if TLS or its absence may be the cause. The
+// client libraries of registries often report only that the connection ended.
 func withRemedy(err error) error {
 	if explained := new(certs.Error); errors.As(err, &explained) {
 		return err
@@ -139,8 +143,11 @@ func withRemedy(err error) error {
 	return err
 }
 
-// updateNodes connects to the nodes that are new in addresses. A node that is no longer listed may be draining, or
-// have lost only the registry: it gets no new transactions, but serves its own until it closes the connection.
+// updateNodes connects to the addresses that are new in the list.
+//
+// It does not disconnect from a node that is no longer listed, because that node may be draining, or may only have lost
+// its connection to the registry. Such a node gets no new transactions, but serves its open transactions until it
+// closes the connection.
 func (c *Client) updateNodes(ctx context.Context, running *sync.WaitGroup, addresses []string) {
 	fresh, gone := c.pool.setListed(addresses)
 	for _, address := range gone {
@@ -151,7 +158,7 @@ func (c *Client) updateNodes(ctx context.Context, running *sync.WaitGroup, addre
 	}
 }
 
-// keepConnected reconnects to a node for as long as pool.shouldConnect holds.
+// keepConnected connects to a node, and reconnects with backoff for as long as pool.shouldConnect returns true.
 func (c *Client) keepConnected(ctx context.Context, address string) {
 	for failures := 0; c.pool.shouldConnect(address); failures++ {
 		used, err := c.session(ctx, address)
@@ -171,7 +178,7 @@ func (c *Client) keepConnected(ctx context.Context, address string) {
 			c.log.Warn("coordinator not reached; trying again", "address", address, "error", err)
 		}
 		if c.cfg.safeguards.Has(FailFast) && !isRefusal(err) {
-			// Requests that fail at once do not wait for a node, so nothing else would shorten the back-off.
+			// Under FailFast, requests fail instead of waiting for a node, so no waiter would shorten the backoff.
 			failures = min(failures, maxUrgentAttempt)
 		}
 		if !c.awaitReconnect(ctx, failures) {
@@ -180,8 +187,8 @@ func (c *Client) keepConnected(ctx context.Context, address string) {
 	}
 }
 
-// session connects to a node, registers, and lets the connection be used until it breaks or ctx ends. used reports
-// whether it came that far.
+// session runs one connection to a node. It connects, registers the application, and keeps the link in the pool until
+// the connection breaks or ctx ends. used is true if the link was added to the pool.
 func (c *Client) session(ctx context.Context, address string) (used bool, err error) {
 	nc, err := c.dial(ctx, address)
 	if err != nil {
@@ -201,7 +208,9 @@ func (c *Client) session(ctx context.Context, address string) (used bool, err er
 	l := &link{conn: conn, address: address, resolved: conn.RemoteAddr().String()}
 	if err := c.handshake(ctx, l); err != nil {
 		if ended := conn.Err(); ended != nil {
-			err = ended // without whether the registration was sent, which changes from attempt to attempt
+			// Use the connection's error, which is stable across attempts. err also says whether the request was sent,
+			// and each change would be logged again.
+			err = ended
 		}
 		return false, fmt.Errorf("register with the coordinator at %s: %w", address, err)
 	}
@@ -210,7 +219,7 @@ func (c *Client) session(ctx context.Context, address string) (used bool, err er
 	case <-conn.Done():
 		err = conn.Err()
 	case <-ctx.Done():
-		flush(conn) // the last answers to phase-two orders
+		flush(conn) // Send the remaining responses to phase-two requests.
 		err = ErrClosed
 	}
 	c.pool.remove(l, fmt.Errorf("%s: %w", address, err))
@@ -234,15 +243,14 @@ func (c *Client) dial(ctx context.Context, address string) (net.Conn, error) {
 	return certs.Dial(ctx, &dialer, c.cfg.TLS, "tcp", address)
 }
 
-// flush gives conn a moment to write what it has been given.
+// flush waits up to a second for conn to write its buffered messages.
 func flush(conn *rpc.Conn) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	_ = conn.Flush(ctx) // what is lost here, the coordinator asks for again
+	_ = conn.Flush(ctx) // If a response is lost, the coordinator repeats its request.
 }
 
-// handshake registers the application and all its resources with the node, and
-// puts the link into use.
+// handshake registers the application and all its resources with the node, and then adds the link to the pool.
 func (c *Client) handshake(ctx context.Context, l *link) error {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.ConnectTimeout)
 	defer cancel()
@@ -269,8 +277,8 @@ func (c *Client) handshake(ctx context.Context, l *link) error {
 	l.can = welcome.Capabilities
 	c.warnOfOlderNode(l)
 	for {
-		// The generation is read before the resources, so that one added between the two is at worst registered
-		// twice.
+		// Read the generation before the list of resources. A resource that is added in between is then registered
+		// twice at worst, and is never missed.
 		l.resources = c.pool.generationNow()
 		if err := c.registerResources(ctx, l, c.resources.IDs()); err != nil {
 			return err
@@ -281,11 +289,12 @@ func (c *Client) handshake(ctx context.Context, l *link) error {
 	}
 }
 
-// registerResources registers resources with the node. An empty list announces the
-// resource manager.
+// registerResources registers the given resources with the node. With an empty list, it registers only the resource
+// manager itself.
 func (c *Client) registerResources(ctx context.Context, l *link, ids []string) error {
 	hello := ext.Hello{Capabilities: ext.Extended | ext.Client.If(l.can.Has(ext.Listed)) | ext.CanKeepAlive.If(c.cfg.TM.RollbackIfGone)}
-	if l.qiao() && !c.describeDatabases(&hello, ids) && len(ids) > 1 { // registrations add up, so send two smaller ones
+	if l.qiao() && !c.describeDatabases(&hello, ids) && len(ids) > 1 {
+		// The descriptions do not fit. Registrations are cumulative, so send two smaller ones.
 		half := len(ids) / 2
 		if err := c.registerResources(ctx, l, ids[:half]); err != nil {
 			return err
@@ -311,8 +320,8 @@ func (c *Client) registerResources(ctx context.Context, l *link, ids []string) e
 	return nil
 }
 
-// reason is what a coordinator says of a refusal. In frames of version 1, one of
-// Seata's has no place for it.
+// reason returns the coordinator's explanation of a refused registration, or a hint if the explanation is empty.
+// Seata's coordinator has no field for it in frames of protocol version 1.
 func reason(message string) string {
 	if message == "" {
 		return "it gave no reason; look into its log"

@@ -11,10 +11,11 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// An outage is a period in which the client is connected to no node. A new client begins in one. An election is no
-// outage, because the remaining nodes of a cluster keep their connections.
+// An outage is a period in which the client is connected to no node. A new client starts in an outage. A leader
+// election is not an outage, because the remaining nodes of a cluster keep their connections.
 const (
-	// failFastAfter is how long an outage lasts before FailFast rejects new work. It covers the restart of a single node.
+	// failFastAfter is how long an outage must last before FailFast rejects new work. It is long enough for a
+	// single-node server to restart.
 	failFastAfter = 5 * time.Second
 	// registerLaterAfter is how long an outage can delay the registration of resources under DoNotWait.
 	registerLaterAfter = time.Second
@@ -27,14 +28,15 @@ var (
 )
 
 // Connected reports whether the client has a working connection to a coordinator node. It does not block, so a
-// readiness probe can call it. It does not tell whether that node's cluster has a leader, or whether its store works.
+// readiness probe can call it. It does not check whether that node's cluster has a leader, or whether its store works.
 func (c *Client) Connected() bool {
 	l, _, _ := c.pool.tryPick(criteria{fits: func(l *link) bool { return !l.leaving && !l.unresponsive() }})
 	return l != nil
 }
 
-// isNewWork reports whether FailFast and OneCoordinator apply to a request. A transaction that has begun must be able to
-// finish, also with requests that do not name it.
+// isNewWork reports whether r begins a transaction or is made outside of any transaction. FailFast and OneCoordinator
+// apply only to such requests, because a transaction that has begun must be able to finish. ctx is checked too, since
+// some requests of a transaction have no XID.
 func (r request) isNewWork(ctx context.Context) bool {
 	return kindOf(r.message) == kindBegin || r.xid == "" && xid.FromContext(ctx) == ""
 }
@@ -73,7 +75,7 @@ func (p *pool) allFailed() bool {
 	return len(p.lastErrors) > 0
 }
 
-// connectErrors explains why no node can take a request.
+// connectErrors returns an error that explains why no node can take a request.
 func (p *pool) connectErrors() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -102,7 +104,7 @@ func (p *pool) withNodeErrors(err error) error {
 		}
 		err = fmt.Errorf("%w; %w", err, problem)
 	}
-	if len(p.links) > 0 || isRefusal(err) { // starting a server would not help
+	if len(p.links) > 0 || isRefusal(err) { // In these cases, starting a server would not help.
 		return err
 	}
 	return fmt.Errorf("%w; start `qiao server`, or check its address with `qiao doctor`", err)

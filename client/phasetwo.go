@@ -14,18 +14,23 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// dispatcher runs phase-two requests, a few at a time for each resource, so that a slow resource delays no other, nor
-// the reader of a connection.
+// dispatcher runs phase-two requests, which are the coordinator's requests to commit or roll back a branch.
+// (Identifiers and log messages call them "orders".) It also runs the coordinator's inquiries, and its requests to
+// delete old undo records.
+//
+// Each resource has its own taskQueue with a concurrency limit. So a slow resource delays neither other resources nor
+// the goroutine that reads the connection.
 type dispatcher struct {
 	resources *rm.Manager
 	log       *slog.Logger
 	limits    limits
 	timeout   time.Duration
 	traces    *tracing.Branches
-	// withdraw tells the coordinator at the other end of a connection that a resource is not here any more.
+	// withdraw notifies the node at the other end of conn that this process no longer serves the resource.
 	withdraw func(conn *rpc.Conn, resource string)
 
-	mu      sync.Mutex
+	mu sync.Mutex
+	// queues maps resource ids to their queues. An idle queue is removed.
 	queues  map[string]*taskQueue
 	slow    slowBranches
 	closing bool
@@ -40,7 +45,8 @@ func newDispatcher(resources *rm.Manager, traces *tracing.Branches, cfg Config) 
 	}
 }
 
-// submit queues a request, to run until ctx ends, which is the same for all requests. It never blocks.
+// submit queues a request from the coordinator, and never blocks. A repeated request is merged with its queued or
+// running original. ctx must be the same for all requests, and cancels them when it ends.
 func (d *dispatcher) submit(ctx context.Context, conn *rpc.Conn, r rpc.Request) {
 	resource, key, ok := subjectOf(r.Message)
 	if !ok {
@@ -51,10 +57,11 @@ func (d *dispatcher) submit(ctx context.Context, conn *rpc.Conn, r rpc.Request) 
 	defer d.mu.Unlock()
 	if q, ok := ext.ParseInquiry(r.Message); ok {
 		if d.closing || d.hasTask(q) {
-			_ = conn.Reply(r, ext.Report{Busy: true}.Answer(r.Message), nil) // no answer is no confirmation either
+			// If this is lost, the coordinator confirms nothing either.
+			_ = conn.Reply(r, ext.Report{Busy: true}.Answer(r.Message), nil)
 			return
 		}
-		key = taskKey{} // it concerns no branch
+		key = taskKey{} // An inquiry is not about a single branch.
 	}
 	l := d.queues[resource]
 	if l == nil {
@@ -78,7 +85,8 @@ func (d *dispatcher) submit(ctx context.Context, conn *rpc.Conn, r rpc.Request) 
 	d.schedule(ctx, l)
 }
 
-// hasTask reports whether a request that the inquiry is about is queued or running. The caller holds mu.
+// hasTask reports whether a commit or rollback for the inquiry's transaction and resource is queued or running. The
+// caller holds mu.
 func (d *dispatcher) hasTask(q ext.Inquiry) bool {
 	if l := d.queues[q.Resource]; l != nil {
 		for key := range l.accepted {
@@ -90,7 +98,9 @@ func (d *dispatcher) hasTask(q ext.Inquiry) bool {
 	return false
 }
 
-// refuse makes the coordinator send a request to another process now, and not only when this one has drained.
+// refuse rejects a phase-two request during shutdown with a retryable failure, and withdraws the resource. The
+// coordinator can then send the request to another process immediately, instead of waiting until this process has
+// disconnected.
 func (d *dispatcher) refuse(conn *rpc.Conn, r rpc.Request, resource string) {
 	o, _ := branchOf(r.Message)
 	outcome := protocol.BranchOutcome{TxResult: protocol.Failure(protocol.ExceptionUnknown, "this process is shutting down"), XID: o.XID, BranchID: o.BranchID}
@@ -106,10 +116,11 @@ func (d *dispatcher) refuse(conn *rpc.Conn, r rpc.Request, resource string) {
 		return
 	}
 	d.withdraw(conn, resource)
-	_ = conn.Reply(r, answer, nil) // without an answer the order is given again
+	_ = conn.Reply(r, answer, nil) // Without a response, the coordinator repeats the request.
 }
 
-// subjectOf returns the resource that a request is for; key is zero for one that is not about a branch.
+// subjectOf returns the resource and the task key of a request from the coordinator. key is zero if the request is not
+// about a branch. ok is false if the dispatcher does not handle m's type.
 func subjectOf(m protocol.Message) (resource string, key taskKey, ok bool) {
 	if o, ok := branchOf(m); ok {
 		return o.ResourceID, taskKey{m.TypeCode(), o.XID, o.BranchID}, true
@@ -120,7 +131,7 @@ func subjectOf(m protocol.Message) (resource string, key taskKey, ok bool) {
 	return "", taskKey{}, false
 }
 
-// branchOf returns the branch that a request names.
+// branchOf returns the branch of a commit or rollback request. ok is false for other messages.
 func branchOf(m protocol.Message) (o protocol.BranchOrder, ok bool) {
 	switch m := m.(type) {
 	case *protocol.BranchCommit:
@@ -131,11 +142,12 @@ func branchOf(m protocol.Message) (o protocol.BranchOrder, ok bool) {
 	return o, false
 }
 
-// schedule starts the tasks that may run, and drops a queue that is idle. The caller holds mu.
+// schedule starts as many queued tasks as the limits allow, and removes the queue if it is idle. The caller holds mu.
 func (d *dispatcher) schedule(ctx context.Context, l *taskQueue) {
 	for o := l.start(); o != nil; o = l.start() {
 		if o.conn.Err() != nil {
-			// The coordinator sends it again, unless an operator has stopped the retries and does the work by hand.
+			// Drop a request whose connection is closed. The coordinator sends it again, unless an operator has stopped
+			// the retries to do the work by hand.
 			l.finish(o)
 			continue
 		}
@@ -147,28 +159,30 @@ func (d *dispatcher) schedule(ctx context.Context, l *taskQueue) {
 	}
 }
 
-// makeRoom lets another task start beside one that has become slow.
+// makeRoom is called when a task has run for slowAfter. It stops counting the task towards limits.prompt, so that
+// another task can start.
 func (d *dispatcher) makeRoom(ctx context.Context, l *taskQueue, o *task) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if o.prompt { // else it has just ended
+	if o.prompt { // This is false if the task has just ended or was parked.
 		l.demote(o)
 		d.schedule(ctx, l)
 	}
 }
 
-// park lets another task start in place of one that only waits.
+// park stops counting a task towards any limit, so that another task can start. A resource triggers it when the task
+// has nothing left to do but wait.
 func (d *dispatcher) park(ctx context.Context, l *taskQueue, o *task) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !o.parked { // else it may have ended
+	if !o.parked { // A task that has ended also counts as parked.
 		l.park(o)
 		d.schedule(ctx, l)
 	}
 }
 
-// run executes a task and responds on the connection that delivered it last. If that is gone, the coordinator retries
-// over another.
+// run executes a task, and sends the response on the connection that most recently delivered the request. If that
+// connection is closed, the coordinator retries over another connection.
 func (d *dispatcher) run(ctx context.Context, l *taskQueue, o *task, message protocol.Message) {
 	defer d.running.Done()
 	call, cancel := context.WithTimeout(ctx, d.timeout)
@@ -186,7 +200,8 @@ func (d *dispatcher) run(ctx context.Context, l *taskQueue, o *task, message pro
 	if answer == nil || request.OneWay {
 		return
 	}
-	if branch, ok := branchOf(message); ok && o.key != (taskKey{}) { // before the answer, so that another process gets the order next time
+	if branch, ok := branchOf(message); ok && o.key != (taskKey{}) {
+		// If the resource has been closed, withdraw it before responding, so that the retry goes to another process.
 		d.resources.Left(branch, func() { d.withdraw(conn, branch.ResourceID) })
 	}
 	if err := conn.Reply(request, answer, nil); err != nil {
@@ -195,7 +210,7 @@ func (d *dispatcher) run(ctx context.Context, l *taskQueue, o *task, message pro
 	}
 }
 
-// execute handles a request, in the trace that its branch belongs to.
+// execute passes a request to its resource. A commit or rollback runs in a span of the branch's trace.
 func (d *dispatcher) execute(ctx context.Context, message protocol.Message, branch taskKey) protocol.Message {
 	name := map[protocol.TypeCode]string{protocol.TypeBranchCommit: "qiao branch commit", protocol.TypeBranchRollback: "qiao branch rollback"}[branch.kind]
 	if name == "" {
@@ -208,13 +223,13 @@ func (d *dispatcher) execute(ctx context.Context, message protocol.Message, bran
 	return answer
 }
 
-// drain stops accepting requests and waits for the running and queued ones, until ctx ends.
+// drain stops accepting requests, and waits until the running and queued requests have finished or ctx ends.
 func (d *dispatcher) drain(ctx context.Context) error {
 	d.mu.Lock()
 	d.closing = true
 	d.mu.Unlock()
 	done := make(chan struct{})
-	go func() { // ends with the last order
+	go func() { // This goroutine ends when the last task does.
 		d.running.Wait()
 		close(done)
 	}()

@@ -16,7 +16,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// ErrClosed means that the Client is closed. Requests fail with an error that wraps it and is an Unavailable.
+// ErrClosed means that the Client is closed. Requests on a closed Client fail with an Unavailable error that wraps
+// ErrClosed.
 var ErrClosed = errors.New("the client is closed")
 
 var (
@@ -24,32 +25,33 @@ var (
 	errToken   = errors.New("there is no token")
 )
 
-// link is a connection on which the application is registered.
+// link is a connection to one coordinator node, on which the application has registered.
 type link struct {
 	conn *rpc.Conn
-	// address is as the Resolver gave it, resolved is the peer's host:port as a
-	// number. XIDs have one or the other.
+	// address is the node's address as the Resolver returned it, and resolved is the peer's IP address and port. An XID
+	// may contain either.
 	address, resolved string
-	// advertised is the address in the XID of the first transaction that the node has begun for this client, or nil.
-	// Behind a load balancer it differs from both of the above.
+	// advertised is the address in the XID of the first transaction that the node began for this client, or nil before
+	// that. Behind a load balancer, it differs from both address and resolved.
 	advertised atomic.Pointer[string]
-	// can is what the node supports.
+	// can holds the capabilities that the node listed at registration.
 	can ext.Capabilities
-	// resources is the generation of resources that the node has confirmed. Guarded by the pool's mutex.
+	// resources is the latest pool.generation that the node has confirmed. It is guarded by the pool's mutex.
 	resources int
-	// leaving: the node begins no transactions any more. Guarded by the pool's mutex.
+	// leaving is true if the node is shutting down, and accepts no new transactions. It is guarded by the pool's mutex.
 	leaving  bool
 	throttle throttle
-	// independent lists the nodes of other coordinators, as of the last comparison. uncompared is true while the node has
-	// not been compared with those that were connected before it. Both are guarded by the pool's mutex.
+	// independent lists the nodes that belonged to other coordinators at the last comparison (see independent.go).
+	// uncompared is true until the node has been compared with the nodes that connected before it. Both are guarded by
+	// the pool's mutex.
 	independent []*link
 	uncompared  bool
 }
 
-// qiao reports whether the node is Qiao's.
+// qiao reports whether the node runs Qiao, and so understands its protocol extensions.
 func (l *link) qiao() bool { return l.can.Has(ext.Extended) }
 
-// noteAdvertised learns the node's advertised address from its response to a begin.
+// noteAdvertised sets l.advertised if response is the node's first successful response to a begin request.
 func (l *link) noteAdvertised(response protocol.Message) {
 	begun, ok := response.(*protocol.GlobalBeginResult)
 	if ok && begun.XID != "" && l.advertised.Load() == nil {
@@ -57,7 +59,7 @@ func (l *link) noteAdvertised(response protocol.Message) {
 	}
 }
 
-// isKnownAs reports whether an XID's address names the link's node.
+// isKnownAs reports whether address, which comes from an XID, refers to the link's node.
 func (l *link) isKnownAs(address string) bool {
 	advertised := l.advertised.Load()
 	return address == l.address || address == l.resolved || advertised != nil && address == *advertised
@@ -72,8 +74,8 @@ func (l *link) alive() bool {
 	}
 }
 
-// unresponsive reports whether the node owes a response and shows no sign of life. It is false for Java's nodes,
-// which cannot deduplicate a request that fails over.
+// unresponsive reports whether a request is outstanding and the node has sent nothing for answerIdle. It is always
+// false for Java's nodes, because they cannot deduplicate a request that fails over.
 func (l *link) unresponsive() bool {
 	select {
 	case <-l.conn.Silent():
@@ -83,31 +85,39 @@ func (l *link) unresponsive() bool {
 	}
 }
 
-// pool holds the links and lets callers wait for one.
+// pool holds the client's links to the coordinator nodes, at most one for each address. The goroutines in node.go add
+// and remove links as connections come and go. A request calls pick to select a link, and waits there if none is
+// suitable.
 type pool struct {
-	// released has the attempts of requests that have ended.
+	// released holds *attempts values of finished requests, for reuse.
 	released sync.Pool
 
 	mu    sync.Mutex
 	links []*link
-	// generation counts the resources registered so far.
+	// generation is incremented for each resource that is registered. Comparing it with link.resources shows whether a
+	// connecting node has missed a resource.
 	generation int
-	// changed is closed and replaced when a waiter should look again.
+	// changed is closed and replaced to wake the callers that wait for the pool's state to change.
 	changed chan struct{}
 	closed  bool
-	// waiting is how many callers wait for a link. While there are any, demand is closed.
+	// waiting counts the callers that are blocked in pick. demand is closed while waiting is positive, which shortens
+	// the reconnect backoff.
 	waiting int
 	demand  chan struct{}
-	// listed are the addresses that the Resolver returned last; managed are those that a goroutine keeps connected.
+	// listed is the set of addresses that the Resolver returned last. managed is the set of addresses for which
+	// Client.keepConnected is running.
 	listed, managed map[string]bool
-	// listedSince has, for each listed address, the number of the list in which it appeared. lists counts the lists.
+	// listedSince records the order in which addresses were listed. lists counts the Resolver's results, and
+	// listedSince maps each listed address to the value of lists when the address was added.
 	listedSince map[string]int
 	lists       int
-	// settled is true once the first nodes have been compared, or that has taken too long.
+	// settled is true once the first comparison of the nodes has finished, timed out or been skipped. See
+	// firstComparisonWait.
 	settled bool
-	// lastErrors says why each unconnected address is so, for error messages.
+	// lastErrors holds the latest error of each address that is not connected. The key "" holds the Resolver's error.
 	lastErrors map[string]error
-	// lastDisconnect is when a link was last removed, or the pool was created. Without links, the outage began then.
+	// lastDisconnect is when a link was last removed, or else when the pool was created. If there are no links, it is
+	// the start of the outage.
 	lastDisconnect time.Time
 }
 
@@ -124,8 +134,8 @@ func (p *pool) broadcast() {
 	p.changed = make(chan struct{})
 }
 
-// setListed records the current addresses. It returns the unmanaged ones, which the caller must now connect, and
-// those that have left.
+// setListed records the Resolver's latest addresses. fresh lists the addresses that were not managed yet, and the
+// caller must start connecting to them. gone lists the addresses that are no longer listed.
 func (p *pool) setListed(addresses []string) (fresh, gone []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -152,8 +162,9 @@ func (p *pool) setListed(addresses []string) (fresh, gone []string) {
 	return fresh, gone
 }
 
-// shouldConnect reports whether address is listed, or no listed node is reachable: the list may be stale. Otherwise
-// the address stops being managed.
+// shouldConnect reports whether the client should keep connecting to address. That is the case if the address is
+// listed. It is also the case while no listed node is connected, because the list may be stale. If shouldConnect
+// returns false, the address is no longer managed.
 func (p *pool) shouldConnect(address string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -172,8 +183,8 @@ func (p *pool) knowsNone() bool {
 	return len(p.listed) == 0
 }
 
-// add puts l into use. It returns false when resources were registered that the node does not know yet: register them
-// and add again.
+// add makes l available to requests. It returns false, without adding l, if a resource was added since the link's
+// registration began. The caller must then register the resources again, and retry.
 func (p *pool) add(l *link) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -194,7 +205,7 @@ func (p *pool) isQiao(conn *rpc.Conn) bool {
 	return slices.ContainsFunc(p.links, func(l *link) bool { return l.conn == conn && l.qiao() })
 }
 
-// remove takes l out of use; err says why its address is not connected.
+// remove removes l from the pool, and records err as the reason why its address is not connected.
 func (p *pool) remove(l *link, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -204,8 +215,8 @@ func (p *pool) remove(l *link, err error) {
 	p.broadcast()
 }
 
-// failed notes why address could not be connected; nil forgets the address. It reports whether the reason has
-// changed.
+// failed records why the connection to address failed, and reports whether the error differs from the previous error.
+// Callers use that to avoid logging the same error repeatedly. A nil err clears the record.
 func (p *pool) failed(address string, err error) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -228,15 +239,15 @@ func (p *pool) close() {
 	p.broadcast()
 }
 
-// generationNow returns the generation of resources so far.
+// generationNow returns the current value of p.generation.
 func (p *pool) generationNow() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.generation
 }
 
-// nextGeneration starts a new one and returns it with the links that do not
-// know its resource.
+// nextGeneration increments the generation for a new resource. It returns the new generation, and the current links,
+// with which the caller must register the resource.
 func (p *pool) nextGeneration() (int, []*link) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -244,8 +255,8 @@ func (p *pool) nextGeneration() (int, []*link) {
 	return p.generation, slices.Clone(p.links)
 }
 
-// markRegistered records that l's node has the resource of that generation. Registrations complete in any order, so
-// this says nothing about earlier ones.
+// markRegistered records that l's node has confirmed the resource with the given generation. Registrations may complete
+// in any order, so the node may not have confirmed earlier resources yet.
 func (p *pool) markRegistered(l *link, generation int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -253,27 +264,32 @@ func (p *pool) markRegistered(l *link, generation int) {
 	p.broadcast()
 }
 
-// criteria select the link for a request.
+// criteria describes which link pool.pick selects for a request, and when pick stops waiting.
 type criteria struct {
-	// address is that of the node to use if it is connected, or "".
+	// address, if not empty, is the preferred node.
 	address string
-	// avoid is a link to use only if there is no other.
+	// avoid is used only if no other link is suitable.
 	avoid *link
-	// first: the caller waits for the first node of all, and need not when all refuse the client.
+	// first is set by Open, which waits for the client's first connection. It makes pick fail without waiting if all
+	// listed nodes refuse the client.
 	first bool
 	// maxOutage, if not zero, ends the wait once no node has been connected for that long.
 	maxOutage time.Duration
 	// singleAttempt ends the wait before maxOutage if an attempt to connect has failed for every node.
 	singleAttempt bool
-	// oneCoordinator fails if the listed nodes belong to independent coordinators, and none was listed first.
+	// oneCoordinator applies the safeguard OneCoordinator. If the listed nodes belong to independent coordinators, pick
+	// uses the coordinator that was listed first, and fails if they were listed at the same time.
 	oneCoordinator bool
-	// fits, when set, must hold; prefer outranks all other preferences. Both are called with the pool's mutex held.
+	// fits, if not nil, excludes the links for which it returns false. prefer, if not nil, selects links that rank
+	// above all others. Both are called with the pool's mutex held.
 	fits, prefer func(l *link) bool
 }
 
-// pick waits until a link fits and returns one: of the chosen address if possible, else of any node that is listed,
-// else of one that has left the list and still serves. (Round robin would fall into step with callers that begin and
-// commit in turn, and send every begin to one node.)
+// pick waits until a link meets the criteria, and returns it. It prefers the node at c.address, then any listed node,
+// and then a node that is no longer listed but still connected.
+//
+// Ties are broken at random. Round robin would not work: with two nodes and a caller that alternates between begin and
+// commit, every begin would go to the same node.
 func (p *pool) pick(ctx context.Context, c criteria) (*link, error) {
 	l, changed, err := p.tryPick(c)
 	if l != nil || err != nil {
@@ -294,7 +310,7 @@ func (p *pool) pick(ctx context.Context, c criteria) (*link, error) {
 	}
 }
 
-// addWaiter counts a caller that starts or stops waiting.
+// addWaiter adds 1 or -1 to the number of callers that wait for a link, and updates p.demand.
 func (p *pool) addWaiter(more int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -315,14 +331,15 @@ func (p *pool) demanded() <-chan struct{} {
 	return p.demand
 }
 
-// markLeaving notes that the node of l begins no transactions any more.
+// markLeaving records that l's node accepts no new transactions.
 func (p *pool) markLeaving(l *link) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	l.leaving = true
 }
 
-// tryPick is pick without waiting. If it returns neither link nor error, try again when changed is closed.
+// tryPick is like pick, but does not wait. If it returns neither a link nor an error, the caller can try again once
+// changed is closed.
 func (p *pool) tryPick(c criteria) (found *link, changed <-chan struct{}, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -370,14 +387,16 @@ func (p *pool) allRefuse() bool {
 	return len(p.listed) > 0
 }
 
-// isRefusal reports whether a node does not admit the client or its resources, or the client has no token or does not trust the node:
-// only a change of their settings or certificates ends that.
+// isRefusal reports whether err is a connection failure that retrying cannot fix: the node rejects the client or its
+// resources, the client has no token, or the client does not trust the node. Such a failure needs a change of settings
+// or certificates.
 func isRefusal(err error) bool {
 	var insecure *certs.Error
 	return errors.Is(err, errRefused) || errors.Is(err, errToken) || errors.As(err, &insecure)
 }
 
-// rank is how well a usable link meets the criteria. The mutex must be held.
+// rank returns a score for how well a usable link matches the preferences in c. Higher is better. The mutex must be
+// held.
 func (p *pool) rank(l *link, c criteria) int {
 	if c.prefer != nil && c.prefer(l) {
 		c.prefer = nil
@@ -394,8 +413,8 @@ func (p *pool) rank(l *link, c criteria) int {
 	return 1
 }
 
-// hasAlternative reports whether a request can fail over from l to another node. changed is closed when to check
-// again.
+// hasAlternative reports whether a request can fail over from l to another node. changed is closed when the result may
+// have changed.
 func (p *pool) hasAlternative(l *link) (ok bool, changed <-chan struct{}) {
 	other, changed, _ := p.tryPick(criteria{fits: func(o *link) bool { return o != l && o.qiao() && !o.leaving && !o.unresponsive() }})
 	return other != nil, changed
@@ -408,7 +427,7 @@ func (p *pool) several() bool {
 	return len(p.links) > 1
 }
 
-// ended says why ctx ended.
+// ended returns an error that describes why ctx has ended, including its cause. It returns nil if ctx has not ended.
 func ended(ctx context.Context) error {
 	err := ctx.Err()
 	if err == nil {
@@ -417,5 +436,5 @@ func ended(ctx context.Context) error {
 	if cause := context.Cause(ctx); cause != err {
 		return fmt.Errorf("%w: %w", err, cause)
 	}
-	return fmt.Errorf("the caller's context has ended: %w", err) // the coordinators may be well
+	return fmt.Errorf("the caller's context has ended: %w", err) // Name the caller, because the coordinator may be healthy.
 }

@@ -13,67 +13,85 @@ import (
 // reports whether a value includes any of the others.
 type Safeguard = preset.Safeguard
 
-// The safeguards. Preset 1 has all but CommittedReads, FailFast, OneCoordinator, KeptUndoRecords, SettledSagas,
-// HandledErrors and TimelyConflicts, and preset 2 has all but LockedReads.
+// These are the safeguards. Preset 1 includes all of them except CommittedReads, FailFast, OneCoordinator,
+// KeptUndoRecords, SettledSagas, HandledErrors and TimelyConflicts. Preset 2 includes all of them except LockedReads.
 const (
-	// CheckedCommits sets tm.Config.Checked. Seata's coordinator cannot serve it.
+	// CheckedCommits sets tm.Config.Checked, so a transaction commits only if its branches match the work that its
+	// initiator knows of. Seata's coordinator does not support it.
 	CheckedCommits = preset.CheckedCommits
-	// FinishedCalls fails a function or handler that returns while a unary call of its own still runs, unless it has
-	// cancelled that call. It also fails a handler that sets a status of 500 or more after its reply has begun, holds
-	// replies over HTTP/1.0 back until their handlers return, and sets tm.Config.RollbackOnFailedCall.
-	// tm.Config.IgnoreRunningCalls turns it off.
+	// FinishedCalls fails a transaction's function or a handler that returns while one of its unary calls is still
+	// running and has not been cancelled. It also has these effects:
+	//   - It fails a handler that sets a status of 500 or more after its reply has begun.
+	//   - It buffers replies over HTTP/1.0 until their handlers return.
+	//   - It sets tm.Config.RollbackOnFailedCall.
+	//
+	// tm.Config.IgnoreRunningCalls turns this safeguard off.
 	FinishedCalls = preset.FinishedCalls
-	// SuccessfulCalls extends CheckedCommits to services that know no receipts, such as Java's. A transaction rolls back
-	// if one has written for a call that failed, or has given up a call for which a Go service has written. After a
-	// success without a receipt, the initiator's next call waits for a request to the coordinator.
+	// SuccessfulCalls extends CheckedCommits to services that do not support receipts (the lists of work that replies
+	// carry), for example Java services. A transaction rolls back in two further cases:
+	//   - A service without receipts has written data for a call that failed.
+	//   - A service without receipts has given up on a call for which a Go service has written data.
+	//
+	// The cost is an extra request to the coordinator: after a call succeeds without a receipt, the initiator's next
+	// call waits for that request.
 	SuccessfulCalls = preset.SuccessfulCalls
-	// FreshReplies fails a retry of tm.Options.Retries in which a call seems to have got the stored reply of an attempt
-	// that was rolled back.
+	// FreshReplies applies to the retries of tm.Options.Retries. It fails a retry if one of its calls seems to have
+	// received a cached reply from an earlier attempt, whose work was rolled back.
 	FreshReplies = preset.FreshReplies
-	// LastingTasks lets a function of tm.Go outlast the cancellation of the context that it was started with, as by a
-	// deferred cancel. Its context still ends at that context's deadline, and when the transaction or the handler fails.
+	// LastingTasks lets a function started with tm.Go continue when the context passed to tm.Go is cancelled, for
+	// example by a deferred cancel. The function's context still ends at the original deadline, and when the
+	// transaction or the handler fails.
 	LastingTasks = preset.LastingTasks
 	// PreparedBranches rolls a transaction back if a Seata client has reported one of its XA branches as failed.
 	PreparedBranches = preset.PreparedBranches
-	// LiveInitiators sets tm.Config.RollbackIfGone.
+	// LiveInitiators sets tm.Config.RollbackIfGone, so the coordinator rolls a transaction back soon after the process
+	// that began it has died.
 	LiveInitiators = preset.LiveInitiators
-	// StrictWrites makes datasource.StrictRefuse the default of data sources.
+	// StrictWrites makes datasource.StrictRefuse the default of data sources, so they refuse unintended writes outside
+	// of global transactions.
 	StrictWrites = preset.StrictWrites
-	// LockedReads makes queries under AT lock their rows, as datasource.LockReads does. A query that cannot lock them
-	// runs all the same, with a warning.
+	// LockedReads makes queries under AT lock their rows, as datasource.LockReads does. A query that cannot lock its
+	// rows still runs, with a warning.
 	LockedReads = preset.LockedReads
 	// CommittedReads makes a query under AT wait for the transactions that have changed its rows, without locking the rows.
 	// If the transaction later overwrites a value that has changed since the query, that write fails with
 	// tm.ErrLockConflict. It needs a coordinator on the embedded log, and acts as LockedReads with any other.
 	CommittedReads = preset.CommittedReads
-	// DecidedAnswers fails an AT statement with tm.ErrLockConflict if it would otherwise answer from a row whose holder
-	// may still roll back.
+	// DecidedAnswers fails an AT statement with tm.ErrLockConflict if its result would otherwise depend on a row that
+	// is locked by a transaction that may still roll back.
 	DecidedAnswers = preset.DecidedAnswers
 	// FailFast fails a new transaction, or a lock check outside of one, with tm.ErrUnavailable as soon as no node has been
 	// connected for five seconds. Without it, they wait for Config.TMTimeout and Config.RMTimeout.
 	FailFast = preset.FailFast
-	// OneCoordinator fails Open, new transactions and lock checks outside of them with tm.ErrUnavailable while the listed
-	// nodes belong to independent coordinators, which share no row locks. If one was listed first, the client keeps to
-	// that one instead. Open transactions and phase two continue.
+	// OneCoordinator protects against a list of nodes that belong to independent coordinators, which share no row
+	// locks. While the list is like that, Open, new transactions, and lock checks outside of transactions fail with
+	// tm.ErrUnavailable. If one coordinator was listed before the others, the client keeps using that coordinator
+	// instead of failing. Open transactions and phase two are not affected.
 	OneCoordinator = preset.OneCoordinator
-	// KeptUndoRecords keeps an undo record that phase two has not deleted for 90 days longer than the coordinator's
-	// undo.save-days. It may be needed to undo a transaction that the coordinator's store has lost.
+	// KeptUndoRecords delays the cleanup of undo records that phase two has not deleted. They are kept 90 days longer
+	// than the coordinator's undo.save-days, because they may be needed to undo a transaction that the coordinator's
+	// store has lost.
 	KeptUndoRecords = preset.KeptUndoRecords
-	// SettledSagas applies to saga engines that have this client as their coordinator. When a saga succeeds, they undo its
-	// steps whose outcome is unknown, and retry that until it succeeds. They also refuse a wait that is not shorter than its
-	// saga's time-out, and log the result of a step together with the start of the next one. An engine without a coordinator selects the same with saga.Config.Preset.
+	// SettledSagas applies to saga engines that use this client as their coordinator. It changes them in three ways:
+	//   - When a saga succeeds, the engine compensates the steps whose outcome is unknown, and retries until that
+	//     succeeds.
+	//   - The engine refuses a wait that is not shorter than the saga's timeout.
+	//   - The engine logs the result of a step together with the start of the next step.
+	//
+	// For an engine without a coordinator, saga.Config.Preset selects the same behaviour.
 	SettledSagas = preset.SettledSagas
 	// HandledErrors rolls a transaction back with tm.ErrHiddenError if a Java handler threw an exception, its reply has a
 	// success status, and the transaction's function still asks to commit. Calls under tm.AcceptErrors are exempt.
 	// The Java service needs Qiao's starter. Only the initiator's setting counts.
 	HandledErrors = preset.HandledErrors
-	// TimelyConflicts applies to a Dubbo provider that is called without a transaction, and begins its own. Its waits for
-	// row locks end with tm.ErrLockConflict shortly before the consumer's time-out, because Dubbo would repeat the call
-	// then, and both transactions could commit. A provider that joins its consumer's transaction always does that.
+	// TimelyConflicts applies to a Dubbo provider that is called without a transaction, and begins a transaction
+	// itself. The provider's waits for row locks end with tm.ErrLockConflict shortly before the consumer's timeout.
+	// Otherwise Dubbo would repeat the call at the timeout, and both transactions could commit. A provider that joins
+	// its consumer's transaction always behaves this way.
 	TimelyConflicts = preset.TimelyConflicts
 )
 
-// withPreset resolves Preset and Without, and applies what the transaction manager has settings for.
+// withPreset computes the active safeguards from Preset and Without, and turns on the corresponding settings in cfg.TM.
 func (cfg Config) withPreset() (Config, error) {
 	all, err := preset.Numbered(cfg.Preset)
 	if err != nil {
@@ -107,7 +125,7 @@ func (t transactions) Safeguards() Safeguard { return t.c.cfg.safeguards }
 // Safeguards implements preset.Provider.
 func (b branches) Safeguards() Safeguard { return b.c.cfg.safeguards }
 
-// warnOfOlderNode says once what a node cannot do for the preset.
+// warnOfOlderNode logs a warning, once for each Client, if l's node is too old to enforce the client's safeguards.
 func (c *Client) warnOfOlderNode(l *link) {
 	if !c.cfg.safeguards.Has(CheckedCommits|PreparedBranches) || l.can.Has(ext.CanRevoke) {
 		return

@@ -9,17 +9,18 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// This file has the requests of the safeguard CommittedReads. They fail with errors.ErrUnsupported where the coordinator
-// does not track reads.
+// This file contains the requests that implement the safeguard CommittedReads. They fail with errors.ErrUnsupported if
+// the coordinator does not track reads.
 
-// TracksReads reports whether the coordinator serves CheckRead.
+// TracksReads reports whether the coordinator supports CheckRead.
 func (b branches) TracksReads(ctx context.Context) (bool, error) {
 	return b.supports(ctx, &b.c.readTracking, "ask whether reads are tracked", ext.OpCheckRead, ext.CanTrackReads)
 }
 
-// CheckRead sends an ext.CheckRead. A row with an undecided change is a *rm.LockConflict, beside the rest of the answer.
+// CheckRead asks the coordinator whether a query has read only committed values (see ext.CheckRead). If a row has a
+// change whose transaction is not yet decided, it returns a *rm.LockConflict together with the other results.
 func (b branches) CheckRead(ctx context.Context, x, resourceID, lockKey string, q ext.CheckDecided, read ext.CheckRead) (ext.Decided, ext.ReadChecked, error) {
-	data, _ := json.Marshal(read) // texts and numbers cannot fail
+	data, _ := json.Marshal(read) // Encoding strings and numbers cannot fail.
 	head := q.Head()
 	maps.Copy(head, read.Head())
 	answer, result, err := b.queryConfirmed(ctx, "check a read", request{
@@ -32,9 +33,10 @@ func (b branches) CheckRead(ctx context.Context, x, resourceID, lockKey string, 
 	return ext.ParseDecided(answer.Head), ext.ParseReadChecked(answer.Head), err
 }
 
-// CheckWrites sends an ext.CheckWrites, and returns the write that the coordinator refuses, if any.
+// CheckWrites asks the coordinator whether a branch overwrites a value that has changed since its transaction read it
+// (see ext.CheckWrites). It returns the refused write, or nil if there is none.
 func (b branches) CheckWrites(ctx context.Context, x, resourceID string, writes ext.CheckWrites) (*ext.StaleWrite, error) {
-	data, _ := json.Marshal(writes) // texts and numbers cannot fail
+	data, _ := json.Marshal(writes) // Encoding strings and numbers cannot fail.
 	answer, result, err := b.queryConfirmed(ctx, "check writes against reads", request{
 		message: &protocol.GlobalLockQuery{XID: x, Type: protocol.TypeAT, ResourceID: resourceID, ApplicationData: string(data)},
 		xid:     x, needs: ext.CanTrackReads, head: writes.Head(),

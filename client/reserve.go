@@ -13,11 +13,13 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// maxReservationWait caps the wait of one request, below the time that a node waits for a request that it forwards.
+// maxReservationWait limits how long one reservation request waits at the coordinator. It must be shorter than a node's
+// timeout for forwarded requests. ReserveLocks splits a longer wait into several requests.
 const maxReservationWait = 25 * time.Second
 
-// Reservations reports whether a connected node supports reservations, and whether its registrations bypass them.
-// Package datasource asks before it spends a query on finding keys.
+// Reservations reports whether a connected node supports reservations, which are places in the coordinator's queue for
+// row locks. bypassed is true if branch registrations on that node ignore the queue, as they do on a shared store.
+// Package datasource calls Reservations before it spends a query on finding the keys to reserve.
 func (b branches) Reservations() (supported, bypassed bool) {
 	l, _, _ := b.c.pool.tryPick(criteria{fits: func(l *link) bool { return l.can.Has(ext.CanReserve) }})
 	return l != nil, l != nil && l.can.Has(ext.ReserveFirst)
@@ -50,7 +52,8 @@ func (b branches) ReserveLocks(ctx context.Context, r rm.Reservation) error {
 		if err != nil || result.Lockable {
 			return err
 		}
-		// An older leader behind this node has waited as for a lock query, and names no row.
+		// If this node forwards to an older leader, that leader treats the request as a lock query and names no row.
+		// Name the requested rows instead.
 		result.Message = cmp.Or(ext.ParseConflict(answer.Head).Message, rowsText(r.ResourceID, r.LockKey))
 		conflict := lockConflict(answer.Response, result.TxResult)
 		if left -= question.keptFor; left == 0 || conflict.FailFast || time.Since(asked) < question.keptFor-time.Second {
@@ -59,7 +62,8 @@ func (b branches) ReserveLocks(ctx context.Context, r rm.Reservation) error {
 	}
 }
 
-// ReleaseLocks implements rm.LockReserver. Without a connection there is nothing left to release.
+// ReleaseLocks implements rm.LockReserver. It does not wait for a connection, because a lost connection leaves no
+// reservation to release.
 func (b branches) ReleaseLocks(_ context.Context, r rm.Reservation) {
 	message := &protocol.GlobalLockQuery{XID: r.XID, Type: protocol.TypeAT, ResourceID: r.ResourceID}
 	l, _, _ := b.c.pool.tryPick(request{message: message, xid: r.XID, needs: ext.CanReserve}.choose(nil, retryAny))
@@ -69,7 +73,9 @@ func (b branches) ReleaseLocks(_ context.Context, r rm.Reservation) {
 	}
 }
 
-// nameLock rewords the error of a request that was waiting for rows at a responsive node when ctx ended.
+// nameLock improves the error of a request that was waiting for row locks at a responsive node when ctx ended. The
+// coordinator was not unavailable in that case, so nameLock returns a lock conflict that names the rows. Other errors
+// are returned unchanged.
 func (b branches) nameLock(ctx context.Context, r request, err error) error {
 	var unavailable *rm.Unavailable
 	if ctx.Err() == nil || r.wait.N == 0 || !errors.As(err, &unavailable) || unavailable.SafeToRetry {
@@ -90,7 +96,8 @@ func (b branches) nameLock(ctx context.Context, r request, err error) error {
 	return err
 }
 
-// inDoubtError also matches the *rm.Unavailable by which callers know that the branch may yet be registered.
+// inDoubtError is the error of nameLock for a branch registration. Besides the lock conflict, it matches the original
+// *rm.Unavailable, from which callers learn that the branch may still get registered.
 type inDoubtError struct {
 	error
 	doubt *rm.Unavailable

@@ -14,11 +14,13 @@ import (
 type requestKind int
 
 const (
-	kindIdempotent requestKind = iota // or a duplicate is harmless, as an AT branch whose local transaction fails
+	// kindIdempotent is a request whose duplicate is harmless. This includes the registration of an AT branch, because
+	// a branch without a local commit has no effect.
+	kindIdempotent requestKind = iota
 	kindBegin
 	kindCommit
 	kindRollback
-	kindRegister // a branch that must not be there twice
+	kindRegister // the registration of a branch that must not be duplicated
 )
 
 func kindOf(m protocol.Message) requestKind {
@@ -37,8 +39,9 @@ func kindOf(m protocol.Message) requestKind {
 	return kindIdempotent
 }
 
-// repeatsAfterSilence reports whether r is sent again when a responsive node of Qiao is slow to answer it. A second
-// begin, or a second registration without a key, would create a second transaction or branch.
+// repeatsAfterSilence reports whether r may be sent again when a responsive Qiao node is slow to respond to it. This is
+// not true of a begin, or of a registration without an idempotency key, because the duplicate would create a second
+// transaction or branch.
 func (r request) repeatsAfterSilence() bool {
 	switch r.message.(type) {
 	case *protocol.GlobalLockQuery, *protocol.GlobalRollback, *protocol.GlobalReport:
@@ -47,19 +50,24 @@ func (r request) repeatsAfterSilence() bool {
 	return r.key != ""
 }
 
-// outcome is the result of one attempt.
+// outcome classifies the result of one attempt, for the retry policy.
 type outcome int
 
 const (
-	answered    outcome = iota // with what every node would answer
-	refused                    // for a reason that may be transient, or local to that node; it may have been carried out
-	notHere                    // refused, nothing was done: another node leads, or the transaction or the node is busy
-	leaving                    // refused, nothing was done: the node begins no transactions any more
-	unwritten                  // the coordinators' store failed, and nothing was done
-	unconfirmed                // the coordinators' store failed, and it may have been carried out
-	unsent                     // the request did not leave: the connection is broken or overloaded
-	unanswered                 // it left, and no answer came: the connection broke, or there is silence
-	unsendable                 // no connection can carry the request
+	answered outcome = iota // answered means that the response is final: every node would give the same response.
+	// refused means that the node returned a failure that may be transient or specific to that node. The request may
+	// have been executed.
+	refused
+	// notHere means that the node refused without executing the request, because another node is the leader, or because
+	// the transaction or the node is busy.
+	notHere
+	leaving     // leaving means that the node refused without executing the request, because it accepts no new transactions.
+	unwritten   // unwritten means that the coordinator's store failed, and the request was not executed.
+	unconfirmed // unconfirmed means that the coordinator's store failed, and the request may have been executed.
+	unsent      // unsent means that the request was not sent, because the connection is broken or overloaded.
+	// unanswered means that the request was sent, but the connection broke or the wait ended before a response came.
+	unanswered
+	unsendable // unsendable means that the request itself is at fault, so that no connection can send it.
 )
 
 func outcomeOf(answer rpc.Response, err error) outcome {
@@ -92,40 +100,45 @@ func outcomeOf(answer rpc.Response, err error) outcome {
 	return refused
 }
 
-// retryState is the input of the retry policy.
+// retryState describes a request and its latest attempt. It is the input of the retry policy, retryState.next.
 type retryState struct {
 	kind    requestKind
 	outcome outcome
-	// key: the request has an idempotency key, which only Qiao's nodes recognise. qiao: this node is one of them.
+	// key is true if the request has an idempotency key, which only Qiao's nodes recognize. qiao is true if the latest
+	// result came from a Qiao node.
 	key, qiao bool
-	// inDoubt: this attempt or an earlier one may have been executed.
+	// inDoubt is true if this attempt or an earlier attempt may have been executed.
 	inDoubt bool
 	// retries counts the earlier attempts.
 	retries int
-	// several nodes are connected.
+	// several is true if more than one node is connected. It is set only after a failed attempt to begin.
 	several bool
 }
 
-// retryDecision is what to do after an attempt.
+// retryDecision is the action that Client.call takes after an attempt.
 type retryDecision int
 
 const (
-	returnResponse  retryDecision = iota // to the caller
-	giveUp                               // with a protocol.Unavailable
-	reject                               // with an error that says that the request is at fault
-	retryAny                             // another node if there is one
-	retryPreferQiao                      // the same, rather a node that knows keys
-	retryOnlyQiao                        // a node that knows keys, or wait for one
+	returnResponse  retryDecision = iota // return the response to the caller
+	giveUp                               // fail with a protocol.Unavailable
+	reject                               // fail with an error that blames the request
+	retryAny                             // retry, on another node if there is one
+	retryPreferQiao                      // like retryAny, but prefer a node with idempotency keys
+	retryOnlyQiao                        // retry only on a node with idempotency keys, and wait for one
 )
 
-// maxRetries is how many transient refusals are retried before the caller sees one.
+// maxRetries is the number of retries after which a transient refusal is returned to the caller.
 const maxRetries = 4
 
-// leavesDoubt reports whether the request may have been carried out.
+// leavesDoubt reports whether an attempt with this outcome may have been executed.
 func (e outcome) leavesDoubt() bool { return e == refused || e == unconfirmed || e == unanswered }
 
-// next is the retry policy. A commit is retried until the deadline, because its transaction has done all its work. So
-// is a request in doubt that has an idempotency key: the next response resolves the doubt.
+// next is the retry policy: it decides what to do after an attempt.
+//
+// Transient refusals are normally retried at most maxRetries times. Two kinds of request may be retried until their
+// deadline:
+//   - A commit, while the node or its store is unavailable, because the transaction has already done all its work.
+//   - A request that has an idempotency key and may have been executed, because the next response settles its outcome.
 func (s retryState) next() retryDecision {
 	resolvable := s.inDoubt && s.key && s.qiao
 	mayRetry := resolvable || s.retries < maxRetries

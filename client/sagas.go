@@ -13,7 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// Sagas implements saga.Coordinator: the requests of a resource manager, and three of a transaction manager.
+// Sagas implements saga.Coordinator. It has the requests of a resource manager, and the three requests that a saga
+// needs for its global transaction: Begin, Report and Status.
 type Sagas struct {
 	rm.Coordinator
 	transactions transactions
@@ -29,14 +30,15 @@ func (s Sagas) Identity() (application, group string) {
 	return cfg.ApplicationID, cfg.Group
 }
 
-// Safeguards returns those of the client's preset, which an engine applies unless it has a preset of its own.
+// Safeguards returns the safeguards of the client's preset. An engine applies them unless its own configuration selects
+// a preset.
 func (s Sagas) Safeguards() Safeguard { return s.transactions.Safeguards() }
 
-// Begin starts the global transaction of a saga and returns its XID. It is safe to retry: an orphaned transaction
-// times out.
+// Begin starts the global transaction of a saga, and returns its XID. It is safe to retry, because an unused
+// transaction times out.
 //
-// The time-out may be up to ten years. Seata's coordinator and Qiao's up to 0.4.0 hold 24.8 days. A time-out that is too
-// long is replaced by the coordinator's longest, and the first time that happens the Client logs a warning.
+// The timeout may be up to ten years. Seata's coordinator, and Qiao's up to 0.4.0, support at most 24.8 days. A timeout
+// that is too long is reduced to the coordinator's maximum, and the Client logs a warning the first time that happens.
 func (s Sagas) Begin(ctx context.Context, name string, timeout time.Duration) (string, error) {
 	return s.transactions.Begin(ctx, name, timeout)
 }
@@ -62,10 +64,12 @@ func (s Sagas) Status(ctx context.Context, x string) (protocol.GlobalStatus, err
 	return s.transactions.Status(ctx, x)
 }
 
-// shortenedTimeouts warns once of each reason for which a coordinator times out sooner than it was asked to.
+// shortenedTimeouts logs a warning when the coordinator uses a shorter timeout than requested. It logs once for each of
+// two reasons: the coordinator does not support long timeouts, or the timeout exceeds ext.MaxTimeout.
 type shortenedTimeouts struct{ byCoordinator, byLimit sync.Once }
 
-// warn compares a time-out that does not fit Seata's field with the one that the coordinator has confirmed.
+// warn is called after a begin whose timeout does not fit Seata's 32-bit field. It logs if the coordinator has not
+// confirmed the long timeout, or if the timeout exceeds ext.MaxTimeout.
 func (s *shortenedTimeouts) warn(log *slog.Logger, name string, asked time.Duration, confirmed ext.Millis) {
 	const consequence = "If a saga is still open then, the coordinator shows it as timed out and keeps asking for its rollback, " +
 		"which the engine refuses until the saga's own deadline. "

@@ -8,21 +8,24 @@ import (
 )
 
 const (
-	// maxQueuedTasks is how many phase-two requests may wait for each resource. More are dropped: the coordinator retries
-	// unanswered ones.
+	// maxQueuedTasks is the number of phase-two requests that may wait for each resource. Further requests are dropped,
+	// which is safe because the coordinator retries a request that gets no response.
 	maxQueuedTasks = 4096
 	// slowAfter is how long a task runs before it counts as slow.
 	slowAfter = 2 * time.Second
-	// maxSlowBranches bounds the branches of all resources that are remembered as slow.
+	// maxSlowBranches limits the size of slowBranches, which all resources share.
 	maxSlowBranches = 4 * maxQueuedTasks
 )
 
-// limits bound the running tasks of one resource.
+// limits holds the concurrency limits for the tasks of one resource.
 type limits struct {
+	// total limits all running tasks, except parked tasks.
 	total int
-	// prompt bounds the tasks that are not slow. If it is below total, tasks that hang make room for others.
+	// prompt limits the running tasks that are not slow. If it is below total, a task that hangs makes room for another
+	// task after slowAfter.
 	prompt int
-	// slowRetries bounds the retries of branches that have failed slowly, which would else fill all that room for good.
+	// slowRetries limits the running retries of branches whose previous task was slow and failed. Without it, such
+	// retries could permanently occupy all slots.
 	slowRetries int
 }
 
@@ -35,41 +38,46 @@ func limitsOf(concurrency int) limits {
 	return limits{total: concurrency, prompt: concurrency, slowRetries: (concurrency + 1) / 2}
 }
 
-// task is a phase-two request and the connection to respond on. The coordinator retries a slow request; the retry
-// replaces the original in its task, so that a branch has only one call at a time.
+// task is a phase-two request, together with the connection on which to respond. If the coordinator repeats a slow
+// request, the repetition replaces conn and request in the existing task. So a resource gets only one call at a time
+// for each branch.
 type task struct {
 	key     taskKey
 	conn    *rpc.Conn
 	request rpc.Request
-	// number orders the tasks of a queue by their arrival.
+	// number is the task's position in the order of arrival at its queue.
 	number uint64
-	// slowRetry: the branch's previous task was slow, and failed.
+	// slowRetry is true if the branch's previous task was slow and failed.
 	slowRetry bool
-	// prompt: the task is running, and counts towards limits.prompt.
+	// prompt is true while the task is running and counts towards limits.prompt.
 	prompt bool
-	// parked: the task has started, and counts towards no limit.
+	// parked is true if the task has started, but no longer counts towards any limit.
 	parked bool
 }
 
+// taskKey identifies the commit or the rollback of one branch, so that a repeated request can be recognized. It is zero
+// for requests that are not about a branch.
 type taskKey struct {
 	kind   protocol.TypeCode
 	xid    string
 	branch int64
 }
 
-// taskQueue decides which tasks of one resource run. They start in the order of their arrival, as far as the limits allow.
+// taskQueue decides when the tasks of one resource run. Tasks start in the order of their arrival, as far as the limits
+// allow. The dispatcher's mutex guards the queue.
 type taskQueue struct {
 	resource string
 	limits   limits
-	// running counts what limits bounds.
+	// running holds the current number of tasks that count towards each limit.
 	running limits
 	parked  int
-	// waiting and slowRetries are the tasks that have not started.
+	// waiting and slowRetries hold the ordinary tasks and the slow retries that have not started yet.
 	waiting, slowRetries []*task
 	arrived              uint64
-	// accepted has the queued and running tasks that concern a branch.
+	// accepted indexes the queued and running tasks that have a key.
 	accepted map[taskKey]*task
-	// full: tasks have been dropped since the queue was last short.
+	// full is set when a task is dropped, and cleared when the queue has shrunk to a quarter of its capacity. It
+	// prevents repeated warnings.
 	full bool
 }
 
@@ -77,7 +85,7 @@ func (q *taskQueue) length() int { return len(q.waiting) + len(q.slowRetries) }
 
 func (q *taskQueue) idle() bool { return q.running.total == 0 && q.parked == 0 && q.length() == 0 }
 
-// add queues a task unless the queue is full. Slow retries may fill only half of it.
+// add queues a task, or returns false if the queue is full. Slow retries may fill only half of the queue.
 func (q *taskQueue) add(t *task) bool {
 	if q.length() >= maxQueuedTasks || t.slowRetry && len(q.slowRetries) >= maxQueuedTasks/2 {
 		return false
@@ -95,7 +103,8 @@ func (q *taskQueue) add(t *task) bool {
 	return true
 }
 
-// start returns the next task that may run, and counts it as running; or nil.
+// start removes the next task that may run from the queue, counts it as running, and returns it. It returns nil if no
+// task may start.
 func (q *taskQueue) start() *task {
 	from := q.nextList()
 	if from == nil {
@@ -104,7 +113,7 @@ func (q *taskQueue) start() *task {
 	t := (*from)[0]
 	(*from)[0] = nil
 	if len(*from) == 1 {
-		*from = (*from)[:0] // which keeps its place for the next task
+		*from = (*from)[:0] // Keep the capacity for the next task.
 	} else {
 		*from = (*from)[1:]
 	}
@@ -119,6 +128,7 @@ func (q *taskQueue) start() *task {
 	return t
 }
 
+// nextList returns the list whose first task should start next, or nil if the limits allow no task to start.
 func (q *taskQueue) nextList() *[]*task {
 	ordinary := len(q.waiting) > 0 && q.running.prompt < q.limits.prompt
 	retry := len(q.slowRetries) > 0 && q.running.slowRetries < q.limits.slowRetries
@@ -133,7 +143,7 @@ func (q *taskQueue) nextList() *[]*task {
 	return nil
 }
 
-// demote stops counting a task as prompt.
+// demote stops counting a task towards limits.prompt.
 func (q *taskQueue) demote(t *task) {
 	if t.prompt {
 		t.prompt = false
@@ -141,7 +151,7 @@ func (q *taskQueue) demote(t *task) {
 	}
 }
 
-// park stops counting a task as running.
+// park stops counting a started task towards any limit.
 func (q *taskQueue) park(t *task) {
 	if t.parked {
 		return
@@ -162,7 +172,8 @@ func (q *taskQueue) finish(t *task) {
 	delete(q.accepted, t.key)
 }
 
-// slowBranches are the branches whose latest task was slow, and failed.
+// slowBranches is the set of branches whose latest task was slow and failed. Their retries count towards
+// limits.slowRetries.
 type slowBranches map[taskKey]bool
 
 func (s slowBranches) set(key taskKey, slow bool) {
@@ -171,7 +182,8 @@ func (s slowBranches) set(key taskKey, slow bool) {
 		return
 	}
 	if len(s) >= maxSlowBranches {
-		for other := range s { // any: many were finished by other processes
+		for other := range s {
+			// Evict an arbitrary entry. Many are stale, because other processes have finished their branches.
 			delete(s, other)
 			break
 		}

@@ -11,26 +11,28 @@ import (
 )
 
 const (
-	// throttleWindow is the time constant with which the counters decay.
+	// throttleWindow is the time constant of the counters' exponential decay.
 	throttleWindow = time.Second
-	// minRefusals is how many recent refusals start the throttling.
+	// minRefusals is the number of recent refusals at which throttling starts.
 	minRefusals = 10
 	// throttleReset is the time without a refusal after which throttling ends.
 	throttleReset = 300 * time.Millisecond
 )
 
-// throttle is an adaptive client-side throttle for a node whose admission control refuses new transactions. Callers
-// retry, so the refusals alone could keep the node busy. It therefore gets only about twice as many begins as it
-// accepts; the other callers get a copy of its last refusal.
+// throttle implements adaptive client-side throttling of begin requests to one node.
+//
+// An overloaded node refuses new transactions (admission control). Callers retry, so the refusals alone could keep the
+// node busy. The throttle therefore sends only about twice as many begin requests as the node has recently accepted.
+// The other requests fail locally with a copy of the node's last refusal.
 type throttle struct {
 	mu                           sync.Mutex
-	requested, accepted, refused float64 // lately
+	requested, accepted, refused float64 // recent begin requests, with exponential decay
 	decayedAt                    time.Time
-	refusal                      rpc.Response // the last
+	refusal                      rpc.Response // the node's last refusal
 	refusedAt                    time.Time
 }
 
-// rejects reports whether a begin should fail locally, and with which refusal.
+// rejects counts a begin request, and reports whether it should fail locally. If so, refusal is the response to use.
 func (c *throttle) rejects(now time.Time) (refusal rpc.Response, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -14,14 +14,15 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// transactions is the Client as a tm.Coordinator.
+// transactions implements tm.Coordinator on top of a Client. It has the requests of the transaction manager: begin,
+// commit, rollback and status.
 type transactions struct{ c *Client }
 
-// unnamed is Seata's name for a transaction that has none. Its coordinator with a
-// store in a database fails to begin one without (a NullPointerException in 1.8.0).
+// unnamed is Seata's default name for a transaction. The client sends it instead of an empty name, because Seata's
+// coordinator with a database store fails to begin a transaction without a name (with a NullPointerException in 1.8.0).
 const unnamed = "default"
 
-// Begin is safe to retry: an orphaned transaction times out.
+// Begin starts a global transaction, and returns its XID. It is safe to retry, because an unused transaction times out.
 func (t transactions) Begin(ctx context.Context, name string, timeout time.Duration) (string, error) {
 	check := txlabel.CheckOf(ctx)
 	millis, long := ext.SplitTimeout(timeout)
@@ -55,7 +56,8 @@ func (t transactions) Begin(ctx context.Context, name string, timeout time.Durat
 	return result.XID, nil
 }
 
-// Commit retries until the deadline, since the transaction has done all its work.
+// Commit asks the coordinator to commit transaction x, and returns the resulting status. It retries until the deadline,
+// because the transaction has already done all its work.
 func (t transactions) Commit(ctx context.Context, x string) (protocol.GlobalStatus, error) {
 	check := txlabel.CheckOf(ctx)
 	answer, status, err := t.decide(ctx, "commit", request{
@@ -82,11 +84,12 @@ func (t transactions) Commit(ctx context.Context, x string) (protocol.GlobalStat
 	return status, nil
 }
 
-// afterTimeout returns the status of a transaction whose commit Seata's
-// coordinator answered with TimeoutRollbacking. It says so to any commit that it
-// hears after the time-out, without a look at what was decided: to one that is
-// repeated because its answer was lost, too
-// (org.apache.seata.server.coordinator.DefaultCore).
+// afterTimeout queries the real status of a transaction after Seata's coordinator has responded to its commit with
+// TimeoutRollbacking.
+//
+// That coordinator gives this response to every commit request that arrives after the timeout, without checking for an
+// earlier decision (see org.apache.seata.server.coordinator.DefaultCore). So the transaction may in fact have
+// committed, if the request was a retry after a lost response.
 func (t transactions) afterTimeout(ctx context.Context, x string) (protocol.GlobalStatus, error) {
 	status, err := t.Status(ctx, x)
 	switch {
@@ -94,18 +97,20 @@ func (t transactions) afterTimeout(ctx context.Context, x string) (protocol.Glob
 		return protocol.StatusUnKnown, &tm.Unavailable{Op: "commit", Cause: fmt.Errorf(
 			"the coordinator reported only that the time-out has passed; ask for the status: %w", err)}
 	case status == protocol.StatusBegin:
-		return protocol.StatusTimeoutRollbacking, nil // nobody can commit it any more
+		return protocol.StatusTimeoutRollbacking, nil // The timeout has passed, so it can no longer commit.
 	}
 	return status, nil
 }
 
-// Rollback does not wait as long for the answer as Commit.
+// Rollback asks the coordinator to roll back transaction x, and returns the resulting status. It waits less long for
+// the response than Commit does, before it queries the status instead.
 func (t transactions) Rollback(ctx context.Context, x string) (protocol.GlobalStatus, error) {
 	status, _, err := t.RollbackTelling(ctx, x)
 	return status, err
 }
 
-// RollbackTelling implements tm.ConflictTeller.
+// RollbackTelling is like Rollback, but also returns the conflict if the transaction's last lock request was refused.
+// It implements tm.ConflictTeller.
 func (t transactions) RollbackTelling(ctx context.Context, x string) (status protocol.GlobalStatus, conflict, err error) {
 	most := max(t.c.timeouts.Load().tm/attemptsPerTimeout, minAttemptTimeout)
 	answer, status, err := t.decide(ctx, "rollback", request{
@@ -126,9 +131,12 @@ func (t transactions) RollbackTelling(ctx context.Context, x string) (status pro
 	return outcome.Status, conflict, nil
 }
 
-// decide requests a commit or a rollback, and retries until the coordinator has received it. The response waits for
-// the branches, which may take longer than most or the caller's deadline. Then decide queries the transaction's
-// status instead, and returns no response.
+// decide sends a commit or rollback request, and retries until the coordinator has received it. It normally returns the
+// response, with StatusUnKnown.
+//
+// The coordinator may respond only after phase two of the branches, which can take long. So decide waits for the
+// response for at most the duration most, and stops early enough before the deadline to query the transaction's status.
+// If that status shows a decision, decide returns the status instead of a response.
 func (t transactions) decide(caller context.Context, op string, r request, most time.Duration) (answer reply, status protocol.GlobalStatus, err error) {
 	ctx := withRequestTimeout(caller, t.c.timeouts.Load().tm)
 	defer ctx.release()
@@ -147,7 +155,8 @@ func (t transactions) decide(caller context.Context, op string, r request, most 
 		if ctx.Err() != nil || !silent && !doubt {
 			return answer, protocol.StatusUnKnown, err
 		}
-		// Java's coordinator forgets a transaction when it has ended. What nobody has committed is rolled back then.
+		// Java's coordinator forgets a transaction when it ends, and then reports Finished. A transaction that was
+		// never committed must then have been rolled back, so a rollback accepts that status.
 		switch status, failed := t.Status(ctx, r.xid); {
 		case failed == nil && (isDecided(status) || status == protocol.StatusFinished && kindOf(r.message) == kindRollback):
 			return answer, status, nil
@@ -157,10 +166,11 @@ func (t transactions) decide(caller context.Context, op string, r request, most 
 	}
 }
 
-// statusTime is the part of a decision's time-out that is reserved for a status query.
+// statusTime is a divisor: decide reserves one fifth of the remaining time for a status query.
 const statusTime = 5
 
-// isDecided reports whether a status says what was decided.
+// isDecided reports whether s shows that the coordinator has decided to commit or to roll back. StatusFinished does
+// not, because it means that the coordinator does not know the transaction.
 func isDecided(s protocol.GlobalStatus) bool {
 	return s != protocol.StatusUnKnown && s != protocol.StatusBegin && s != protocol.StatusFinished
 }
@@ -177,7 +187,9 @@ func (t transactions) Status(ctx context.Context, x string) (protocol.GlobalStat
 	return result.Status, nil
 }
 
-// trueOutcome prefers the status in the head map, where Qiao's coordinator tells it, to that of the message.
+// trueOutcome returns the outcome of a commit or rollback. Qiao's coordinator sends the actual status in the head map,
+// because the status in the message is chosen to suit Java clients. If the head map has no status, trueOutcome uses the
+// message's status, and fromQiao is false.
 func trueOutcome(head ext.Head, status protocol.GlobalStatus) (o ext.Outcome, fromQiao bool) {
 	if o, fromQiao = ext.ParseOutcome(head); o.Status == protocol.StatusUnKnown {
 		o.Status = status
@@ -189,7 +201,8 @@ func (t transactions) call(ctx context.Context, op string, r request) (reply, er
 	return t.callWithin(ctx, t.c.timeouts.Load().tm, op, r)
 }
 
-// callWithin is call with the given time-out.
+// callWithin sends a transaction manager's request with the timeout patience. It converts a refusal to an error of
+// package tm.
 func (t transactions) callWithin(ctx context.Context, patience time.Duration, op string, r request) (reply, error) {
 	answer, err := t.c.call(ctx, patience, op, r)
 	result, ok := protocol.ResultOf(answer.Message)

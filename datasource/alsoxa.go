@@ -13,27 +13,28 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// XAOption changes what WithXA means.
+// XAOption is an optional argument of WithXA.
 type XAOption uint8
 
-// NoIsolation accepts that the branch may change rows that open AT branches have changed,
-// which those cannot roll back then. It is for statements whose tables are unknown, and for
-// Java's coordinator, which cannot tell whether a table is locked.
+// NoIsolation lets the XA branch change rows that open AT branches have changed. Those AT branches then cannot roll
+// back. Use it for statements whose tables Qiao cannot determine, and with Java's coordinator, which cannot report
+// whether a table is locked.
 const NoIsolation XAOption = 1
 
 type xaKey struct{}
 
-// WithXA returns a context whose local transaction is a branch under XA, on a data source of the mode AT with
-// Config.AlsoXA. The database itself rolls it back, so that it may have statements that AT refuses with
-// ErrUnsupported. Give it to BeginTx, or to an autocommit statement:
+// WithXA returns a context whose local transaction runs as an XA branch, on a data source in AT mode that has
+// Config.AlsoXA set. The database itself rolls an XA branch back, so the branch may run statements that AT refuses with
+// ErrUnsupported. Pass the context to BeginTx, or to an autocommit statement:
 //
 //	tx, err := db.BeginTx(datasource.WithXA(ctx), nil)
 //
-// The branch and AT's keep out of each other's rows: the branch locks its rows in the
-// database until the global transaction ends, and its Commit fails with rm.ErrLockConflict
-// if an open AT branch of another global transaction has changed a row of its tables. Where
-// that cannot be found out it is refused with ErrNotIsolated, unless NoIsolation is given.
-// Outside of a global transaction, and on other data sources, the context changes nothing.
+// The XA branch and AT branches are kept from changing each other's rows. The XA branch holds its database locks until
+// the global transaction ends. Its Commit fails with rm.ErrLockConflict if an open AT branch of another global
+// transaction has changed any row of its tables. If Qiao cannot check that, it refuses the branch with ErrNotIsolated,
+// unless you pass NoIsolation.
+//
+// Outside of a global transaction, and on other data sources, the context has no effect.
 func WithXA(ctx context.Context, options ...XAOption) context.Context {
 	for _, o := range options {
 		if o == NoIsolation {
@@ -46,14 +47,14 @@ func WithXA(ctx context.Context, options ...XAOption) context.Context {
 // underXA reports whether ctx asks for an XA branch.
 func underXA(ctx context.Context) bool { return ctx.Value(xaKey{}) != nil && wrap.XID(ctx) != "" }
 
-// hybridConnector opens connections under AT, which run the local transactions of WithXA on a
-// session of their own.
+// hybridConnector implements Config.AlsoXA. Its connections use AT by default, and run each local transaction that has
+// a WithXA context on a separate XA connection.
 type hybridConnector struct {
 	*at.Connector
 	xa *xa.Connector
 }
 
-// openHybrid opens a database whose local transactions are under AT, and under XA with WithXA.
+// openHybrid opens the database in both modes, AT and XA, and returns a connector that combines them.
 func openHybrid(ctx context.Context, inner driver.Connector, forAT at.Config, forXA xa.Config) (driver.Connector, error) {
 	ctx = poolwatch.Share(ctx)
 	under, err := at.Open(ctx, inner, forAT)
@@ -61,7 +62,8 @@ func openHybrid(ctx context.Context, inner driver.Connector, forAT at.Config, fo
 		return nil, err
 	}
 	forXA.BesideAT = true
-	beside, err := xa.Open(ctx, struct{ driver.Connector }{inner}, forXA) // under closes inner
+	// The struct hides inner's Close method, because the AT connector closes inner.
+	beside, err := xa.Open(ctx, struct{ driver.Connector }{inner}, forXA)
 	if err != nil {
 		return nil, errors.Join(err, under.Close())
 	}
@@ -78,21 +80,23 @@ func (c hybridConnector) Connect(ctx context.Context) (driver.Conn, error) {
 
 func (c hybridConnector) Close() error { return errors.Join(c.xa.Close(), c.Connector.Close()) }
 
-// hybridConn is a connection under AT.
+// hybridConn is an AT connection that sends the work of WithXA contexts to an XA connection instead. See route.
 type hybridConn struct {
 	wrap.Conn
 	xa *xa.Connector
-	// branch is the connection of the local transaction under XA that is open, nil when none
-	// is; inTx tells that one under AT is.
+	// branch is the connection of the open XA transaction, or nil if there is none.
 	branch wrap.Conn
-	inTx   bool
-	// joinable is the open local transaction while its first statement can still choose the mode.
-	// beginAgain repeats its BeginTx with the values of that statement's context, which may end before the commit.
-	joinable   *watchedTx
+	// inTx is true while an AT transaction is open.
+	inTx bool
+	// joinable is the open local transaction if it was begun outside of a global transaction and has run no statement
+	// yet. Its first statement can still switch it to XA; see join.
+	joinable *watchedTx
+	// beginAgain repeats the BeginTx call of joinable. It takes only the values from the statement's context, because
+	// that context may be cancelled before the commit.
 	beginAgain func(statement context.Context) (driver.Tx, error)
 }
 
-// withValuesOf is a context with the values of another.
+// withValuesOf takes its deadline and cancellation from the embedded context, and its values from another context.
 type withValuesOf struct {
 	context.Context
 	value func(key any) any
@@ -103,8 +107,9 @@ func (c withValuesOf) Value(key any) any { return c.value(key) }
 // needsXA reports whether work must run on an XA connection.
 func (c *hybridConn) needsXA(ctx context.Context) bool { return c.branch != nil || underXA(ctx) }
 
-// join is called before a statement. If that is the first of a local transaction that was begun outside of global ones,
-// and has WithXA, an XA branch takes the place of the empty transaction. AT joins by itself.
+// join switches an empty local transaction to XA. It must be called before each statement. If the transaction was begun
+// outside of a global transaction, and its first statement has a WithXA context, join replaces it with an XA branch.
+// Joining a global transaction under AT needs no help here: the AT connection does that itself.
 func (c *hybridConn) join(ctx context.Context) error {
 	tx := c.joinable
 	c.joinable = nil
@@ -117,12 +122,13 @@ func (c *hybridConn) join(ctx context.Context) error {
 		c.inTx, c.joinable = true, tx
 		return err
 	}
-	_ = tx.Tx.Rollback() // on failure the connection leaves the pool
+	_ = tx.Tx.Rollback() // if this fails, the connection is dropped from the pool
 	*tx = *branch.(*watchedTx)
 	return nil
 }
 
-// route finds the connection for work with ctx. done is to be called when the work is.
+// route returns the connection on which work with ctx must run: the AT connection, the connection of the open XA
+// branch, or a new XA connection. The caller must call done when the work has finished.
 func (c *hybridConn) route(ctx context.Context) (conn wrap.Conn, done func() error, err error) {
 	if err := c.join(ctx); err != nil {
 		return nil, nil, err
@@ -176,7 +182,8 @@ type watchedTx struct {
 
 func (t watchedTx) Commit() error {
 	err := t.Tx.Commit()
-	_ = t.onEnd() // what is prepared is the database's
+	// A prepared branch is stored in the database, so a failure to close its connection does not affect the commit.
+	_ = t.onEnd()
 	return err
 }
 
@@ -221,10 +228,11 @@ func (c *hybridConn) PrepareContext(ctx context.Context, query string) (driver.S
 		}
 	}
 	s := &hybridStmt{conn: c, query: query}
-	if c.branch != nil { // the session under AT does not see the branch's tables, and would wait for its locks
+	if c.branch != nil {
+		// The AT session cannot see the XA branch's tables, and would wait for its locks. So preparing is postponed.
 		return s, nil
 	}
-	if c.needsXA(ctx) { // AT need not know the statement
+	if c.needsXA(ctx) { // The statement will run under XA, so AT must not parse it, and perhaps refuse it.
 		ctx = at.WithoutGlobalLocks(xid.NewContext(ctx, ""))
 	}
 	if err := s.underAT(ctx); err != nil {
@@ -233,7 +241,7 @@ func (c *hybridConn) PrepareContext(ctx context.Context, query string) (driver.S
 	return s, nil
 }
 
-// Lend gives f the driver's own connection, for wrap.Lend.
+// Lend calls f with the underlying driver's connection. It is called by wrap.Lend.
 func (c *hybridConn) Lend(ctx context.Context, f func(inner any) error) error {
 	conn, done, err := c.route(ctx)
 	if err != nil {
@@ -248,7 +256,7 @@ func (c *hybridConn) Lend(ctx context.Context, f func(inner any) error) error {
 	return f(conn)
 }
 
-// Close ends a branch that is open, too.
+// Close closes the AT connection, and the connection of the open XA branch if there is one.
 func (c *hybridConn) Close() error {
 	err := c.Conn.Close()
 	if c.branch != nil {
@@ -257,7 +265,7 @@ func (c *hybridConn) Close() error {
 	return err
 }
 
-// fullStmt is what the statements of each mode can do.
+// fullStmt lists the interfaces that the prepared statements of both modes implement.
 type fullStmt interface {
 	driver.Stmt
 	driver.StmtExecContext
@@ -265,14 +273,15 @@ type fullStmt interface {
 	driver.NamedValueChecker
 }
 
-// hybridStmt is prepared under AT, and once more where it runs in a branch under XA.
+// hybridStmt is a prepared statement of a hybridConn. It is prepared once on the AT connection. Each execution in an XA
+// branch prepares it again on the branch's connection.
 type hybridStmt struct {
 	fullStmt // nil until it is prepared under AT
 	conn     *hybridConn
 	query    string
 }
 
-// underAT prepares the statement under AT, unless it is.
+// underAT prepares the statement on the AT connection, if that has not been done yet.
 func (s *hybridStmt) underAT(ctx context.Context) error {
 	if s.fullStmt != nil {
 		return nil
@@ -341,7 +350,7 @@ func (s *hybridStmt) QueryContext(ctx context.Context, args []driver.NamedValue)
 	return bufferRows(rows, done)
 }
 
-// prepare prepares the statement where it runs under XA.
+// prepare prepares the statement on the XA connection, for one execution. The caller must call done afterwards.
 func (s *hybridStmt) prepare(ctx context.Context) (own driver.Stmt, done func() error, err error) {
 	conn, left, err := s.conn.route(ctx)
 	if err != nil {

@@ -11,10 +11,12 @@ import (
 
 const (
 	sdk = "github.com/qiao-tx/qiao/"
-	// siteFrames is more than one, because the nearest frame may be generated code, or a helper that all writes share.
+	// siteFrames is how many stack frames callSite shows from the main module, and how many from other modules. One
+	// would be too few, because the nearest frame may be generated code, or a helper that all writes share.
 	siteFrames = 3
 )
 
+// mainModule returns the path of the program's main module, or "" if it is unknown.
 var mainModule = sync.OnceValue(func() string {
 	if info, ok := debug.ReadBuildInfo(); ok {
 		return info.Main.Path
@@ -22,14 +24,16 @@ var mainModule = sync.OnceValue(func() string {
 	return ""
 })
 
-// libraries lie between an application's code and its statements, or call that code. Their frames do not help to find a write.
+// libraries lists packages that sit between an application's code and its statements, or that call the application's
+// code. callSite skips their frames, because they do not help to locate a write.
 var libraries = []string{
 	"gorm.io", "github.com/jinzhu/gorm", "entgo.io", "xorm.io", "github.com/uptrace/bun", "github.com/jmoiron/sqlx",
 	"github.com/jackc", "github.com/zeromicro/go-zero", "runtime", "reflect", "testing", "net/http",
 }
 
-// callSite returns the application's files and lines in a stack of sqlCallers. The nearest frames of other modules come
-// first, because the data layer may be a module of its own. The main module's frames follow.
+// callSite formats the application's files and lines in a stack from sqlCallers, for the messages of strict mode. The
+// nearest frames of other modules come first, because the application's data layer may be a separate module. The main
+// module's frames follow.
 func callSite(stack []runtime.Frame) string {
 	var inOthers, inMain []runtime.Frame
 	for _, f := range stack {
@@ -53,8 +57,8 @@ func callSite(stack []runtime.Frame) string {
 	return strings.Join(lines, ", called from ")
 }
 
-// sqlCallers returns the frames that led to database/sql or to the pgx pool, the nearest first. Driver wrappers are not
-// among them.
+// sqlCallers returns the stack frames above database/sql or the pgx pool, nearest caller first. Driver wrappers run
+// below these, so they are left out.
 func sqlCallers() (stack []runtime.Frame) {
 	var pcs [128]uintptr
 	frames := runtime.CallersFrames(pcs[:runtime.Callers(0, pcs[:])])
@@ -73,12 +77,13 @@ func sqlCallers() (stack []runtime.Frame) {
 	return stack
 }
 
+// inSDK reports whether f is in Qiao's SDK. The SDK's tests count as application code.
 func inSDK(f runtime.Frame) bool {
 	return within(f, sdk+"datasource", sdk+"outbox", sdk+"rm", sdk+"saga", sdk+"script", sdk+"tm") &&
 		!strings.HasSuffix(f.File, "_test.go")
 }
 
-// within reports whether f is in one of the packages, in their tests, or below them.
+// within reports whether f belongs to one of the given packages, to their external tests, or to their subpackages.
 func within(f runtime.Frame, paths ...string) bool {
 	return slices.ContainsFunc(paths, func(path string) bool {
 		rest, found := strings.CutPrefix(f.Function, path)

@@ -67,20 +67,20 @@ const (
 	PostgreSQL = schema.PostgreSQL
 )
 
-// Mode is how a database takes part.
+// Mode selects how a database takes part in global transactions.
 type Mode uint8
 
 // Modes of Config.
 const (
-	// AT keeps images of the rows that statements change, and puts them back to
-	// roll back. Locks of the database end with the local transaction.
+	// AT saves images of the rows that statements change, and restores the rows from them on a rollback. The database's
+	// locks are released when the local transaction ends.
 	AT Mode = iota
-	// XA leaves it to the database's own two-phase commit: any statement, no
-	// undo table, and the database's locks last until the global transaction ends.
+	// XA uses the database's own two-phase commit. It accepts any statement and needs no undo table, but the database's
+	// locks are held until the global transaction ends.
 	XA
 )
 
-// Errors that callers may want to tell apart. Match them with errors.Is.
+// Errors that callers may want to handle. Match them with errors.Is.
 var (
 	// ErrNoUndoTable means that the database lacks the tables that AT needs; see CreateUndoTable.
 	ErrNoUndoTable = at.ErrNoUndoTable
@@ -95,7 +95,7 @@ var (
 	// ErrMismatch means that a statement's context carries a global transaction that its local transaction is not
 	// part of.
 	ErrMismatch = at.ErrMismatch
-	// ErrContextMismatch is ErrMismatch, under a name that tells it from tm.ErrBranchMismatch.
+	// ErrContextMismatch is another name for ErrMismatch that is harder to confuse with tm.ErrBranchMismatch.
 	ErrContextMismatch = ErrMismatch
 	// ErrMustRollBack means that a local transaction can only be rolled back.
 	ErrMustRollBack = at.ErrMustRollBack
@@ -106,88 +106,95 @@ var (
 	ErrPrimaryKeyChanged = at.ErrPrimaryKeyChanged
 	// ErrOutcomeUnknown means that the connection broke during COMMIT; roll the global transaction back.
 	ErrOutcomeUnknown = at.ErrOutcomeUnknown
-	// ErrLocalOutcomeUnknown is ErrOutcomeUnknown, under a name that tells it from tm.ErrGlobalOutcomeUnknown.
+	// ErrLocalOutcomeUnknown is another name for ErrOutcomeUnknown that is harder to confuse with
+	// tm.ErrGlobalOutcomeUnknown.
 	ErrLocalOutcomeUnknown = ErrOutcomeUnknown
 	// ErrBranchTimeout means that a local transaction under XA ran longer than Config.BranchTimeout and was rolled
 	// back.
 	ErrBranchTimeout = xa.ErrBranchTimeout
 	// ErrNotSupported means that the database cannot prepare transactions; the error says what to change.
 	ErrNotSupported = xa.ErrNotSupported
-	// ErrNotIsolated means that it cannot be found out whether a branch of WithXA would change rows of open AT
-	// branches; the error says why.
+	// ErrNotIsolated means that Qiao cannot check whether a WithXA branch would change rows of open AT branches; the
+	// error says why.
 	ErrNotIsolated = xa.ErrNotIsolated
 )
 
-// Config says which database takes part, and how.
+// Config identifies a database, and sets how it takes part in global transactions.
 type Config struct {
 	// Driver is the name of a registered database/sql driver. Open needs it.
 	Driver string
 	// DSN is the driver's data source name. Open needs it; Wrap and Register
 	// use it for the default ResourceID only.
 	DSN string
-	// Dialect is the SQL of the database. The default follows from the driver's
-	// name: mysql, pgx, postgres, sqlite or sqlite3.
+	// Dialect is the kind of database. The default is derived from the driver's name: mysql, pgx, postgres, sqlite or
+	// sqlite3.
 	Dialect schema.Dialect
-	// ResourceID names the database to the coordinator; all services on one
-	// database must use the same, or they do not see each other's locks. The
-	// default on MySQL is Java's jdbc:mysql://host:port/database; on PostgreSQL
-	// Java's jdbc:postgresql://host:port/database, with ?currentSchema= and the
-	// DSN's search_path if it has one; on SQLite it is made of the file's path and
-	// an id kept in the file.
+	// ResourceID is the name by which the coordinator knows the database. All services on one database must use the
+	// same ID, or they do not see each other's locks. The default depends on the database:
+	//
+	//   - MySQL: jdbc:mysql://host:port/database, as in Java.
+	//   - PostgreSQL: jdbc:postgresql://host:port/database, as in Java. If the DSN has a search_path, it is appended as
+	//     ?currentSchema=.
+	//   - SQLite: an ID built from the file's path and an identifier stored in the file.
 	ResourceID string
 
-	// SeataGo is for a database that seata-go's services use, too. Both see each other's locks then: ResourceID is by
-	// default seata-go's, the DSN without its parameters, and rows are locked under the tables' names in capitals,
-	// too. Give the very DSN that those services have. Its user and password become part of the name, as theirs do,
-	// and so of what the coordinator stores. Set it in all services on the database or in none.
+	// SeataGo makes the data source share global locks with seata-go services on the same database. ResourceID then
+	// defaults to seata-go's form, the DSN without its parameters, and rows are also locked under their table's name in
+	// upper case.
+	//
+	// Use exactly the DSN that the seata-go services use. As with seata-go, the DSN's user and password become part of
+	// the resource ID, which the coordinator stores. Set this field in all services on the database, or in none.
 	SeataGo bool
 
 	// BareDriver makes DB.Driver return the driver that was given to Register, for type switches. Pools that are built on
 	// that driver, as by otelsql.Open, do not take part in global transactions.
 	BareDriver bool
 
-	// Mode is AT by default. The fields below say which mode reads them; a database
-	// may be opened in both modes.
+	// Mode is AT by default. The comments below say which mode each field applies to. The same database may be opened
+	// in both modes.
 	Mode Mode
 
-	// Without turns safeguards of the client's preset off for this data source: client.StrictWrites, client.CommittedReads,
-	// client.LockedReads, client.DecidedAnswers and client.KeptUndoRecords. Others are ignored. See client.Config.Preset.
+	// Without turns off safeguards of the client's preset for this data source: client.StrictWrites,
+	// client.CommittedReads, client.LockedReads, client.DecidedAnswers and client.KeptUndoRecords. Other safeguards are
+	// ignored. See client.Config.Preset.
 	Without Safeguard
 
-	// Strict logs or refuses writes whose context carries neither a global transaction nor
-	// AllowLocal, in any mode. It finds calls that have lost their context. StrictLog writes
-	// to Log, or without one to slog.Default. Default StrictOff, and StrictRefuse under a
-	// preset. StrictOff is the zero value, so it does not override a preset: use Without.
+	// Strict logs or refuses writes whose context carries neither a global transaction nor AllowLocal, in any mode. Use
+	// it to find calls that have lost their context. StrictLog writes to Log, or to slog.Default if Log is nil.
+	//
+	// The default is StrictOff, or StrictRefuse under a preset. StrictOff is the zero value, so it does not override a
+	// preset: use Without.
 	Strict Strictness
 	// LocalTables lists tables that no global transaction changes, such as "users, sessions". Strict accepts writes to them
 	// without a transaction or AllowLocal, and logs or refuses a global transaction's writes to them. Include the
 	// schema, as in "auth.users", if the statements do.
 	LocalTables string
 
-	// AlsoXA (AT) lets single local transactions be branches under XA: see WithXA. The
-	// database must be able to prepare transactions, or Open fails.
+	// AlsoXA (AT) lets individual local transactions run as XA branches; see WithXA. The database must be able to
+	// prepare transactions, or Open fails.
 	AlsoXA bool
 
-	// BranchTimeout (XA, or AlsoXA) is how long a local transaction may take until it is
-	// prepared; after that it is rolled back. The coordinator relies on it: keep
-	// it at or below the coordinator's xa-not-found-grace. Default 60 s, as
-	// Java's client.rm.xaBranchExecutionTimeout.
+	// BranchTimeout (XA, or AlsoXA) limits the time from the start of a local transaction until it is prepared. A
+	// slower transaction is rolled back. The coordinator relies on this limit, so keep it at or below the coordinator's
+	// xa-not-found-grace. The default is 60 s, like Java's client.rm.xaBranchExecutionTimeout.
 	BranchTimeout time.Duration
-	// HoldPrepared (XA, or AlsoXA) is how long the session of a prepared branch is kept for
-	// phase two where the database lets no other session finish the branch while
-	// it lives: on MariaDB, and on MySQL before 8.0.29. Then it is closed, so that
-	// any process can. Default 10 s, as Java's
-	// client.rm.xaConnectionTwoPhaseHoldTimeout; negative closes it at once.
+	// HoldPrepared (XA, or AlsoXA) is how long the session of a prepared branch is kept open for phase two. It matters
+	// on MariaDB, and on MySQL before 8.0.29, where no other session can finish the branch while that session is open.
+	// After this time the session is closed, so that any process can finish the branch.
+	//
+	// The default is 10 s, like Java's client.rm.xaConnectionTwoPhaseHoldTimeout. A negative value closes the session
+	// at once.
 	HoldPrepared time.Duration
 
 	// GlobalLocks makes local transactions and autocommit statements outside of global transactions respect global
 	// row locks, as WithGlobalLocks does. Without it they may change rows that a rollback has to restore. This field
 	// and the following ones, except Log, apply to AT.
 	GlobalLocks bool
-	// Isolation set to LockReads makes queries in global transactions lock their rows until those end, so that code which
-	// reads and then writes is right unchanged. Open refuses it with XA and AlsoXA. Default LockWrites.
-	// Under a preset, queries under AT without AlsoXA lock their rows where they can, and otherwise run with a warning.
-	// LockWrites is the zero value, so it does not override a preset: use Without.
+	// Isolation set to LockReads makes a query in a global transaction lock its rows until that transaction ends. Code
+	// that reads and then writes is then correct without changes. Open refuses LockReads with XA and AlsoXA.
+	//
+	// The default is LockWrites. Under a preset, queries under AT without AlsoXA lock their rows where they can, and
+	// otherwise run with a warning. LockWrites is the zero value, so it does not override a preset: use Without.
 	Isolation Isolation
 	// Counters lists integer or decimal columns, such as "stock.n, account.balance". Under AT, statements like
 	// UPDATE stock SET n = n - ? WHERE id = ? AND n >= ? then do not wait for each other's global transactions, and are
@@ -195,13 +202,14 @@ type Config struct {
 	// See docs/counters.md.
 	Counters string
 
-	// TrustedTriggers names triggers whose effects outside of their row a rollback need not undo, such as those that
-	// write an audit trail: "trigger", "table.trigger" or "table.*", separated by commas. A rollback fires them too.
+	// TrustedTriggers lists triggers whose effects on other rows need not be undone by a rollback, such as triggers
+	// that write an audit trail. Entries are separated by commas, and have the form "trigger", "table.trigger" or
+	// "table.*". A rollback fires these triggers too.
 	TrustedTriggers string
 
-	// CompareChangedOnly lets the rollback of an UPDATE compare only the columns that it assigned or changed. Changes of
-	// other columns by writers outside of global transactions then stay, and do not stop the rollback. Leave it off if
-	// such writers compute their values from columns that a rollback may restore.
+	// CompareChangedOnly makes the rollback of an UPDATE compare only the columns that the UPDATE assigned or changed.
+	// If a writer outside of global transactions has changed other columns, its changes are kept and do not stop the
+	// rollback. Leave it off if those writers compute their values from columns that a rollback may restore.
 	CompareChangedOnly bool
 
 	// BareDeadlockErrors returns the database's deadlock errors as the driver gave them, for type assertions. They
@@ -209,42 +217,44 @@ type Config struct {
 	BareDeadlockErrors bool
 
 	// MaxConns limits the connections that run the application's statements. Use it in place of SetMaxOpenConns: an
-	// autocommit statement, or the first of a local transaction, then holds no connection while it waits for rows. AT's
-	// own connections and those of WithXA do not count. Default: no limit.
+	// autocommit statement, or the first statement of a local transaction, then holds no connection while it waits for
+	// rows. AT's internal connections and the connections for WithXA do not count. Default: no limit.
 	MaxConns int
 
 	// LockWait is how long a statement queues for rows that other global transactions hold. Default 3 s.
 	LockWait time.Duration
-	// HoldWait is how long an explicit local transaction waits for rows that it has locked in the database; SQLite does
-	// not wait then. If set, it also takes the place of LockWait in such transactions. Default 100 ms.
+	// HoldWait is how long an explicit local transaction waits for global locks on rows that it has already locked in
+	// the database. On SQLite it does not wait in that situation. If set, HoldWait also replaces LockWait in explicit
+	// local transactions. Default 100 ms.
 	HoldWait time.Duration
-	// LockPoll is the initial interval for polling a lock; it grows to ten times as much. Default 10 ms.
+	// LockPoll is the initial interval for polling a lock. The interval grows to ten times this value. Default 10 ms.
 	LockPoll time.Duration
-	// BusyWait is how long SQLite's write lock is waited for. Default 5 s.
+	// BusyWait is how long to wait for SQLite's write lock. Default 5 s.
 	BusyWait time.Duration
 
-	// JavaZone is the time zone of Java services on the same database: dates of
-	// undo records, and the lock keys of TIMESTAMPTZ columns, are in it. Default
-	// UTC. Unless it is set, Java services leave the rollback of rows with dates to Go services.
+	// JavaZone is the time zone of Java services on the same database. Dates in undo records, and the lock keys of
+	// TIMESTAMPTZ columns, are written in this zone. Default UTC. Unless it is set, Java services leave the rollback of
+	// rows with dates to Go services.
 	JavaZone *time.Location
-	// JavaPackage is the package of Java's classes in the undo records that are
-	// written: org.apache.seata, the default, or io.seata where Java services
-	// before 2.1.0 work on the same database. Both are read.
+	// JavaPackage is the Java package name that new undo records use for Seata's classes. The default is
+	// org.apache.seata. Set io.seata if Java services before 2.1.0 work on the same database. Records with either name
+	// can always be read.
 	JavaPackage string
-	// UndoCompressor compresses long undo records: none, zip, gzip, bzip2, lz4, deflater or zstd. Each is read
-	// whatever is set. Default zip, as Java's client.undo.compress.type.
+	// UndoCompressor is the compression for long undo records: none, zip, gzip, bzip2, lz4, deflater or zstd. Records
+	// in any of these formats can always be read. The default is zip, like Java's client.undo.compress.type.
 	UndoCompressor string
 	// UndoThreshold is the length above which an undo record is compressed, in bytes. Default 65,536, as Java's
 	// client.undo.compress.threshold.
 	UndoThreshold int
 
-	// Log receives problems that cannot be returned to a caller. By default nothing is logged, except that warnings of
-	// hidden triggers and foreign keys, writing functions, wrapped coordinators, unidentified servers and old undo records go to slog.Default.
+	// Log receives problems that cannot be returned to a caller. By default only a few warnings are logged, to
+	// slog.Default. They are about hidden triggers and foreign keys, functions that write, wrapped coordinators,
+	// unidentified servers and old undo records.
 	Log *slog.Logger
 }
 
-// Open opens a database that takes part in global transactions and registers
-// it with the coordinator. ctx bounds Open only.
+// Open opens a database that takes part in global transactions, and registers it with the coordinator. ctx applies only
+// to the call to Open, not to later use of the database.
 func Open(ctx context.Context, c rm.Coordinator, cfg Config) (*sql.DB, error) {
 	if cfg.Driver == "" || cfg.DSN == "" {
 		return nil, errors.New("datasource.Open: Driver and DSN are required")
@@ -259,7 +269,8 @@ func Open(ctx context.Context, c rm.Coordinator, cfg Config) (*sql.DB, error) {
 	}
 	db := sql.OpenDB(connector)
 	if cfg.MaxConns > 0 && !cfg.AlsoXA {
-		// MaxConns bounds the connections. With the default of two idle handles, a busy service would keep reconnecting.
+		// MaxConns limits the physical connections. With database/sql's default of two idle connections, a busy service
+		// would keep reconnecting.
 		db.SetMaxIdleConns(math.MaxInt32)
 	}
 	if strict, ok := connector.(*strictConnector); ok {
@@ -271,8 +282,8 @@ func Open(ctx context.Context, c rm.Coordinator, cfg Config) (*sql.DB, error) {
 	return db, nil
 }
 
-// connector finds the registered driver; database/sql has no other way to ask
-// for one than to open a pool, which connects to nothing by itself.
+// connector returns a connector for cfg.Driver and cfg.DSN. The only way to look up a driver in database/sql is to open
+// a pool. That does not connect to the database.
 func (cfg Config) connector() (driver.Connector, error) {
 	db, err := sql.Open(cfg.Driver, cfg.DSN)
 	if err != nil {
@@ -285,8 +296,11 @@ func (cfg Config) connector() (driver.Connector, error) {
 	return cfg.connectorFor(d, cfg.DSN)
 }
 
+// connectorFor returns d's connector for dsn. For go-sql-driver/mysql it returns a connector on which AT can send
+// several statements in one round trip, unless the DSN has multiStatements=false.
 func (cfg Config) connectorFor(d driver.Driver, dsn string) (driver.Connector, error) {
-	if registered, ok := d.(*registeredDriver); ok { // the caller wraps it, and once is enough
+	if registered, ok := d.(*registeredDriver); ok {
+		// Unwrap a driver from Register, because the caller would wrap it a second time.
 		return cfg.connectorFor(registered.driver, dsn)
 	}
 	if _, ok := d.(*mysql.MySQLDriver); ok && !strings.Contains(dsn, "multiStatements=false") {
@@ -302,7 +316,7 @@ func (cfg Config) connectorFor(d driver.Driver, dsn string) (driver.Connector, e
 	return dsnConnector{d, dsn}, nil
 }
 
-// dsnConnector is the connector of a driver that has none.
+// dsnConnector implements driver.Connector for a driver that does not provide a connector.
 type dsnConnector struct {
 	driver driver.Driver
 	dsn    string
@@ -345,7 +359,7 @@ func Wrap(ctx context.Context, c rm.Coordinator, inner driver.Connector, cfg Con
 	}, nil
 }
 
-// openMode opens the connector of Config.Mode. Dialect and ResourceID have their defaults by now.
+// openMode opens the connector for cfg.Mode. The caller must have filled in Dialect and ResourceID.
 func (cfg Config) openMode(ctx context.Context, c rm.Coordinator, inner driver.Connector) (driver.Connector, error) {
 	forAT := cfg.forAT(c)
 	forXA := xa.Config{
@@ -374,7 +388,8 @@ func (cfg Config) forAT(c rm.Coordinator) at.Config {
 	}
 }
 
-// opened keeps a nil *C from becoming a connector.
+// opened converts a constructor's result to a driver.Connector. After an error it returns a nil interface, rather than
+// an interface that holds a nil pointer.
 func opened[C driver.Connector](connector C, err error) (driver.Connector, error) {
 	if err != nil {
 		return nil, err
@@ -382,8 +397,8 @@ func opened[C driver.Connector](connector C, err error) (driver.Connector, error
 	return connector, nil
 }
 
-// database is the dialect and the resource id; "" stands for the id that is made
-// of SQLite's file.
+// database returns the dialect and the resource ID, with their defaults applied. For SQLite the default ID is "" here;
+// it is derived from the database file later.
 func (cfg Config) database() (dialect schema.Dialect, id string, err error) {
 	if dialect, err = cfg.dialect(); err != nil {
 		return 0, "", err
@@ -425,8 +440,8 @@ func DialectOf(driverName string) (schema.Dialect, error) {
 	return 0, fmt.Errorf("datasource: the dialect of the driver %q is not known: set Config.Dialect", driverName)
 }
 
-// MySQLResourceID is the default name of a database: Java's, with the port
-// written out, without credentials or parameters.
+// MySQLResourceID returns the default resource ID for a MySQL DSN, such as "jdbc:mysql://db:3306/shop". This is Java's
+// form. It always includes the port, and never credentials or parameters.
 func MySQLResourceID(dsn string) (string, error) {
 	const set = "set Config.ResourceID, in the form jdbc:mysql://host:port/database"
 	if dsn == "" {
@@ -434,7 +449,8 @@ func MySQLResourceID(dsn string) (string, error) {
 	}
 	parsed, err := mysql.ParseDSN(dsn)
 	if err != nil {
-		return "", errors.New("datasource: the DSN is not in the form user:password@tcp(host:port)/database: " + set) // err may quote a password
+		// err is left out, because it may quote a password
+		return "", errors.New("datasource: the DSN is not in the form user:password@tcp(host:port)/database: " + set)
 	}
 	host, port, err := net.SplitHostPort(parsed.Addr)
 	if !strings.HasPrefix(parsed.Net, "tcp") || err != nil {
@@ -446,10 +462,11 @@ func MySQLResourceID(dsn string) (string, error) {
 	return "jdbc:mysql://" + net.JoinHostPort(host, port) + "/" + parsed.DBName, nil
 }
 
-// PostgreSQLResourceID is the default name of a database: Java's, with the port
-// written out, without credentials. The DSN's search_path, if it has one, stands
-// behind it as Java's currentSchema, its commas as "!". What the DSN leaves out
-// comes from where pgx takes it: PGHOST and its like.
+// PostgreSQLResourceID returns the default resource ID for a PostgreSQL DSN, such as "jdbc:postgresql://db:5432/shop".
+// This is Java's form. It always includes the port, and never credentials.
+//
+// If the DSN has a search_path, it is appended as Java's currentSchema parameter, with "!" in place of commas. Settings
+// that the DSN omits come from the same sources as in pgx, such as PGHOST.
 func PostgreSQLResourceID(dsn string) (string, error) {
 	const set = "set Config.ResourceID, in the form jdbc:postgresql://host:port/database"
 	if dsn == "" {
@@ -457,7 +474,8 @@ func PostgreSQLResourceID(dsn string) (string, error) {
 	}
 	parsed, err := pgconn.ParseConfig(dsn)
 	if err != nil {
-		return "", errors.New("datasource: the DSN is not in the form postgres://user:password@host:port/database or host=… dbname=…: " + set) // err may quote a password
+		// err is left out, because it may quote a password
+		return "", errors.New("datasource: the DSN is not in the form postgres://user:password@host:port/database or host=… dbname=…: " + set)
 	}
 	if strings.HasPrefix(parsed.Host, "/") || parsed.Host == "" {
 		return "", errors.New("datasource: the DSN has no host but a socket: " + set)
@@ -494,14 +512,15 @@ func PostgreSQLResourceID(dsn string) (string, error) {
 // context changes nothing.
 func WithGlobalLocks(ctx context.Context) context.Context { return at.WithGlobalLocks(ctx) }
 
-// WithoutGlobalLocks returns a context for work outside of global transactions that ignores
-// their locks although Config.GlobalLocks is set.
+// WithoutGlobalLocks returns a context whose work outside of global transactions ignores global locks, even if
+// Config.GlobalLocks is set.
 func WithoutGlobalLocks(ctx context.Context) context.Context { return at.WithoutGlobalLocks(ctx) }
 
-// InDoubt lists the branches that are prepared on the database of db and that no
-// phase two has ended, whoever prepared them; db need not be opened by this
-// package. Under load there are always some; one that stays is a matter for an
-// operator, who finishes it with its statements when the coordinator does not.
+// InDoubt lists the XA branches that are prepared in db's database and have not been committed or rolled back,
+// including branches that other processes prepared. db need not be opened by this package.
+//
+// Under load the list always has some branches. A branch that stays in it needs an operator. If the coordinator does
+// not finish the branch, the operator can do so with the statements in [PreparedBranch].
 func InDoubt(ctx context.Context, db *sql.DB, dialect schema.Dialect) ([]PreparedBranch, error) {
 	return xa.InDoubt(ctx, db, dialect)
 }
@@ -513,8 +532,8 @@ func InDoubt(ctx context.Context, db *sql.DB, dialect schema.Dialect) ([]Prepare
 //   - Commit and Rollback are the SQL statements with which an operator can finish the branch by hand.
 type PreparedBranch = xa.PreparedBranch
 
-// CreateUndoTable creates the tables that AT needs where they are missing. Open does not, since a service seldom has
-// that privilege. db need not be opened by this package.
+// CreateUndoTable creates the tables that AT needs, if they are missing. Open does not create them, because a service
+// seldom has that privilege. db need not be opened by this package.
 func CreateUndoTable(ctx context.Context, db *sql.DB, dialect schema.Dialect) error {
 	return at.CreateUndoTable(ctx, db, dialect)
 }

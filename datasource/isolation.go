@@ -7,9 +7,9 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 )
 
-// Isolation says what the queries of a global transaction see of other global transactions under AT. Its values are
-// [LockWrites], the zero value, and [LockReads]. A preset protects queries even if Config.Isolation is not set: see
-// client.CommittedReads.
+// Isolation controls whether, under AT, the queries of a global transaction can see the undecided changes of other
+// global transactions. Its values are [LockWrites], the zero value, and [LockReads]. A preset protects queries even if
+// Config.Isolation is not set: see client.CommittedReads.
 type Isolation = at.Isolation
 
 // Values of Config.Isolation.

@@ -33,8 +33,9 @@ func parseLocalTables(dialect Dialect, list string) (tableSet, error) {
 	return tables, nil
 }
 
-// CheckGlobalWrite logs or refuses a global transaction's write to one of Config.LocalTables. Otherwise a table that is
-// listed by mistake would silently accept writes that have lost their transaction. datasource/pgx calls it too.
+// CheckGlobalWrite logs or refuses a global transaction's write to one of Config.LocalTables. This check reveals a
+// table that is listed by mistake, which would otherwise silently accept writes that have lost their transaction.
+// datasource/pgx calls this method too.
 func (s *strictConnector) CheckGlobalWrite(ctx context.Context, query string) error {
 	if len(s.localTables) == 0 || sqlctx.IsBookkeeping(ctx) || !sqlparse.Writes(s.dialect, query) {
 		return nil

@@ -15,7 +15,7 @@ func (cfg Config) withPreset(c rm.Coordinator) Config {
 	if s := capability.Safeguards(c) &^ cfg.Without; s.Has(preset.StrictWrites) && cfg.Strict == StrictOff {
 		cfg.Strict = StrictRefuse
 	}
-	if cfg.AlsoXA { // its branches under XA could not keep the promise
+	if cfg.AlsoXA { // XA branches could not provide these guarantees for reads.
 		cfg.Without |= preset.LockedReads | preset.CommittedReads
 	}
 	return cfg

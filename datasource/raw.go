@@ -7,13 +7,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// Raw calls f with the driver's own connection, as conn.Raw does for a database that
-// this package did not open: a *stdlib.Conn of pgx, for example, with which to call
-// CopyFrom. (conn.Raw gives f the connection that takes part in global transactions.)
+// Raw calls f with the underlying driver's connection, such as pgx's *stdlib.Conn, on which you can call CopyFrom. Use
+// it in place of conn.Raw, which on a database from this package returns Qiao's wrapper.
 //
-// If ctx or the open local transaction belongs to a global transaction, then under XA
-// (see WithXA) what f does is part of it, and under AT Raw returns ErrUnsupported and does
-// not call f, because no rollback could undo it.
+// If ctx or the open local transaction belongs to a global transaction, the result depends on the mode. Under XA (see
+// WithXA), f's work is part of the global transaction. Under AT, Raw returns ErrUnsupported without calling f, because
+// a rollback could not undo f's work.
 func Raw(ctx context.Context, conn *sql.Conn, f func(driverConn any) error) error {
 	return conn.Raw(func(own any) error { return wrap.Lend(ctx, own, f) })
 }

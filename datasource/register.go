@@ -12,17 +12,17 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// Register wraps d for Config.Mode and registers it for sql.Open(name, dsn), for programs whose framework opens the
-// database itself. Call it once: like sql.Register, it panics when the name is taken.
+// Register wraps d for Config.Mode and registers it for sql.Open(name, dsn). It is for programs whose framework opens
+// the database itself. Call it once: like sql.Register, it panics if the name is taken.
 //
-// The Driver of such a pool takes part, too, so that wrappers such as otelsql can build their own pools on it. All
-// pools with the same DSN share one resource, which is closed with the last of them. Once the driver's Open method
-// was called, the resource stays open until the client is closed.
+// The driver that DB.Driver returns also takes part in global transactions, so wrappers such as otelsql can build their
+// own pools on it. All pools with the same DSN share one resource, which is closed with the last pool. After a call to
+// the driver's Open method, the resource stays open until the client is closed.
 func Register(c rm.Coordinator, name string, d driver.Driver, cfg Config) {
 	sql.Register(name, &registeredDriver{driver: d, coordinator: c, cfg: cfg})
 }
 
-// registerWait bounds the registration in sql.Open, which has no context.
+// registerWait is the timeout for opening and registering a data source in sql.Open, which takes no context.
 const registerWait = 30 * time.Second
 
 // registeredDriver is a driver whose connections take part in global transactions.
@@ -30,18 +30,19 @@ type registeredDriver struct {
 	driver      driver.Driver
 	coordinator rm.Coordinator
 	cfg         Config
-	sources     sync.Map // DSN to *source
+	sources     sync.Map // sources maps each DSN to its *source.
 }
 
-// source is the connector that the pools of one DSN share.
+// source holds the reference-counted connector that all pools with one DSN share.
 type source struct {
 	mu        sync.Mutex
-	connector driver.Connector // nil without users
+	connector driver.Connector // nil while users is 0
 	users     int
-	pin       sync.Once
+	// pin lets only the first call of registeredDriver.Open keep its reference.
+	pin sync.Once
 }
 
-// acquire counts one more user of a DSN, and opens the data source for the first.
+// acquire returns a new reference to the data source for dsn. It opens the data source if there is no other reference.
 func (d *registeredDriver) acquire(dsn string) (*sharedConnector, error) {
 	stored, _ := d.sources.LoadOrStore(dsn, new(source))
 	s := stored.(*source)
@@ -68,6 +69,7 @@ func (d *registeredDriver) acquire(dsn string) (*sharedConnector, error) {
 	return c, nil
 }
 
+// release drops one reference, and closes the connector if it was the last.
 func (s *source) release() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -82,13 +84,16 @@ func (s *source) release() error {
 func (d *registeredDriver) OpenConnector(dsn string) (driver.Connector, error) {
 	c, err := d.acquire(dsn)
 	if err != nil && dsn == "" {
-		return dsnConnector{d, dsn}, nil // sql.Open(name, "") is how wrappers look a driver up; Connect has the error
+		// Wrappers call sql.Open(name, "") just to look the driver up, so that must succeed. Connect reports the error
+		// later.
+		return dsnConnector{d, dsn}, nil
 	}
 	return opened(c, err)
 }
 
-// Open is for wrappers that know no connectors. Their pools close unnoticed, and phase two must work while these have
-// no connection, so the first call keeps the resource open for as long as the client.
+// Open implements driver.Driver, for wrappers that do not use connectors. We cannot see when such a wrapper's pool is
+// closed, and phase two must work even while the pool has no connections. So the first call keeps the resource open
+// until the client is closed.
 func (d *registeredDriver) Open(dsn string) (driver.Conn, error) {
 	c, err := d.acquire(dsn)
 	if err != nil {
@@ -104,7 +109,7 @@ func (d *registeredDriver) Open(dsn string) (driver.Conn, error) {
 	return c.Connect(context.Background())
 }
 
-// sharedConnector is one user of a source.
+// sharedConnector is one reference to a source. Close releases the reference.
 type sharedConnector struct {
 	driver.Connector
 	driver  driver.Driver

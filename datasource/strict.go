@@ -19,7 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// Strictness is what a data source does about a write that has neither a global transaction nor AllowLocal.
+// Strictness selects how a data source handles a write whose context has neither a global transaction nor AllowLocal.
 type Strictness uint8
 
 // Values of Config.Strict.
@@ -35,14 +35,15 @@ const (
 // ErrLocalWrite means that StrictRefuse kept a statement from running. The error names the caller's file and line.
 var ErrLocalWrite = errors.New("a write outside of any global transaction")
 
-// strictRemedy names the middleware first, because the other cures would hide that it is missing.
+// strictRemedy is the advice that accompanies ErrLocalWrite. It mentions the middleware first, because the other fixes
+// would hide the fact that the middleware is missing.
 const strictRemedy = "if a calling service has a transaction, add Qiao's middleware to this route and its transport to the caller; " +
 	"otherwise pass the transaction's context (in GORM, with WithContext), " +
 	"or one from datasource.AllowLocal if the write is meant to be local; " +
 	"wrap such local work in Run instead if global transactions change the same rows"
 
-// AllowLocal returns a context whose writes Config.Strict accepts outside of a global transaction. Give it to
-// BeginTx, or to an autocommit statement. If ctx carries a global transaction, the writes still belong to that.
+// AllowLocal returns a context whose writes Config.Strict accepts outside of a global transaction. Pass it to BeginTx,
+// or to an autocommit statement. If ctx carries a global transaction, the writes still belong to that transaction.
 func AllowLocal(ctx context.Context) context.Context {
 	if deliberate(ctx) {
 		return ctx
@@ -50,18 +51,19 @@ func AllowLocal(ctx context.Context) context.Context {
 	return xid.NewContext(ctx, "")
 }
 
-// deliberate reports whether ctx was put into a global transaction, or explicitly outside of one, as by AllowLocal,
-// tm.Suspend, phase two of TCC and the steps of sagas.
+// deliberate reports whether ctx carries a global transaction, or was explicitly marked as having none. AllowLocal,
+// tm.Suspend, phase two of TCC and saga steps all set that mark. Any other context may have lost its transaction by
+// accident.
 func deliberate(ctx context.Context) bool { return ctx.Value(xid.ContextKey) != nil }
 
-// strictConnector checks the writes of a connector of any mode.
+// strictConnector implements Config.Strict. It wraps the connector of any mode, and checks each write before it runs.
 type strictConnector struct {
 	driver.Connector
 	dialect     Dialect
 	localTables tableSet
 	refuses     bool
 	log         *slog.Logger
-	logged      sync.Map // call sites
+	logged      sync.Map // logged is the set of call sites that have been warned about.
 }
 
 func (s *strictConnector) Close() error { return s.Connector.(io.Closer).Close() }
@@ -97,8 +99,8 @@ func (s *strictConnector) CheckWrite(ctx context.Context, query string) error {
 	return s.report(ctx, ErrLocalWrite, stack, remedy)
 }
 
-// report warns of problem once for each call site, and under StrictRefuse also returns it. The warning is needed even then,
-// because handlers often turn an error into a bare status 500.
+// report logs a warning about problem, once for each call site. Under StrictRefuse it also returns an error. The
+// warning is needed even then, because HTTP handlers often turn an error into a bare status 500.
 func (s *strictConnector) report(ctx context.Context, problem error, stack []runtime.Frame, remedy string) error {
 	site := callSite(stack)
 	if problem == ErrLocalWrite {
@@ -113,6 +115,7 @@ func (s *strictConnector) report(ctx context.Context, problem error, stack []run
 	return nil
 }
 
+// strictConn is a connection of a strictConnector.
 type strictConn struct {
 	wrap.Conn
 	connector *strictConnector
@@ -126,11 +129,13 @@ type strictTx struct {
 	allowsLocal bool // its writes need no global transaction
 }
 
-// join follows a local transaction that joins the global transaction of ctx.
+// join marks the open local transaction as global if it has run no statement yet and ctx carries a global transaction.
+// The wrapped connection joins the global transaction in the same case.
 func (c *strictConn) join(ctx context.Context) {
 	c.tx.global = c.tx.global || c.tx.joinable && wrap.XID(ctx) != ""
 }
 
+// check applies strict mode to a statement that is about to run. An error means that the statement must not run.
 func (c *strictConn) check(ctx context.Context, query string) (err error) {
 	c.join(ctx)
 	switch {

@@ -12,18 +12,17 @@ import (
 
 // Backlog describes the unsent messages, for metrics and alerts.
 type Backlog struct {
-	// Waiting counts the messages that are to be sent, Oldest is when the first of them was
-	// put: the zero time if there is none.
+	// Waiting is the number of messages that are waiting to be sent.
 	Waiting int
-	Oldest  time.Time
-	// SetAside counts the dead letters, which need an operator.
+	// Oldest is the time at which the oldest waiting message was put, or the zero time if no message is waiting.
+	Oldest time.Time
+	// SetAside is the number of dead letters: messages that the relay has given up on, and that need an operator.
 	SetAside int
-	// Overdue counts the delayed messages that are due, but that no relay has queued yet.
+	// Overdue is the number of delayed messages that are due, but that no relay has queued for sending yet.
 	Overdue int
 }
 
-// Backlog counts the messages. It reads the whole outbox, which is short unless something
-// is wrong.
+// Backlog counts the unsent messages. It scans the whole outbox table, which is small unless something is wrong.
 func (o *Outbox) Backlog(ctx context.Context) (b Backlog, err error) {
 	var oldest int64
 	err = o.db.QueryRowContext(outside(ctx), "SELECT COUNT(*) - COALESCE(SUM(set_aside), 0), COALESCE(SUM(set_aside), 0), "+
@@ -43,12 +42,13 @@ func (o *Outbox) Backlog(ctx context.Context) (b Backlog, err error) {
 // Aside is a dead letter: a message that could not be sent and is not retried automatically.
 type Aside struct {
 	Message
-	// Attempts is how often it failed while others were sent, LastError why.
-	Attempts  int
+	// Attempts is how often the message has failed while the broker was accepting other messages.
+	Attempts int
+	// LastError is the text of the last recorded error.
 	LastError string
 }
 
-// SetAside returns the oldest messages that were set aside, at most limit.
+// SetAside returns up to limit dead letters, oldest first.
 func (o *Outbox) SetAside(ctx context.Context, limit int) (found []Aside, err error) {
 	rows, err := o.db.QueryContext(outside(ctx), o.sql("SELECT attempts, last_error, "+columns+" FROM qiao_outbox WHERE set_aside = 1 ORDER BY id LIMIT ?"), limit)
 	if err != nil {
@@ -65,20 +65,21 @@ func (o *Outbox) SetAside(ctx context.Context, limit int) (found []Aside, err er
 	return found, rows.Err()
 }
 
-// Retry requeues the set-aside messages with these ids, and returns how many there were. Later messages with the same
-// key may have been sent in the meantime.
+// Retry puts the dead letters with these message IDs back into the queue, and returns how many it found. Later messages
+// with the same key may have been sent in the meantime, so a retried message can arrive out of order.
 func (o *Outbox) Retry(ctx context.Context, ids ...string) (int64, error) {
 	return o.changeAside(ctx, "UPDATE "+o.byID("qiao_outbox")+" SET set_aside = 0, attempts = 0", ids)
 }
 
-// Discard deletes messages that were set aside, by their ids, and returns how many there
-// were.
+// Discard deletes the dead letters with these message IDs, and returns how many it found.
 func (o *Outbox) Discard(ctx context.Context, ids ...string) (int64, error) {
 	return o.changeAside(ctx, o.deleteByID("qiao_outbox"), ids)
 }
 
-// changeAside runs a statement on set-aside messages. It finds their rows first: message_id has no index, and a statement
-// that searched for it would lock the whole table against the relay and the application.
+// changeAside runs an UPDATE or DELETE on the dead letters with the given message IDs.
+//
+// It first looks up their primary keys with a plain SELECT. The column message_id has no index, so a write that
+// searched by it would lock the whole table, and block both the relay and the application.
 func (o *Outbox) changeAside(ctx context.Context, statement string, ids []string) (n int64, err error) {
 	if len(ids) == 0 {
 		return 0, nil
@@ -101,8 +102,8 @@ func (o *Outbox) changeAside(ctx context.Context, statement string, ids []string
 	return n, nil
 }
 
-// recordFailure stores why a message failed, counts the attempt if it counts, and sets the message aside if it is
-// refused or the count has reached the limit.
+// recordFailure stores the error of a failed message in its row. If counts is true, it also increments the message's
+// attempt counter. It sets the message aside, and returns true, if refused is true or the counter has reached limit.
 func (o *Outbox) recordFailure(ctx context.Context, id int64, counts, refused bool, limit int, cause error) (aside bool, err error) {
 	var attempts int
 	if err := o.db.QueryRowContext(ctx, o.sql("SELECT attempts FROM qiao_outbox WHERE id = ?"), id).Scan(&attempts); err != nil {

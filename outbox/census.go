@@ -10,17 +10,20 @@ import (
 	"github.com/qiao-tx/qiao/internal/backlog"
 )
 
-// censusWindow is how many rows one query of a census reads. A test lowers it.
+// censusWindow is the number of rows that one query of a census reads. It is a variable so that a test can lower it.
 var censusWindow = 5000
 
-// census counts messages at a bounded cost. For a long table its numbers are lower bounds.
+// census is a count of the outbox's messages, taken for the metrics. It reads a limited number of rows, so for a large
+// table its numbers are lower bounds.
 type census struct {
-	// due are the messages that only wait for a relay, the broker, or an earlier message with their key.
+	// due counts the committed messages that should be sent: they wait only for a relay, for the broker, or for an
+	// earlier message with the same key. aside counts the dead letters.
 	due, aside tally
-	// firstDue is the lowest id of a due message in the outbox, or math.MaxInt64.
+	// firstDue is the lowest row ID of a due message in the outbox table, or math.MaxInt64 if none was found.
 	firstDue int64
 }
 
+// tally holds the number of messages in a category, and the time of the oldest.
 type tally struct {
 	size   int
 	oldest time.Time
@@ -31,10 +34,13 @@ func (t *tally) add(millis int64) {
 	t.oldest = backlog.Earlier(t.oldest, time.UnixMilli(millis))
 }
 
-// takeCensus reads the oldest rows, a second window if there are more, and the delayed messages that are due.
+// takeCensus counts the messages in at most two windows of rows, and adds the delayed messages that are due. previous
+// is the last census, or nil.
 //
-// The oldest rows may all be set aside or undecided. So the second window has the newest rows, or begins at the message
-// that the previous census found: one that stays is then seen to age, however many follow it.
+// The first window holds the oldest rows. If it contains a due message, the second window simply continues after it.
+// But the oldest rows may all be set aside or belong to unfinished transactions. The second window then starts at the
+// first due message of the previous census, or else covers the newest rows. Returning to the same message lets the
+// metrics show its growing age, however many newer messages follow it.
 func (o *Outbox) takeCensus(ctx context.Context, previous *census) (*census, error) {
 	c := &census{firstDue: math.MaxInt64}
 	last, full, err := o.countWindow(ctx, c, 0)
@@ -60,7 +66,8 @@ func (o *Outbox) takeCensus(ctx context.Context, previous *census) (*census, err
 	return c, nil
 }
 
-// countWindow adds the rows that begin at an id to c. It returns the last id, and whether more rows may follow.
+// countWindow adds up to censusWindow rows to c, starting at the row ID from. It returns the last ID that it read, and
+// whether the window was full, so that more rows may follow.
 func (o *Outbox) countWindow(ctx context.Context, c *census, from int64) (last int64, full bool, err error) {
 	type row struct {
 		id, created, aside int64
@@ -97,7 +104,8 @@ func (o *Outbox) countWindow(ctx context.Context, c *census, from int64) (last i
 	return last, len(window) == censusWindow, nil
 }
 
-// countDelayed adds the delayed messages that a relay should have queued.
+// countDelayed adds to c the delayed messages that are due and committed, which a relay should already have queued. It
+// reads at most one page.
 func (o *Outbox) countDelayed(ctx context.Context, c *census) error {
 	if has, err := o.hasTable(ctx, delayedTable); err != nil || !has {
 		return err

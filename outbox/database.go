@@ -13,13 +13,14 @@ import (
 	"github.com/qiao-tx/qiao/script/ddl"
 )
 
-// database hides how the drivers differ.
+// database is a connection pool with the name of its driver. Its methods hide the differences between MySQL, PostgreSQL
+// and SQLite from Outbox and Inbox.
 type database struct {
 	db     *sql.DB
 	driver string
 }
 
-// requireTable returns an error that names the command which creates a table, if that is missing.
+// requireTable checks that a table exists. If it does not, the error names the qiao command that creates the table.
 func (d database) requireTable(ctx context.Context, table, command string) error {
 	switch err := ddl.Ask(outside(ctx), d.db, "SELECT 1 FROM "+table+" WHERE 1 = 0"); {
 	case sqlerr.NoTable(err):
@@ -36,8 +37,8 @@ func (d database) warnOfShardingProxy(ctx context.Context, table string) {
 	}
 }
 
-// readName returns the name of the database, with PostgreSQL's schema unless that is "public". The name is only a
-// label, so the driver's will do if a proxy refuses the query.
+// readName returns the name of the database, followed by the PostgreSQL schema unless that is "public". The name is
+// only a label for metrics and logs, so the driver's name is used instead if a proxy rejects the query.
 func (d database) readName(ctx context.Context) string {
 	query := map[string]string{
 		"mysql":  "SELECT DATABASE()",
@@ -51,7 +52,8 @@ func (d database) readName(ctx context.Context) string {
 	return filepath.Base(name)
 }
 
-// hasTable asks the catalogue, because PostgreSQL logs every query of a missing table.
+// hasTable reports whether a table exists. It queries the catalog rather than the table, because PostgreSQL logs an
+// error for every query of a missing table.
 func (d database) hasTable(ctx context.Context, table string) (has bool, err error) {
 	query := map[string]string{
 		"mysql":  "SELECT COUNT(*) > 0 FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = '%s'",
@@ -62,8 +64,9 @@ func (d database) hasTable(ctx context.Context, table string) (has bool, err err
 	return has, err
 }
 
-// byID names a table in a statement that locks rows by their primary keys. Without a hint MySQL and MariaDB scan a
-// small table, and so wait for every uncommitted row in it.
+// byID returns the table reference for a statement that locks rows by primary key. For MySQL and MariaDB it adds an
+// index hint. Without the hint they scan a small table, and the statement would then wait for every uncommitted row in
+// it.
 func (d database) byID(table string) string {
 	if d.driver == "mysql" {
 		return table + " FORCE INDEX (PRIMARY)"
@@ -71,18 +74,19 @@ func (d database) byID(table string) string {
 	return table
 }
 
-// deleteByID begins such a DELETE.
+// deleteByID returns the start of a DELETE statement that selects rows by primary key, with the index hint of byID.
 func (d database) deleteByID(table string) string {
 	if d.driver == "mysql" {
-		return "DELETE " + table + " FROM " + d.byID(table) // only the multiple-table form takes a hint
+		return "DELETE " + table + " FROM " + d.byID(table) // only the multiple-table syntax accepts a hint
 	}
 	return "DELETE FROM " + table
 }
 
-// perStatement bounds a list of values. MariaDB turns one of 1,000 into a join, which may scan the table.
+// perStatement is the largest number of values in an IN list, and the page size of bulk operations. MariaDB converts a
+// list of 1,000 values into a join, which may scan the table.
 const perStatement = 500
 
-// each calls row for each row of a query.
+// each runs a query and calls row for each row of the result.
 func (d database) each(ctx context.Context, query string, args []any, row func(*sql.Rows) error) error {
 	rows, err := d.db.QueryContext(ctx, d.sql(query), args...)
 	if err != nil {
@@ -97,7 +101,7 @@ func (d database) each(ctx context.Context, query string, args []any, row func(*
 	return rows.Err()
 }
 
-// sql writes a statement, whose placeholders are "?", in the database's own way.
+// sql converts the "?" placeholders of a statement to the database's syntax, which is $1, $2, … for PostgreSQL.
 func (d database) sql(statement string) string {
 	if d.driver != "pgx" {
 		return statement
@@ -105,7 +109,7 @@ func (d database) sql(statement string) string {
 	return placeholder.Number(statement)
 }
 
-// in returns the list of placeholders for the values, and these as arguments.
+// in returns a placeholder list such as "(?, ?, ?)" for an IN condition, and the values as its arguments.
 func in[T any](values []T) (list string, args []any) {
 	for _, v := range values {
 		args = append(args, v)
@@ -113,7 +117,8 @@ func in[T any](values []T) (list string, args []any) {
 	return "(" + strings.TrimSuffix(strings.Repeat("?, ", len(values)), ", ") + ")", args
 }
 
-// storable returns as much of a text as a column of so many characters takes.
+// storable makes text safe to store in a column of limit characters. It replaces zero bytes and invalid UTF-8 with "?",
+// and truncates the result.
 func storable(text string, limit int) string {
 	return fmt.Sprintf("%.*s", limit, strings.ToValidUTF8(strings.ReplaceAll(text, "\x00", "?"), "?"))
 }

@@ -9,32 +9,32 @@ import (
 	"github.com/qiao-tx/qiao/script/ddl"
 )
 
-// DDL is the script of script/client/outbox/db that creates the tables, for a database/sql driver: "mysql" (MariaDB
-// too), "pgx" or "sqlite". It changes nothing where they are.
+// DDL returns the SQL script that creates the outbox's tables, from script/client/outbox/db. The driver is the name of
+// a database/sql driver: "mysql" (also for MariaDB), "pgx" or "sqlite". The script leaves existing tables unchanged.
 func DDL(driver string) (string, error) { return readScript("", driver) }
 
-// DelayedDDL is like DDL, with the further table that messages with a due time need.
+// DelayedDDL is like DDL, but its script also creates the table for delayed messages (see [Message.Due]).
 func DelayedDDL(driver string) (string, error) {
-	usual, _ := DDL(driver) // it fails as the other does
+	usual, _ := DDL(driver) // an unknown driver is reported by the next call
 	delayed, err := readScript("delayed_", driver)
 	return usual + delayed, err
 }
 
-// InboxDDL is like DDL, for the table of an [Inbox].
+// InboxDDL is like DDL, but its script creates the table of an [Inbox].
 func InboxDDL(driver string) (string, error) { return readScript("inbox_", driver) }
 
-// CreateTables creates the tables of the outbox where they are missing. It is an error if one is there that lacks
-// columns.
+// CreateTables creates the outbox's tables if they do not exist. It returns an error if an existing table lacks a
+// required column.
 func CreateTables(ctx context.Context, db *sql.DB, driver string) error {
 	return create(ctx, db, driver, DDL, "the tables of the outbox")
 }
 
-// CreateDelayedTables is like CreateTables, for [DelayedDDL].
+// CreateDelayedTables is like CreateTables, but also creates the table for delayed messages. It runs [DelayedDDL].
 func CreateDelayedTables(ctx context.Context, db *sql.DB, driver string) error {
 	return create(ctx, db, driver, DelayedDDL, "the tables of the outbox")
 }
 
-// CreateInboxTable is like CreateTables, for [InboxDDL].
+// CreateInboxTable is like CreateTables, but creates the table of an [Inbox]. It runs [InboxDDL].
 func CreateInboxTable(ctx context.Context, db *sql.DB, driver string) error {
 	return create(ctx, db, driver, InboxDDL, "the table of the inbox")
 }

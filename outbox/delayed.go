@@ -8,31 +8,38 @@ import (
 	"time"
 )
 
-// Delayed messages have a table of their own, from which the relay moves them to the outbox when they are due. So their
-// number costs the relay nothing, and an older relay cannot send them early.
+// Delayed messages are stored in a separate table, and the relay moves them to the outbox table when they are due. This
+// way, any number of future messages adds no work for the relay, and a relay of an older version cannot send them
+// early.
 const (
 	delayedTable   = "qiao_outbox_delayed"
 	delayedColumns = "message_id, xid, topic, ordering_key, headers, body, due"
-	// delayedRetry is how often a relay looks whether the table has been created, or works again.
+	// delayedRetry is how long the relay waits before it tries the delayed table again, if the table is missing or a
+	// statement has failed.
 	delayedRetry = 5 * time.Second
 )
 
-// dueMessage is a delayed message without its content.
+// dueMessage identifies a delayed message, without its content.
 type dueMessage struct {
 	rowID
+	// due is the due time in Unix milliseconds.
 	due int64
 	xid string
 }
 
-// delayedScan is the relay's way through the due messages, a page in each round.
+// delayedScan is the relay's position in its scan of the delayed table. The relay handles one page of due messages in
+// each round.
 type delayedScan struct {
 	hasTable bool
-	next     time.Time
-	// after lets it pass the messages of transactions that hang.
+	// next is the earliest time for reading the next page.
+	next time.Time
+	// after is the last message of the previous page. Continuing after it lets the scan get past messages that cannot
+	// be moved because their global transactions are stuck.
 	after dueMessage
 }
 
-// queueDue moves one page of due messages. A failure must not hold up the others, so it is only logged.
+// queueDue moves one page of due messages from the delayed table to the outbox table. It only logs an error, because a
+// problem with delayed messages must not hold up ordinary messages.
 func (r *Relay) queueDue(ctx context.Context) {
 	s, now := &r.delayed, r.now()
 	if now.Before(s.next) {
@@ -59,6 +66,8 @@ func (r *Relay) queueDue(ctx context.Context) {
 	}
 }
 
+// duePage returns the next page of messages that are due at now, ordered by due time and ID. The page starts behind the
+// message after.
 func (o *Outbox) duePage(ctx context.Context, after dueMessage, now time.Time) (page []dueMessage, err error) {
 	const query = "SELECT id, message_id, due, xid FROM " + delayedTable +
 		" WHERE due BETWEEN ? AND ? AND (due > ? OR id > ?) ORDER BY due, id LIMIT ?"
@@ -81,7 +90,8 @@ func (o *Outbox) withoutUndecided(ctx context.Context, page []dueMessage) ([]due
 	return slices.DeleteFunc(page, func(m dueMessage) bool { return open[m.xid] }), err
 }
 
-// moveCommitted moves the messages whose global transactions have ended. A rollback would not find one that has moved.
+// moveCommitted moves messages to the outbox table, in one local transaction. It skips messages whose global
+// transactions have not ended, because a rollback would not find a message that has been moved.
 func (o *Outbox) moveCommitted(ctx context.Context, page []dueMessage) error {
 	page, err := o.withoutUndecided(ctx, page)
 	if err != nil || len(page) == 0 {
@@ -98,6 +108,8 @@ func (o *Outbox) moveCommitted(ctx context.Context, page []dueMessage) error {
 	return tx.Commit()
 }
 
+// move copies the messages to the outbox table and deletes them from the delayed table. It returns an error if they
+// have changed concurrently, and the caller must then roll tx back.
 func (o *Outbox) move(ctx context.Context, tx *sql.Tx, page []dueMessage) error {
 	rows, ids, xids := make([]rowID, len(page)), make([]int64, len(page)), make([]string, len(page))
 	for i, m := range page {
@@ -117,7 +129,8 @@ func (o *Outbox) move(ctx context.Context, tx *sql.Tx, page []dueMessage) error 
 	if err != nil {
 		return err
 	}
-	// The first check may have been answered by a replica. Now the rows are locked, and no rollback can end meanwhile.
+	// Check for undo records again, because a lagging replica may have served the first check. The rows are locked at
+	// this point, so no rollback can complete during this check.
 	list, args := in(xids)
 	var records int
 	err = tx.QueryRowContext(ctx, o.sql("SELECT COUNT(*) FROM undo_log WHERE xid IN "+list), args...).Scan(&records)
@@ -127,6 +140,7 @@ func (o *Outbox) move(ctx context.Context, tx *sql.Tx, page []dueMessage) error 
 	return err
 }
 
+// countOverdue counts the messages in the delayed table whose due time has passed.
 func (o *Outbox) countOverdue(ctx context.Context) (n int, err error) {
 	if has, err := o.hasTable(ctx, delayedTable); err != nil || !has {
 		return 0, err

@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// event happens at most once. fire may be repeated.
+// event is a one-time signal. Calling fire closes done; further calls have no effect.
 type event struct {
 	done <-chan struct{}
 	fire func()
@@ -25,7 +25,7 @@ func (e event) fired() bool {
 	}
 }
 
-// cancels calls cancel when the event happens, unless ctx ends first.
+// cancels blocks until the event fires, and then calls cancel. It returns without calling cancel if ctx ends first.
 func (e event) cancels(ctx context.Context, cancel context.CancelFunc) {
 	select {
 	case <-e.done:

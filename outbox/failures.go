@@ -6,57 +6,77 @@ import (
 	"github.com/qiao-tx/qiao/internal/backoff"
 )
 
-// failures is what a relay remembers of failed calls of Send.
+// failures is a relay's in-memory record of failed calls of Send. An error does not say whether one message, its topic
+// or the whole broker is at fault, so failures are tracked at all three levels. The scheduler in schedule.go uses them
+// to choose the next messages. DESIGN.md explains the strategy, with these terms:
+//
+//   - A message is untried until it has failed in a call that contained no other message.
+//   - A topic becomes suspect when one of its untried messages fails in that way.
+//   - A probe sends one untried message of a suspect topic, to find messages that work.
+//   - A retry sends one message that has failed before.
 type failures struct {
+	// messages holds the failures of each message, by row ID.
 	messages map[int64]*failure
-	topics   map[string]*topicFailures
-	broker   failure
+	// topics has an entry for each topic that has a failed message.
+	topics map[string]*topicFailures
+	// broker holds the failures since the last successful call, for any topic.
+	broker failure
 	// sent counts the messages that the broker has accepted.
 	sent int
-	// retried means that the last suspect to fail had failed before.
+	// retried is true if the latest failed call with a single message was a retry. It makes probes and retries
+	// alternate.
 	retried bool
 }
 
-// failure is a series of failures without a success in between.
+// failure describes a series of consecutive failures of a message, a topic or the broker.
 type failure struct {
 	times int
 	last  time.Time
-	// sent is failures.sent at the last failure, and isolated whether it had grown since the one before. Only then is
-	// the message or topic to blame, and not the broker.
-	sent     int
+	// sent is the value of failures.sent at the last failure.
+	sent int
+	// isolated is true if the broker accepted other messages between the last two failures. Only then is the message or
+	// topic known to be at fault, rather than the broker.
 	isolated bool
 }
 
-// topicFailures are those of a topic that has failed messages.
+// topicFailures is the state of a topic that has failed messages.
 type topicFailures struct {
 	failure
-	// messages counts the failed messages that still wait.
+	// messages counts the topic's failed messages that are still waiting to be sent.
 	messages int
-	// suspect means that an untried message has failed, and that the oldest one has not succeeded since.
+	// suspect is set when an untried message fails. It is cleared when the topic's oldest untried message, or a retry,
+	// succeeds.
 	suspect bool
-	// probes counts the failed probes. newestWork means that the last one of the newest messages has succeeded.
-	probes     int
+	// probes is the position in the rotation of probes: probes % probePlaces selects the place of the next probe. It
+	// advances after a failed probe, and after a successful probe at the places newest and between.
+	probes int
+	// newestWork is true if the last attempt with the topic's newest untried messages has succeeded. The relay then
+	// keeps sending from that end.
 	newestWork bool
-	// credit is how many more untried messages may fail without a pause. A success earns it, because then the fault
-	// lies with some messages, and the good ones among them are found only by trying.
+	// credit is the number of further probes that may fail without a pause. A success earns credit, because it shows
+	// that only some of the topic's messages are bad, and the good messages can be found only by trying them.
 	credit int
-	// yield is when others have had nine times as long as the last failed call kept them waiting.
+	// yield is the time until which the topic pauses in favor of messages that work (see mustYield). The pause is nine
+	// times as long as the topic's last failed call took, up to longestPause.
 	yield time.Time
 }
 
 const (
-	// maxCredit bounds the calls in quick succession that a broker gets when it goes down.
+	// maxCredit is the limit for topicFailures.credit. It bounds the burst of calls that a broker receives when it goes
+	// down.
 	maxCredit = 100
 	// probePause is the longest pause between probes.
 	probePause = time.Second
 )
 
-// source says how the messages of an attempt were chosen.
+// source identifies how the messages of an attempt were chosen: from one of the three probe places, or as a retry.
+// Ordinary batches use oldest.
 type source int
 
 const (
-	// Probes take turns at three places among a topic's untried messages. The oldest guarantee that each is tried, the
-	// newest pass any number of failing ones, and those in between find good ones that have failing ones on both sides.
+	// Probes rotate through three places among a topic's untried messages. Probing the oldest message guarantees that
+	// every message is eventually tried. Probing the newest gets past any number of failing messages. Probing in
+	// between finds good messages that have failing messages on both sides.
 	oldest source = iota
 	newest
 	between
@@ -65,13 +85,13 @@ const (
 	probePlaces = 3
 )
 
-// attempt is a call of Send.
+// attempt describes one call of Send: its messages, and how they were chosen.
 type attempt struct {
 	batch  []*entry
 	source source
 }
 
-// suspects reports whether e has failed, or its topic is suspect.
+// suspects reports whether e is a suspect message: either it has failed, or its topic is suspect.
 func (f *failures) suspects(e *entry) bool {
 	return f.messages[e.id] != nil || f.topicIsSuspect(e.topic)
 }
@@ -81,8 +101,10 @@ func (f *failures) topicIsSuspect(name string) bool {
 	return t != nil && t.suspect
 }
 
-// add records a failed call, and reports whether credit has paid for it. If it had several messages, nobody knows
-// which is to blame.
+// add records a failed call of Send. If the call had several messages, it is recorded only against the broker, because
+// it is unknown which message caused the failure.
+//
+// add returns true if the failure has used up a unit of the topic's credit, so that no pause needs to follow.
 func (f *failures) add(a attempt, now time.Time, took time.Duration) (onCredit bool) {
 	after := func(old *failure) *failure {
 		if old == nil || old.times == 0 {
@@ -104,7 +126,8 @@ func (f *failures) add(a attempt, now time.Time, took time.Duration) (onCredit b
 	f.retried = f.messages[e.id] != nil
 	f.messages[e.id] = after(f.messages[e.id])
 	if f.retried {
-		if t.times > 0 { // a failed retry says little about the untried messages, so it does not restart their pause
+		if t.times > 0 {
+			// a failed retry says little about the untried messages, so it does not restart the pause between probes
 			last := t.last
 			t.failure = *after(&t.failure)
 			t.last = last
@@ -124,7 +147,8 @@ func (f *failures) add(a attempt, now time.Time, took time.Duration) (onCredit b
 	return onCredit
 }
 
-// accepted records a successful call.
+// accepted records a successful call of Send. It resets the backoff of the broker and of the messages' topics, and
+// gives these topics credit.
 func (f *failures) accepted(a attempt) {
 	f.broker = failure{}
 	f.sent += len(a.batch)
@@ -148,7 +172,8 @@ func (f *failures) accepted(a attempt) {
 	}
 }
 
-// forget removes a message that was sent or set aside, and its topic with the last one that has failed.
+// forget removes the failure record of a message that was sent or set aside. It also removes the topic's record if this
+// was the topic's last failed message.
 func (f *failures) forget(e *entry) {
 	if f.messages[e.id] == nil {
 		return
@@ -162,7 +187,8 @@ func (f *failures) forget(e *entry) {
 	}
 }
 
-// retain forgets all messages and topics but those of entries, and returns the ids of the forgotten messages.
+// retain removes the failure records of all messages and topics that do not occur in entries. It returns the row IDs of
+// the removed messages.
 func (f *failures) retain(entries []entry) (gone []int64) {
 	messages, topics := map[int64]*failure{}, map[string]*topicFailures{}
 	for _, e := range entries {
@@ -186,7 +212,8 @@ func (f *failures) retain(entries []entry) (gone []int64) {
 	return gone
 }
 
-// left returns what is left of the pause after the last failure.
+// left returns how much of the backoff after the last failure remains. The backoff is capped at longest. A result of
+// zero or less means that the backoff is over.
 func (f *failure) left(now time.Time, longest time.Duration) time.Duration {
 	if f.times == 0 {
 		return 0
@@ -194,13 +221,13 @@ func (f *failure) left(now time.Time, longest time.Duration) time.Duration {
 	return f.last.Add(min(pause(f.times), longest)).Sub(now)
 }
 
-// The pauses after failures.
+// The range of the exponential backoff after failures.
 const (
 	firstPause   = 100 * time.Millisecond
 	longestPause = 30 * time.Second
 )
 
-// pause grows with the failures in a row.
+// pause returns the backoff after the given number of consecutive failures.
 func pause(failures int) time.Duration {
 	return backoff.Delay(failures-1, firstPause, longestPause)
 }

@@ -18,8 +18,9 @@ type Inbox struct {
 	consumer string
 }
 
-// OpenInbox returns the inbox of a consumer, in a database with the table of [CreateInboxTable]. driver is as for
-// [Open]. Consumers with different names each apply a message.
+// OpenInbox returns the inbox of the named consumer. The database must contain the table that [CreateInboxTable]
+// creates, and driver is as for [Open]. Consumers with different names are independent: each of them applies every
+// message once.
 func OpenInbox(ctx context.Context, db *sql.DB, driver, consumer string) (*Inbox, error) {
 	if _, err := InboxDDL(driver); err != nil {
 		return nil, err
@@ -35,11 +36,12 @@ func OpenInbox(ctx context.Context, db *sql.DB, driver, consumer string) (*Inbox
 	return box, nil
 }
 
-// Apply runs work in a local transaction and commits it, unless a message with this id has been applied. It reports
-// whether it did. Acknowledge the message if the error is nil; after any error it is safe to call Apply again.
+// Apply runs work in a local transaction and commits it, unless a message with this id has already been applied. The
+// result applied is false for a duplicate. Acknowledge the message to the broker if the error is nil. After any error
+// it is safe to call Apply again.
 //
-// If ctx carries a global transaction, and the database is one of datasource.Open, the record is rolled back with it.
-// Acknowledge the message after the global commit then.
+// If ctx carries a global transaction and the database was opened with datasource.Open, a global rollback also removes
+// the inbox's record of the message. In that case, acknowledge the message only after the global commit.
 func (box *Inbox) Apply(ctx context.Context, id string, work func(tx *sql.Tx) error) (applied bool, err error) {
 	if id == "" {
 		return false, fmt.Errorf("inbox: a message for %s has no id: send Message.ID along, as in a header", box.consumer)
@@ -58,7 +60,8 @@ func (box *Inbox) Apply(ctx context.Context, id string, work func(tx *sql.Tx) er
 
 const mysqlDeadlock = 1213
 
-// applyFirst reports false if there is a record. A concurrent delivery waits at the INSERT.
+// applyFirst inserts the inbox record of a message and runs work, in one local transaction. If the record already
+// exists, it returns false without running work. A concurrent delivery of the same message blocks at the INSERT.
 func (box *Inbox) applyFirst(ctx context.Context, digest, id string, work func(*sql.Tx) error) (bool, error) {
 	tx, err := box.db.BeginTx(ctx, nil)
 	if err != nil {
@@ -71,7 +74,8 @@ func (box *Inbox) applyFirst(ctx context.Context, digest, id string, work func(*
 		return false, nil
 	}
 	if sqlerr.MySQLNumber(err) == mysqlDeadlock {
-		// When a delivery rolls back, InnoDB lets one of those that waited go on, and fails the others.
+		// When one delivery rolls back while several others wait for its row, InnoDB lets one waiter continue and fails
+		// the rest with a deadlock error. So try again.
 		_ = tx.Rollback()
 		return box.applyFirst(ctx, digest, id, work)
 	}
@@ -84,8 +88,10 @@ func (box *Inbox) applyFirst(ctx context.Context, digest, id string, work func(*
 	return true, tx.Commit()
 }
 
-// countRepeat reports whether the record is there to stay. Under AT its global transaction may still roll back, and
-// the UPDATE waits for that.
+// countRepeat increments the delivery counter of a duplicate message, and reports whether its record still exists.
+//
+// Under AT, the global transaction that inserted the record may still roll back. The UPDATE respects global row locks,
+// so it waits for that transaction's outcome. If the record is gone by then, the message must be applied again.
 func (box *Inbox) countRepeat(ctx context.Context, digest string) (bool, error) {
 	const update = "UPDATE qiao_inbox SET deliveries = deliveries + 1 WHERE digest = ?"
 	result, err := box.db.ExecContext(sqlctx.WithGlobalLocks(sqlctx.Bookkeeping(ctx), true), box.sql(update), digest)
@@ -96,8 +102,8 @@ func (box *Inbox) countRepeat(ctx context.Context, digest string) (bool, error) 
 	return n > 0, err
 }
 
-// Clean deletes this consumer's records that are older than keep, and returns their number. A message that arrives
-// again after that is applied again, so keep must be longer than the broker keeps messages.
+// Clean deletes this consumer's records that are older than keep, and returns their number. A duplicate that arrives
+// after its record was deleted is applied again, so keep must be longer than the broker's retention time.
 func (box *Inbox) Clean(ctx context.Context, keep time.Duration) (deleted int64, err error) {
 	ctx, before := outside(ctx), time.Now().Add(-keep).UnixMilli()
 	for n := int64(1); n > 0; deleted += n {

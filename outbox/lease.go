@@ -7,14 +7,17 @@ import (
 	"time"
 )
 
-// lease is the exclusive right to send an outbox's messages: a row with the owner and a heartbeat counter. It expires
-// when a contender has seen no heartbeat for a while on its own clock, so the machines' clocks need not agree.
+// lease is the exclusive right to send an outbox's messages, so that only one relay sends at a time. It is stored as a
+// row of qiao_outbox_relay with the owner and a heartbeat counter.
+//
+// Another relay treats the lease as expired when it has seen no change of the counter for a while, measured on its
+// local clock. So the clocks of the machines need not be synchronized.
 type lease struct {
-	// me names this relay.
+	// me is the random ID of this relay.
 	me string
 	// duration is how long the owner may send after a heartbeat.
 	duration time.Duration
-	// until is when this relay has to have stopped.
+	// until is the time by which this relay must stop sending, unless it renews the lease.
 	until time.Time
 	// owner and beat are the values last read from the row; since is when they were first seen.
 	owner string
@@ -22,7 +25,8 @@ type lease struct {
 	since time.Time
 }
 
-// acquire takes the lease, or renews it so that at least half of its duration is left.
+// acquire tries to take or renew the lease, and reports whether this relay holds it. It does not access the database
+// while at least half of the lease's duration is left.
 func (l *lease) acquire(ctx context.Context, o *Outbox, now func() time.Time) (held bool, err error) {
 	start := now()
 	if l.until.Sub(start) >= l.duration/2 {
@@ -34,9 +38,10 @@ func (l *lease) acquire(ctx context.Context, o *Outbox, now func() time.Time) (h
 		return false, fmt.Errorf("find out which relay holds the lease: %w", err)
 	}
 	if owner != l.owner || beat != l.beat || l.since.IsZero() {
-		l.owner, l.beat, l.since = owner, beat, now() // not start: the query may have waited
+		l.owner, l.beat, l.since = owner, beat, now() // not start, because the query may have been slow
 	}
-	// The owner's heartbeat came before this relay saw it, and the owner stops a quarter earlier.
+	// Wait 1.25 durations before taking over. The owner wrote its heartbeat before this relay saw it, and stops sending
+	// one duration after that heartbeat. This leaves a safety margin of at least a quarter of the duration.
 	if owner != l.me && owner != "" && start.Sub(l.since) < l.duration+l.duration/4 {
 		return false, nil
 	}
@@ -53,7 +58,8 @@ func (l *lease) acquire(ctx context.Context, o *Outbox, now func() time.Time) (h
 	return true, nil
 }
 
-// keepAlive renews a held lease until stop is called; nothing else may use l meanwhile. The context ends when the lease expires.
+// keepAlive renews a held lease in the background until stop is called. Nothing else may use l until then. The returned
+// context is canceled when the lease expires.
 func (l *lease) keepAlive(ctx context.Context, o *Outbox, now func() time.Time) (leased context.Context, stop func()) {
 	leased, cancel := context.WithCancel(ctx)
 	expiry := time.AfterFunc(l.until.Sub(now()), cancel)
@@ -66,20 +72,20 @@ func (l *lease) keepAlive(ctx context.Context, o *Outbox, now func() time.Time) 
 				return
 			case <-time.After(l.duration / 16):
 			}
-			if held, _ := l.acquire(leased, o, now); held { // after an error it tries again while the lease lasts
+			if held, _ := l.acquire(leased, o, now); held { // after an error, keep trying until the lease expires
 				expiry.Reset(l.until.Sub(now()))
 			}
 		}
 	})
 	return leased, sync.OnceFunc(func() {
 		close(stopping)
-		renewing.Wait() // canceling a statement would cost its connection
+		renewing.Wait() // wait first, because canceling a statement would close its connection
 		expiry.Stop()
 		cancel()
 	})
 }
 
-// release lets another relay go on at once.
+// release gives up the lease, so that another relay can take over without waiting for it to expire.
 func (l *lease) release(ctx context.Context, o *Outbox) error {
 	l.until = time.Time{}
 	_, err := o.db.ExecContext(ctx, o.sql("UPDATE qiao_outbox_relay SET owner = '' WHERE id = 1 AND owner = ?"), l.me)

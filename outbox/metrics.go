@@ -15,11 +15,14 @@ import (
 	"github.com/qiao-tx/qiao/internal/backlog"
 )
 
-// collectWait is how long a collection of metrics waits for the databases. A later answer serves the next one.
+// collectWait is how long a collection of metrics waits for the databases. A count that takes longer continues, and its
+// result is used by the next collection.
 const collectWait = 2 * time.Second
 
-// monitors has a monitor for each pool on which an outbox was opened. It belongs to no Relay, because the messages of
-// a process without one must be seen, too, and to no Outbox, because that has no Close.
+// monitors holds a monitor for each connection pool on which an outbox has been opened.
+//
+// It is global because neither type is a suitable owner. A process without a Relay must also report its messages, and
+// an Outbox has no Close method that could stop a monitor.
 var monitors = struct {
 	sync.Mutex
 	byPool map[weak.Pointer[sql.DB]]*monitor
@@ -34,11 +37,12 @@ type monitor struct {
 	log          *backlog.Failures
 
 	mu sync.Mutex
-	// last is nil until the database has answered once.
+	// last is the result of the latest successful count, or nil if there has been none.
 	last *census
-	// unknownSince is when the first count after last began, or zero.
+	// unknownSince is the start time of the first count since last that has not succeeded, because it has failed or is
+	// still running. It is zero if last is up to date.
 	unknownSince time.Time
-	// counting is closed when the running count ends. It is nil if there is none.
+	// counting is closed when the running count ends. It is nil if no count is running.
 	counting chan struct{}
 }
 
@@ -55,6 +59,7 @@ func observe(o *Outbox) {
 	}
 }
 
+// forget removes the monitor of a pool that was closed or garbage collected.
 func forget(pool weak.Pointer[sql.DB]) {
 	monitors.Lock()
 	defer monitors.Unlock()
@@ -67,7 +72,8 @@ func allMonitors() []*monitor {
 	return slices.Collect(maps.Values(monitors.byPool))
 }
 
-// collect asks all databases at once, so that one which hangs hides no other.
+// collect returns the metrics of all outboxes. It queries the databases concurrently, so that a hanging database does
+// not hide the metrics of the others.
 func collect(ctx context.Context) []backlog.Sample {
 	ctx, cancel := context.WithTimeout(ctx, collectWait)
 	defer cancel()
@@ -81,7 +87,8 @@ func collect(ctx context.Context) []backlog.Sample {
 		case <-ctx.Done():
 		}
 	}
-	// Two pools may lead to one table, so the sizes of databases with the same name are not added.
+	// Two pools may connect to the same table. So for databases with the same name, report the worst value instead of
+	// the sum.
 	worst := map[backlog.Sample]backlog.Sample{}
 	for _, m := range allMonitors() {
 		for _, s := range m.samples() {
@@ -94,7 +101,8 @@ func collect(ctx context.Context) []backlog.Sample {
 	return slices.Collect(maps.Values(worst))
 }
 
-// startCount begins a count unless one is running.
+// startCount starts a count in the background unless one is already running. The returned channel is closed when the
+// count ends.
 func (m *monitor) startCount() (done <-chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -143,8 +151,10 @@ func (m *monitor) endCount() {
 	m.counting = nil
 }
 
-// samples returns the last count. While the database does not answer, a message may be waiting in it, so at least
-// one is reported, with an age that grows.
+// samples returns the result of the last count as metrics.
+//
+// While the database does not respond, it may hold unsent messages. So at least one waiting message is reported, with
+// an age that keeps growing.
 func (m *monitor) samples() (all []backlog.Sample) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

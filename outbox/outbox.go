@@ -19,44 +19,47 @@ import (
 )
 
 // ErrTakesNoPart means that the context carries a global transaction, but the database was not opened with
-// datasource.Open, so that the message would leave before the transaction has ended.
+// datasource.Open. The database then takes no part in that transaction, so the message would be sent before the
+// transaction has ended.
 var ErrTakesNoPart = wrap.ErrTakesNoPart
 
-// Message is what is sent.
+// Message is a message for a broker. [Outbox.Put] writes it, and the relay passes it to [RelayConfig.Send].
 type Message struct {
-	// ID names the message to consumers, which may get it more than once. Put generates one if it is empty. At most
-	// 64 characters.
+	// ID identifies the message, so that consumers can recognize duplicates. Put generates an ID if it is empty. At
+	// most 64 characters.
 	ID string
-	// Topic, or whatever the broker calls the destination. Required; at most 255 characters.
+	// Topic is the destination: a topic, a queue, or the broker's equivalent. Required; at most 255 characters.
 	Topic string
-	// Key: messages with the same key are sent in the order in which they were put. Those
-	// without a key have no order. At most 255 characters.
+	// Key is the ordering key. Messages with the same key are sent in the order in which they were put. Messages
+	// without a key are sent in no particular order. At most 255 characters.
 	Key string
-	// Headers go with the body.
+	// Headers are metadata that is sent along with the body.
 	Headers map[string]string
 	Body    []byte
 
 	// XID is the global transaction that wrote the message, or "". Put sets it.
 	XID string
-	// Created is when the message was put, to the millisecond. Put sets it. For a delayed one it is when it fell due.
+	// Created is the time at which the message was put, in millisecond precision. Put sets it. For a delayed message it
+	// is the time at which the message became due.
 	Created time.Time
 
-	// Due, unless it is zero, delays the message until that time on the relay's clock. It takes its place among those
-	// with its key only then. This needs the table of [CreateDelayedTables].
+	// Due, if it is not zero, delays the message until that time on the relay's clock. The message joins the order of
+	// its key only when it becomes due. Delayed messages need the table that [CreateDelayedTables] creates.
 	Due time.Time
 }
 
 // Outbox is the table of messages in one database. It is safe for concurrent use.
 type Outbox struct {
 	database
-	// locking has a query answered by the primary, also behind a proxy that sends reads to replicas.
+	// locking is " FOR UPDATE", or "" for SQLite. Appended to a query, it makes the primary serve the query, even
+	// behind a proxy that sends reads to replicas.
 	locking string
-	// name is that of the database, for metrics and logs.
+	// name is the name of the database, for metrics and logs.
 	name string
 }
 
-// Open returns the outbox of a database, whose tables CreateTables has made. Driver is
-// "mysql" (MariaDB too), "pgx" or "sqlite".
+// Open returns the outbox of a database. Create its tables first, with [CreateTables]. The driver is "mysql" (also for
+// MariaDB), "pgx" or "sqlite".
 //
 // Until db is closed, the unsent messages are counted whenever OpenTelemetry's global MeterProvider collects metrics.
 func Open(ctx context.Context, db *sql.DB, driver string) (*Outbox, error) {
@@ -80,14 +83,17 @@ func Open(ctx context.Context, db *sql.DB, driver string) (*Outbox, error) {
 	return o, nil
 }
 
-// Execer is a *sql.Tx, or what an ORM has in its place; a *sql.DB for a message that is a
-// local transaction by itself.
+// Execer executes the statements of [Outbox.Put]. It is normally a *sql.Tx, or an ORM's equivalent. Pass a *sql.DB to
+// write a message in a separate local transaction.
 type Execer interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }
 
-// unwrapBun returns the database/sql Execer inside one of bun. bun interpolates arguments into the statement, which
-// would lose the XID, so the message would not wait for its global transaction.
+// unwrapBun returns the database/sql value inside a transaction, connection or pool of the bun ORM. Any other Execer is
+// returned unchanged.
+//
+// bun interpolates arguments into the statement's text. That would lose the XID argument (see wrap.OwnXID), and the
+// message would then not wait for its global transaction.
 func unwrapBun(tx Execer) Execer {
 	v := reflect.Indirect(reflect.ValueOf(tx))
 	if v.Kind() != reflect.Struct || v.Type().PkgPath() != "github.com/uptrace/bun" {
@@ -101,13 +107,17 @@ func unwrapBun(tx Execer) Execer {
 	return tx
 }
 
-// maxInsertRows bounds the messages of one INSERT.
+// maxInsertRows is the largest number of messages in one INSERT.
 const maxInsertRows = 50
 
-// Put writes messages, in this order. They are sent when the local transaction tx has committed, and the global
-// transaction that it belongs to, too. Put a message after the change that it describes: the lock on the changed row
-// then orders the messages of concurrent transactions as it orders their changes. One INSERT has 50 messages at most:
-// if tx is no transaction, an error of the database may leave the first of more written.
+// Put writes messages to the outbox, in the given order. They are sent after the local transaction tx has committed
+// and, if tx belongs to a global transaction, after that has committed too.
+//
+// Put a message after the change that it describes. The lock on the changed row then gives the messages of concurrent
+// transactions the same order as their changes.
+//
+// Put writes at most 50 messages with one INSERT. So if tx is not a transaction, a database error may leave only some
+// of the messages written.
 func (o *Outbox) Put(ctx context.Context, tx Execer, messages ...Message) error {
 	created, tx := time.Now().UnixMilli(), unwrapBun(tx)
 	var immediate, delayed []any
@@ -128,7 +138,7 @@ func (o *Outbox) Put(ctx context.Context, tx Execer, messages ...Message) error 
 		}
 		*args = append(*args, m.ID, wrap.OwnXID(ctx), m.Topic, m.Key, headers, m.Body, at)
 	}
-	err := o.insert(ctx, tx, delayedTable+" ("+delayedColumns+")", delayed) // first, as this table may be missing
+	err := o.insert(ctx, tx, delayedTable+" ("+delayedColumns+")", delayed) // first, because this table may be missing
 	if sqlerr.NoTable(err) || errors.Is(err, sqlerr.ErrNoTable) {
 		err = fmt.Errorf("%w: create the table %s with qiao outbox-table --delayed", err, delayedTable)
 	} else if err == nil {
@@ -151,7 +161,7 @@ func (o *Outbox) insert(ctx context.Context, tx Execer, into string, args []any)
 	return nil
 }
 
-// check refuses what a database would cut off or change, and returns the headers as JSON.
+// check validates a message, and returns its headers as JSON. It rejects text that a database would truncate or alter.
 func (m *Message) check() (headers string, err error) {
 	if m.Topic == "" {
 		return "", errors.New("it has no topic")

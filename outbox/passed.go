@@ -6,18 +6,23 @@ import (
 	"time"
 )
 
-// passed has the messages of one topic that the queue has passed as suspects, each the first of its key. An attempt
-// costs the same however many there are: those that are sent or fail are dropped only when they are next in line.
+// passed holds the suspect messages of one topic that the queue's scan has passed over (see queue.batch). They are the
+// candidates for probes and retries. Only the first waiting message of each key is included, because later messages
+// must not overtake it.
+//
+// Removal is lazy: an element that is out of date, because its message was sent or has failed, is dropped only when it
+// is next in line. This keeps the cost of an attempt independent of the number of messages.
 type passed struct {
-	// untried is in the order in which the messages became the first of their keys.
+	// untried holds the messages that have not failed yet, in the order in which they became the first of their keys.
 	untried []*entry
+	// retries holds the messages that have failed.
 	retries retries
 }
 
-// isUntried reports whether e still belongs to passed.untried.
+// isUntried reports whether e is still waiting and has not failed, so that it still belongs in passed.untried.
 func (f *failures) isUntried(e *entry) bool { return !e.done && f.messages[e.id] == nil }
 
-// add adds a message for the first time, or after it has failed.
+// add adds a message to untried, or to retries if it has failed. It is called again after each failure.
 func (p *passed) add(e *entry, f *failures) {
 	if own := f.messages[e.id]; own != nil {
 		heap.Push(&p.retries, failed{e, own})
@@ -26,7 +31,8 @@ func (p *passed) add(e *entry, f *failures) {
 	}
 }
 
-// hasUntried reports whether there are untried messages. Then the list begins and ends with one.
+// hasUntried reports whether the topic has untried messages. It first drops out-of-date elements from both ends of the
+// list, so if it returns true, the first and last elements are untried.
 func (p *passed) hasUntried(f *failures) bool {
 	for len(p.untried) > 0 && !f.isUntried(p.untried[0]) {
 		p.untried = p.untried[1:]
@@ -37,13 +43,14 @@ func (p *passed) hasUntried(f *failures) bool {
 	return len(p.untried) > 0
 }
 
-// probe returns the untried message for a topic's nth probe. hasUntried must have reported one.
+// probe returns the untried message at the given place, for the topic's nth probe. Call it only after hasUntried has
+// returned true.
 func (p *passed) probe(place source, n int, f *failures) *entry {
 	i := 0
 	switch place {
 	case newest:
 		i = len(p.untried) - 1
-	case between: // multiples of the golden ratio spread evenly, however many are taken
+	case between: // multiples of the golden ratio spread any number of probes evenly
 		_, fraction := math.Modf(0.5 + float64(n/probePlaces)*math.Phi)
 		i = int(fraction * float64(len(p.untried)))
 	}
@@ -53,7 +60,7 @@ func (p *passed) probe(place source, n int, f *failures) *entry {
 	return p.untried[i]
 }
 
-// nextRetry returns the failed message whose pause ends first, or nil.
+// nextRetry returns the failed message whose backoff ends first, or nil if there is none.
 func (p *passed) nextRetry(f *failures) *failed {
 	for len(p.retries) > 0 {
 		if r := &p.retries[0]; !r.entry.done && f.messages[r.entry.id] == r.failure {
@@ -64,15 +71,17 @@ func (p *passed) nextRetry(f *failures) *failed {
 	return nil
 }
 
-// failed is a message with its failure. It is out of date once the message has another.
+// failed is an element of the retry heap: a message and its latest failure. The element is out of date once the message
+// has failed again.
 type failed struct {
 	entry *entry
 	*failure
 }
 
+// due returns the time at which the message's backoff ends.
 func (r failed) due() time.Time { return r.last.Add(pause(r.times)) }
 
-// retries is a heap.
+// retries is a min-heap of failed messages, ordered by the end of their backoff.
 type retries []failed
 
 func (h retries) Len() int           { return len(h) }

@@ -9,53 +9,58 @@ import (
 	"time"
 )
 
-// entry is a waiting message without its content.
+// entry is the metadata of a waiting message. The content is read only just before the message is sent.
 type entry struct {
+	// id is the row ID, and size is the length of the body in bytes.
 	id, size        int64
 	key, topic, xid string
 	done            bool // sent or set aside
-	// prev and next link the entries with one key that are not done.
+	// prev and next link the entries that have the same key and are not done, in sending order.
 	prev, next *entry
 }
 
-// queue is a snapshot of the oldest waiting messages. The relay sends all that it can of one snapshot before it takes
-// the next, so blocked messages are not read again for each batch.
+// queue is the relay's in-memory snapshot of the oldest waiting messages. The relay sends everything that it can from
+// one snapshot before it takes the next, so that blocked messages are not read again for each batch.
 //
-// Every snapshot starts at the lowest id. A cursor would miss a message that commits late, and let the next one with
-// its key overtake it.
+// Every snapshot starts at the lowest row ID. A cursor that continued after the last ID would miss a message whose
+// transaction commits late, and the next message with the same key would overtake it.
 type queue struct {
 	entries []entry
-	left    int             // entries that are not done
-	open    map[string]bool // global transactions that have not ended
-	partial bool            // the table may have more messages
-	aside   int             // about how many set-aside rows the database passes for a snapshot
-	newest  int64           // the table's highest id just before the snapshot
+	left    int             // the number of entries that are not done
+	open    map[string]bool // XIDs of the global transactions that have not ended
+	partial bool            // true if the table may have more messages than entries
+	aside   int             // about how many set-aside rows the snapshot query has to skip
+	newest  int64           // the table's highest row ID just before the snapshot
 	taken   time.Time
 
-	// The entries before pos are done, wait for their transaction or key, or are in passed.
+	// pos is the index at which batch continues its scan. Each entry before pos is done, or waits for its global
+	// transaction or for an earlier message with its key, or is in passed.
 	pos int
-	// passed has the suspects of each topic.
+	// passed holds, by topic, the suspect messages that the scan has passed over. A message is suspect if it or its
+	// topic has failed; see failures.
 	passed map[string]*passed
-	// progress counts the entries that were done since pos was zero.
+	// progress counts the entries that have been done since the last rewind.
 	progress int
 }
 
 const (
-	// maxBytes bounds the bodies of one call of Send, if it has several messages.
+	// maxBytes limits the total size of the bodies in one call of Send. A larger message is sent alone.
 	maxBytes = 4 << 20
-	// maxGaps is how many entries batch looks at for each message that it may add. It may have to look again.
+	// maxGaps limits the scan of batch to this many entries for each message that the batch has room for. The limit is
+	// needed because the next call may have to scan the same entries again.
 	maxGaps = 100
-	// The next snapshot waits this long for each row that it would read again, so that the load on the database does
-	// not grow with their number: busyPace if there is a sign of new work, otherwise idlePace.
+	// busyPace and idlePace set the minimum interval between snapshots, per row that the next snapshot would read
+	// again. This keeps the load on the database constant as blocked rows accumulate. busyPace applies if there is a
+	// sign of new work, and idlePace otherwise. For example, with 10,000 blocked messages the interval is 0.2 s or 2 s.
 	busyPace = 20 * time.Microsecond
 	idlePace = 200 * time.Microsecond
 )
 
-// maxLookahead is how many messages the relay passes in search of one that works. It bounds the memory that the
-// relay needs during an outage of the broker. A test lowers it.
+// maxLookahead limits how many suspect messages the relay loads while it searches for a message that works. It bounds
+// the relay's memory during an outage of the broker. It is a variable so that a test can lower it.
 var maxLookahead = 500_000
 
-// batchBuilder collects messages that may be sent together.
+// batchBuilder collects the messages for one call of Send, up to width messages and maxBytes.
 type batchBuilder struct {
 	entries []*entry
 	width   int
@@ -63,7 +68,7 @@ type batchBuilder struct {
 	full    bool
 }
 
-// add reports whether there was room for e.
+// add appends e to the batch if there is room, and reports whether it did.
 func (b *batchBuilder) add(e *entry) bool {
 	if b.full || len(b.entries) > 0 && b.bytes+e.size > maxBytes {
 		b.full = true
@@ -75,10 +80,14 @@ func (b *batchBuilder) add(e *entry) bool {
 	return true
 }
 
-// batch returns up to width messages that are under no suspicion and may be sent together, in their order.
+// batch returns up to width messages that are ready to be sent and are not suspect, in ID order. A message is ready if
+// its global transaction has ended, and every earlier message with its key is done or is in the same batch.
+//
+// Until it has found the first message, batch advances pos past the entries that it cannot use, and records the suspect
+// entries in passed.
 func (q *queue) batch(width int, f *failures) []*entry {
 	b := batchBuilder{width: width}
-	last := map[string]*entry{} // of each key in the batch
+	last := map[string]*entry{} // the last entry of each key in the batch
 	for i := q.pos; i < min(len(q.entries), q.pos+maxGaps*width) && !b.full; i++ {
 		e := &q.entries[i]
 		ready := !e.done && !q.open[e.xid] && (e.prev == nil || e.prev == last[e.key])
@@ -94,7 +103,8 @@ func (q *queue) batch(width int, f *failures) []*entry {
 	return b.entries
 }
 
-// batchFrom returns up to width messages from one end of a topic's untried ones, with those that follow under their keys.
+// batchFrom builds a batch of up to width messages from the oldest or the newest end of a topic's untried messages.
+// With each of these messages it takes the ready messages that follow it under the same key.
 func (q *queue) batchFrom(p *passed, end source, width int, f *failures) []*entry {
 	b := batchBuilder{width: width}
 	firsts := slices.All(p.untried)
@@ -114,8 +124,8 @@ func (q *queue) batchFrom(p *passed, end source, width int, f *failures) []*entr
 	return b.entries
 }
 
-// pass adds e to q.passed if it is before pos and waits for nothing. It is called whenever that may have become so,
-// and when e has failed.
+// pass adds e to q.passed if the scan has already passed e, and e waits neither for its global transaction nor for an
+// earlier message. It is called whenever this may have become true, and after each failure of e.
 func (q *queue) pass(e *entry, f *failures) {
 	ahead := q.pos < len(q.entries) && e.id >= q.entries[q.pos].id
 	if ahead || e.done || e.prev != nil || q.open[e.xid] {
@@ -127,22 +137,23 @@ func (q *queue) pass(e *entry, f *failures) {
 	q.passed[e.topic].add(e, f)
 }
 
-// rewind makes batch consider all entries again.
+// rewind restarts the scan, so that batch considers all entries again.
 func (q *queue) rewind() {
 	q.pos = 0
 	q.progress = 0
 	q.passed = map[string]*passed{}
 }
 
-// restoreOrder rewinds after a topic has recovered, so that its messages leave oldest first again, and not key by key.
-// It waits until a hundredth of the entries are done, which keeps the cost for each constant.
+// restoreOrder rewinds the scan after a topic has recovered, so that the topic's messages are again sent oldest first
+// rather than key by key. It does nothing until 1% of the entries have been done since the last rewind, which keeps the
+// amortized cost per message constant.
 func (q *queue) restoreOrder() {
 	if 100*q.progress >= len(q.entries) {
 		q.rewind()
 	}
 }
 
-// remove marks entries as done, and releases those that wait for them.
+// remove marks the entries of batch as done, and unblocks the next entry with the same key.
 func (q *queue) remove(batch []*entry, f *failures) {
 	for _, e := range batch {
 		e.done = true
@@ -160,7 +171,7 @@ func (q *queue) remove(batch []*entry, f *failures) {
 	q.progress += len(batch)
 }
 
-// link chains the entries of each key.
+// link connects the entries of each key through their prev and next fields.
 func (q *queue) link() {
 	last := map[string]*entry{}
 	for i := range q.entries {
@@ -176,24 +187,27 @@ func (q *queue) link() {
 	}
 }
 
-// hasMore reports whether a larger snapshot should follow at once.
+// hasMore reports whether the relay should take a larger snapshot without waiting. That is the case if the table has
+// more messages, unless suspect messages have filled the snapshot up to maxLookahead.
 func (q *queue) hasMore() bool {
 	return q.partial && (len(q.passed) == 0 || q.left < maxLookahead)
 }
 
-// refresh takes a new snapshot with at least page further messages, if that is worth its cost, and reports whether it did.
+// refresh replaces the queue with a new snapshot, and reports whether it did. The new snapshot has room for at least
+// page more messages. refresh does nothing if the last snapshot is too recent for its size (see busyPace).
 func (q *queue) refresh(ctx context.Context, o *Outbox, page int, now func() time.Time) (bool, error) {
 	within := func(rows int, pace time.Duration) bool {
 		return !q.hasMore() && now().Sub(q.taken) < (time.Duration(rows)*pace).Truncate(10*time.Millisecond)
 	}
-	if within(q.left+q.aside/10, busyPace) { // set-aside rows are cheaper: they stay in the database
+	if within(q.left+q.aside/10, busyPace) { // set-aside rows are cheaper, because they are not transferred
 		return false, nil
 	}
 	newest, err := o.newest(ctx)
 	if err != nil {
 		return false, err
 	}
-	// A late commit or a Retry below the highest id gives no sign. The snapshot at idlePace finds it.
+	// An unchanged highest ID does not prove that there is no new work. A late commit or a call of Retry can add a
+	// waiting message with a lower ID. The slower snapshots at idlePace find such messages.
 	idle := newest == q.newest
 	if idle && within(q.left+q.aside, idlePace) {
 		if open, err := o.open(ctx, q.open); err != nil || maps.Equal(open, q.open) {
@@ -202,7 +216,8 @@ func (q *queue) refresh(ctx context.Context, o *Outbox, page int, now func() tim
 	}
 	next := queue{newest: newest}
 	if newest != noRows {
-		// Growing with the rows that are read again keeps the cost for each new message constant.
+		// Grow the snapshot in proportion to the rows that must be read again. This keeps the amortized cost per new
+		// message constant.
 		limit := 4*q.left + q.aside
 		if len(q.passed) > 0 {
 			limit = min(limit, maxLookahead)
@@ -218,7 +233,8 @@ func (q *queue) refresh(ctx context.Context, o *Outbox, page int, now func() tim
 	return true, nil
 }
 
-// load fills an empty queue. It counts set-aside rows only when their number decides the next snapshot's size or time.
+// load fills an empty queue with up to limit messages. It counts the set-aside rows only if their number affects the
+// size or the time of the next snapshot.
 func (q *queue) load(ctx context.Context, o *Outbox, limit int, idle bool) (err error) {
 	if q.entries, err = o.oldest(ctx, limit); err != nil {
 		return err

@@ -18,23 +18,29 @@ import (
 // of Send wraps it, the message is set aside at once.
 var ErrRefused = errors.New("the broker refuses the message")
 
-// RelayConfig says how messages are sent.
+// RelayConfig configures how a [Relay] sends messages.
 type RelayConfig struct {
-	// Send hands messages to the broker and returns when it has stored them durably. Those with the same key must
-	// arrive in their order: after one that fails, Send must not send another with its key. After an error all are
-	// retried, later and fewer at a time. ctx ends when another relay may take over, and at the latest after 10 s (or
-	// Lease, if that is longer) for each of the first six messages. Calls do not overlap. Required.
+	// Send passes messages to the broker, and returns when the broker has stored them durably. It is required. Calls
+	// never overlap.
+	//
+	// Messages with the same key must arrive in the given order. So if a message fails, Send must not send a later
+	// message with the same key. After an error, the relay retries all of the call's messages later, in smaller
+	// batches.
+	//
+	// ctx is canceled when another relay may take over. It also has a timeout of 10 s (or Lease, if that is longer) per
+	// message, counting at most six messages.
 	Send func(ctx context.Context, messages []Message) error
-	// Batch is the most messages of one call of Send, 10,000 at most. Default 100. The first calls,
-	// and those to a slow broker, get fewer.
+	// Batch is the largest number of messages in one call of Send. The default is 100, and the limit is 10,000. The
+	// first calls, and calls to a slow broker, get fewer messages.
 	Batch int
-	// Attempts is how often a message may fail, while the broker takes others in between,
-	// until it is set aside. Default 50, which takes about 20 minutes.
+	// Attempts is how often a message may fail before it is set aside. A failure counts only if the broker has accepted
+	// another message since the previous failure. The default is 50, which takes about 20 minutes.
 	Attempts int
 	// Poll is the interval for polling an empty outbox. Default 200 ms.
 	Poll time.Duration
-	// Lease is how long a relay may send without renewing its lease, and so about how long the messages wait if it
-	// dies. The relay renews it while Send runs. Default 10 s; relays of one outbox need the same.
+	// Lease is how long a relay may send without renewing its lease. If the relay dies, messages wait about this long
+	// for another relay to take over. The relay renews the lease while Send runs. The default is 10 s. All relays of
+	// one outbox must use the same value.
 	Lease time.Duration
 	// Logger logs failures. Nil means slog.Default.
 	Logger *slog.Logger
@@ -66,35 +72,36 @@ func (c *RelayConfig) setDefaults() error {
 	return nil
 }
 
-// Relay sends what an Outbox has. Any number of processes may run one for the same outbox:
-// one of them sends, the others take over when it stops or dies.
+// Relay sends the committed messages of an Outbox to a broker. Any number of processes may run a relay for the same
+// outbox. One relay sends, and another takes over when it stops or dies.
 type Relay struct {
 	out   *Outbox
 	cfg   RelayConfig
 	now   func() time.Time
 	lease lease
-	// log summarizes lasting failures: of each message, of the rounds, and of the delayed table.
+	// log summarizes repeated failures instead of logging each of them. It tracks each message, the rounds and the
+	// delayed table separately.
 	log *backlog.Failures
 
 	queue   queue
 	failed  failures
 	delayed delayedScan
-	// batchSize is how many messages the next call of Send may get: one after a batch has failed, then more and more.
-	// page is the smallest limit of a snapshot.
+	// batchSize is the largest number of messages for the next call of Send. It drops to 1 after a batch has failed,
+	// and then at most doubles with each success. page is the minimum row limit of a snapshot.
 	batchSize, page int
-	// sent are messages that were sent and not deleted yet.
+	// sent holds the rows of messages that were sent but have not been deleted yet.
 	sent []rowID
 
-	// A relay stops in up to three stages: closing ends reads and prevents further calls of Send,
-	// canceling ends the context of the current call, and abort ends writes, too.
+	// A relay stops in up to three stages. First, closing cancels database reads and prevents further calls of Send.
+	// Next, canceling cancels the context of the running call of Send. Finally, abort also cancels database writes.
 	closing, canceling event
 	abort              context.CancelFunc
-	sending            chan struct{} // full during Send
+	sending            chan struct{} // a semaphore that is held while Send runs
 	stopped            chan struct{}
 	stopErr            error // set before stopped is closed
 }
 
-// StartRelay starts to send the messages of o. Close or Shutdown ends it.
+// StartRelay starts a relay that sends the messages of o in the background. Stop it with Close or Shutdown.
 func StartRelay(o *Outbox, cfg RelayConfig) (*Relay, error) {
 	r, err := newRelay(o, cfg, time.Now)
 	if err != nil {
@@ -125,9 +132,10 @@ const (
 	abortWait = time.Second
 )
 
-// Close stops the relay and lets another one go on. It waits for a call of Send that is under way, whose context it
-// cancels after 10 s (or Lease, if that is longer), and then at most 6 s for the database. To set the limit, or if
-// Send may ignore its context, use Shutdown.
+// Close stops the relay and releases its lease, so that another relay can take over.
+//
+// It waits for a running call of Send, and cancels that call's context after 10 s (or Lease, if that is longer). It
+// then waits at most 6 s for the database. Use Shutdown to choose the time limit, or if Send may ignore its context.
 func (r *Relay) Close() {
 	r.closing.fire()
 	defer time.AfterFunc(r.sendWait(), r.canceling.fire).Stop()
@@ -135,12 +143,14 @@ func (r *Relay) Close() {
 	<-r.sending
 	ctx, cancel := context.WithTimeout(context.Background(), closeWait)
 	defer cancel()
-	_ = r.Shutdown(ctx) // run logs what it could not do
+	_ = r.Shutdown(ctx) // run logs any failure
 }
 
-// Shutdown stops the relay and lets another one go on. It waits for a call of Send that is under way until ctx ends;
-// then it cancels the call and returns within a second. The lease is released only once Send has returned. After an
-// error, messages may be sent again, and the next relay may have to wait until the lease expires.
+// Shutdown stops the relay and releases its lease, so that another relay can take over.
+//
+// It waits for a running call of Send until ctx ends. Then it cancels the call, and returns within a second. The lease
+// is released only after Send has returned. If Shutdown returns an error, messages may be sent again, and the next
+// relay may have to wait until the lease expires.
 func (r *Relay) Shutdown(ctx context.Context) error {
 	r.closing.fire()
 	select {
@@ -157,12 +167,13 @@ func (r *Relay) Shutdown(ctx context.Context) error {
 	return fmt.Errorf("outbox: stop the relay: %w", ctx.Err())
 }
 
-// outside is a context for the outbox's own statements, which belong to no transaction of
-// the application.
+// outside returns a context for the outbox's internal statements. They run outside any global transaction of the
+// application, and ignore global row locks.
 func outside(ctx context.Context) context.Context {
 	return sqlctx.WithGlobalLocks(xid.NewContext(ctx, ""), false)
 }
 
+// run is the relay's main loop. It repeats round until the relay is closed, with a backoff after database errors.
 func (r *Relay) run(ctx context.Context) {
 	defer close(r.stopped)
 	for troubles := 0; !r.closing.fired(); {
@@ -185,10 +196,11 @@ func (r *Relay) run(ctx context.Context) {
 	}
 }
 
-// logOutcome logs the failure of a recurring task in summary, or its end if err is nil.
+// logOutcome reports the result of a recurring task to the failure log. An error starts or continues the task's series
+// of failures, and nil ends the series.
 func (r *Relay) logOutcome(ctx context.Context, task, text string, err error, args ...any) {
 	switch {
-	case r.closing.fired(): // closing cancels statements
+	case r.closing.fired(): // errors are expected, because closing cancels statements
 	case err == nil:
 		r.log.Done(ctx, r.out.name, task)
 	default:
@@ -196,12 +208,13 @@ func (r *Relay) logOutcome(ctx context.Context, task, text string, err error, ar
 	}
 }
 
-// forgetFailure ends the failure of a message in the log.
+// forgetFailure ends the series of failures of a message in the failure log.
 func (r *Relay) forgetFailure(ctx context.Context, id int64) {
 	r.log.Done(ctx, r.out.name, strconv.FormatInt(id, 10))
 }
 
-// handOver deletes what was sent and releases the lease. It tries both even if ctx has ended.
+// handOver prepares for the next relay when this relay stops. It deletes the messages that were sent, and releases the
+// lease. It attempts both even if ctx has ended.
 func (r *Relay) handOver(ctx context.Context) error {
 	err := r.deleteSent(ctx)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeWait)

@@ -10,14 +10,18 @@ import (
 )
 
 const (
-	// databaseWait bounds the statements before a call of Send, and those after it.
+	// databaseWait is the timeout for the statements before a call of Send, and separately for the statements after it.
 	databaseWait = time.Minute
-	// firstBatchSize bounds the first batch, for which the broker's speed is not known.
+	// firstBatchSize limits the size of the first batch, because the broker's speed is not known yet.
 	firstBatchSize = 16
 )
 
-// round makes one call of Send, if there is anything to send and this relay may. The error
-// is the database's; wait is the time until the next round.
+// round is one iteration of the relay's loop. It acquires the lease, queues the delayed messages that are due, chooses
+// a batch, calls Send, and deletes the sent messages. It calls Send at most once, and only if it holds the lease and
+// has messages to send.
+//
+// It returns how long to wait before the next round. It returns only database errors; a failure of Send is handled by
+// sendFailed.
 func (r *Relay) round(ctx context.Context) (wait time.Duration, err error) {
 	reading, cancel := context.WithTimeout(ctx, databaseWait)
 	defer cancel()
@@ -47,7 +51,7 @@ func (r *Relay) round(ctx context.Context) (wait time.Duration, err error) {
 		return r.cfg.Poll, err
 	}
 
-	first, rows := messages[0], make([]rowID, len(batch)) // Send may change its messages
+	first, rows := messages[0], make([]rowID, len(batch)) // copied, because Send may modify the messages
 	for i, e := range batch {
 		rows[i] = rowID{e.id, messages[i].ID}
 	}
@@ -58,7 +62,8 @@ func (r *Relay) round(ctx context.Context) (wait time.Duration, err error) {
 	if err != nil {
 		return r.sendFailed(ctx, first, made, took, err)
 	}
-	// A batch should end well within its time limit, and before Close would cancel it.
+	// Adapt the batch size to the broker's speed. A batch should end well within its timeout, and before Close would
+	// cancel it.
 	fitting := float64(len(batch)) * 0.75 * float64(r.sendWait()) / float64(took)
 	r.batchSize = int(min(fitting+1, float64(min(2*r.batchSize, r.cfg.Batch))))
 	r.failed.accepted(made)
@@ -71,7 +76,8 @@ func (r *Relay) round(ctx context.Context) (wait time.Duration, err error) {
 	return 0, r.deleteSent(ctx)
 }
 
-// choose returns the messages for one call of Send, or else how long to wait.
+// choose selects the messages for the next call of Send, and takes a new snapshot if the current snapshot has no ready
+// messages left. If nothing can be sent now, it returns how long to wait.
 func (r *Relay) choose(ctx context.Context) (next attempt, wait time.Duration, err error) {
 	q := &r.queue
 	batch := q.batch(r.batchSize, &r.failed)
@@ -98,14 +104,15 @@ func (r *Relay) choose(ctx context.Context) (next attempt, wait time.Duration, e
 	return next, r.cfg.Poll, nil
 }
 
-// sendWait is how long Send may take for one message.
+// sendWait returns how long Send may take for one message.
 func (r *Relay) sendWait() time.Duration { return max(r.cfg.Lease, 10*time.Second) }
 
-// errNotSent says that the relay was closed or lost its lease before it could call Send.
+// errNotSent means that the relay was closed or lost its lease before it could call Send.
 var errNotSent = errors.New("the relay may not send")
 
-// send calls Send, and overdue if Send outlasts its context. It turns a panic into an error: the process does other
-// work, too.
+// send calls Send with a timeout. If the context ends while Send is still running, it calls overdue, which round uses
+// to stop renewing the lease. It converts a panic in Send into an error, so that the panic does not crash the
+// application that hosts the relay.
 func (r *Relay) send(ctx context.Context, messages []Message, overdue func()) (err error) {
 	r.sending <- struct{}{}
 	defer func() { <-r.sending }()
@@ -124,7 +131,9 @@ func (r *Relay) send(ctx context.Context, messages []Message, overdue func()) (e
 	return r.cfg.Send(ctx, messages)
 }
 
-// sendFailed handles an error of Send for a batch that begins with m. Its results are those of round.
+// sendFailed handles an error from Send. m is the first message of the batch. If the batch had several messages, the
+// relay switches to sending them one at a time, to find the message that fails. Like round, it returns the time until
+// the next round, and any database error.
 func (r *Relay) sendFailed(ctx context.Context, m Message, a attempt, took time.Duration, cause error) (wait time.Duration, err error) {
 	if errors.Is(cause, errNotSent) || r.canceling.fired() {
 		return 0, nil
@@ -132,7 +141,7 @@ func (r *Relay) sendFailed(ctx context.Context, m Message, a attempt, took time.
 	batch := a.batch
 	if !errors.Is(cause, ErrRefused) {
 		onCredit := r.failed.add(a, r.now(), took)
-		if r.failed.broker.times > 1 && !onCredit { // the broker may be down, and there may be many topics to try
+		if r.failed.broker.times > 1 && !onCredit { // the broker may be down, so do not try many topics in a tight loop
 			wait = firstPause / 2
 		}
 		if len(batch) == 1 {
@@ -147,14 +156,15 @@ func (r *Relay) sendFailed(ctx context.Context, m Message, a attempt, took time.
 	return wait, nil
 }
 
-// blame records in the table why m, the only message of batch, has failed, and sets it aside if it is time.
+// blame handles the failure of m, which must be the only message in batch. It logs the error and records it in the
+// message's row. It sets the message aside if the message can never be sent, or has used up its attempts.
 func (r *Relay) blame(ctx context.Context, m Message, batch []*entry, cause error) (err error) {
 	id := batch[0].id
 	f := r.failed.messages[id]
 	counts := f != nil && f.isolated
 	hopeless := errors.Is(cause, ErrRefused) || errors.Is(cause, errUnreadable)
 	var aside bool
-	if hopeless || counts || f.times == 1 { // otherwise the broker may be down
+	if hopeless || counts || f.times == 1 { // otherwise the broker may be down, so skip the write
 		ctx, cancel := context.WithTimeout(ctx, databaseWait)
 		defer cancel()
 		aside, err = r.out.recordFailure(ctx, id, counts, hopeless, r.cfg.Attempts, cause)
@@ -174,7 +184,8 @@ func (r *Relay) blame(ctx context.Context, m Message, batch []*entry, cause erro
 	return nil
 }
 
-// deleteSent deletes what was sent. Until it succeeds nothing else is sent, since a crash would repeat it all.
+// deleteSent deletes the rows of the messages that were sent. The relay sends nothing else until this has succeeded,
+// because after a crash every undeleted message would be sent again.
 func (r *Relay) deleteSent(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, databaseWait)
 	defer cancel()

@@ -2,11 +2,13 @@ package outbox
 
 import "time"
 
-// schedule chooses the next attempt among the messages of q, or else says how long to wait. healthy are messages that
-// are under no suspicion, and width is the size of a batch.
+// schedule chooses the next attempt among the messages of q, or returns how long to wait if nothing is due. healthy is
+// the next batch of messages that are not suspect, and width is the batch size. See failures for the terms, and
+// DESIGN.md for the strategy.
 //
-// After each success one doubtful attempt has its turn if it is due: a probe or a retry. It has one message, so that no
-// other is repeated with it. After a failure, messages that are likely to succeed go first.
+// After a successful call, a "doubtful" attempt, which is a probe or a retry, goes first if it is due. It contains a
+// single message, so its failure causes no other message to be sent twice. After a failed call, messages that are
+// likely to succeed go first.
 func (f *failures) schedule(q *queue, healthy []*entry, width int, now time.Time) (next attempt, wait time.Duration) {
 	likely := f.likely(q, width)
 	if len(likely.batch) == 0 {
@@ -26,7 +28,9 @@ func (f *failures) schedule(q *queue, healthy []*entry, width int, now time.Time
 	return attempt{}, wait
 }
 
-// likely returns passed messages next to which the last attempt has succeeded, of the topic that has the oldest.
+// likely returns a batch of passed-over messages that will probably succeed, or an empty attempt. These are the oldest
+// untried messages of a topic that is no longer suspect, or the newest untried messages of a topic whose last attempt
+// at that end has succeeded. If several topics qualify, it picks the topic with the oldest untried message.
 func (f *failures) likely(q *queue, width int) attempt {
 	var best *passed
 	var from source
@@ -46,21 +50,22 @@ func (f *failures) likely(q *queue, width int) attempt {
 	return attempt{q.batchFrom(best, from, width, f), from}
 }
 
-// candidate is a doubtful attempt that is due.
+// candidate holds the due probe or retry that has waited longest, while doubtful searches the topics.
 type candidate struct {
 	attempt
+	// since is the time of the last failure of the candidate's topic (for a probe) or message (for a retry).
 	since time.Time
 }
 
-// offer replaces c if the other has waited longer.
+// offer makes e the candidate if it has waited longer than the current candidate. The lower row ID breaks a tie.
 func (c *candidate) offer(e *entry, from source, since time.Time) {
 	if c.batch == nil || since.Before(c.since) || since.Equal(c.since) && e.id < c.batch[0].id {
 		*c = candidate{attempt{[]*entry{e}, from}, since}
 	}
 }
 
-// doubtful returns the probe or retry to make now. The two kinds take turns, so that neither starves the other. busy
-// means that other messages are ready.
+// doubtful returns the probe or retry to make now. If none is due, wait is the time until the next one is. Probes and
+// retries take turns, so that neither starves the other. busy is true if other messages are ready to be sent.
 func (f *failures) doubtful(q *queue, busy bool, now time.Time) (next attempt, wait time.Duration) {
 	var probe, again candidate
 	wait = longestPause
@@ -92,7 +97,8 @@ func (f *failures) doubtful(q *queue, busy bool, now time.Time) (next attempt, w
 	return probe.attempt, wait
 }
 
-// mustYield reports whether other messages work. A topic that is slow to fail must not take up their time.
+// mustYield reports whether a failing topic must pause until t.yield, because there is evidence that other messages
+// work. Calls of Send do not overlap, so a topic whose calls are slow to fail would otherwise delay those messages.
 func (f *failures) mustYield(t *topicFailures, busy bool) bool {
 	return t.isolated || t.times > 1 && f.sent > t.sent || busy && t.messages > 1
 }

@@ -14,10 +14,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// noRows is the highest id of an empty table.
+// noRows is the value that newest returns for an empty table.
 const noRows = math.MinInt64
 
-// newest returns the highest id.
+// newest returns the highest row ID in the outbox table, or noRows.
 func (o *Outbox) newest(ctx context.Context) (int64, error) {
 	var id sql.NullInt64
 	if err := o.db.QueryRowContext(ctx, "SELECT MAX(id) FROM qiao_outbox").Scan(&id); err != nil {
@@ -29,10 +29,11 @@ func (o *Outbox) newest(ctx context.Context) (int64, error) {
 	return id.Int64, nil
 }
 
-// oldest returns the oldest messages that are not set aside. It is one statement, and so one moment: a message that is
-// not in the result cannot come before one that is.
+// oldest returns the oldest messages that are not set aside, up to limit. It uses a single statement so that it sees a
+// consistent state: no message that is missing from the result can have to be sent before a message in the result.
 func (o *Outbox) oldest(ctx context.Context, limit int) (entries []entry, err error) {
-	// Without statistics PostgreSQL expects few rows for "set_aside = 0", and sorts the whole table.
+	// The CASE expression means "set_aside = 0". For that simple condition, PostgreSQL without statistics expects few
+	// rows, and chooses to sort the whole table.
 	const query = "SELECT id, ordering_key, topic, xid, LENGTH(body) FROM qiao_outbox " +
 		"WHERE CASE set_aside WHEN 0 THEN 0 END IS NOT NULL ORDER BY id LIMIT ?"
 	var e entry
@@ -47,7 +48,7 @@ func (o *Outbox) oldest(ctx context.Context, limit int) (entries []entry, err er
 	return entries, nil
 }
 
-// countAside counts the set-aside messages up to the id last.
+// countAside counts the set-aside messages whose row IDs are at most last.
 func (o *Outbox) countAside(ctx context.Context, last int64) (n int, err error) {
 	query := o.sql("SELECT COUNT(*) FROM qiao_outbox WHERE set_aside <> 0 AND id BETWEEN 0 AND ?") // see withIDs
 	if err := o.db.QueryRowContext(ctx, query, last).Scan(&n); err != nil {
@@ -56,7 +57,8 @@ func (o *Outbox) countAside(ctx context.Context, last int64) (n int, err error) 
 	return n, nil
 }
 
-// open returns those of the global transactions that have undo records left.
+// open returns the subset of xids whose global transactions have not ended, which it recognizes by their remaining undo
+// records.
 func (o *Outbox) open(ctx context.Context, xids map[string]bool) (map[string]bool, error) {
 	open := map[string]bool{}
 	for some := range slices.Chunk(slices.Sorted(maps.Keys(xids)), perStatement) {
@@ -74,20 +76,24 @@ func (o *Outbox) open(ctx context.Context, xids map[string]bool) (map[string]boo
 	return open, nil
 }
 
-// withIDs returns the condition for the rows with these ids.
+// withIDs returns a WHERE condition, with its arguments, that selects the rows with these IDs.
 func (o *Outbox) withIDs(ids []int64) (condition string, args []any) {
 	list, args := in(ids)
 	if o.driver != "pgx" {
 		return "id IN " + list, args
 	}
-	// For a list PostgreSQL plans a scan while the table is small, and keeps that plan when a backlog has grown.
-	// For a range it takes the index; "+ 0" keeps the list out of that choice.
+	// For an IN list, PostgreSQL plans a sequential scan while the table is small, and keeps that plan after a backlog
+	// has built up. For a range it uses the index. The "+ 0" keeps the list from influencing the plan.
 	return "id + 0 IN " + list + " AND id BETWEEN ? AND ?", append(args, slices.Min(ids), slices.Max(ids))
 }
 
-// read returns the messages of batch that still wait, and their entries. The others were rolled back, sent or set
-// aside since the snapshot, or a proxy took the snapshot from a replica that lags. Such a replica may also lack undo
-// records, so read checks these again. With errUnreadable it returns only the message concerned.
+// read loads the content of the messages in batch. It returns the messages that are still waiting, and their entries.
+//
+// A message is omitted if it was rolled back, sent or set aside after the snapshot, or if a proxy served the snapshot
+// from a lagging replica. A lagging replica may also have lacked undo records, so read checks for undo records again,
+// on the primary.
+//
+// If a message cannot be decoded, read returns only that message, with errUnreadable.
 func (o *Outbox) read(ctx context.Context, batch []*entry) (messages []Message, found []*entry, err error) {
 	type row struct {
 		Message
@@ -101,7 +107,7 @@ func (o *Outbox) read(ctx context.Context, batch []*entry) (messages []Message, 
 		}
 		chosen, args := o.withIDs(ids)
 		list, writers := in(xids)
-		// ORDER BY would invite a scan of the primary key, which locks other rows.
+		// There is no ORDER BY, because it could make the database scan the primary key and lock other rows.
 		query := "SELECT id, " + columns + " FROM " + o.byID("qiao_outbox") + " WHERE " + chosen +
 			" AND set_aside = 0 AND NOT EXISTS (SELECT 1 FROM undo_log WHERE xid IN " + list + ")" + o.locking
 		there := make(map[int64]row, len(some))
@@ -120,7 +126,7 @@ func (o *Outbox) read(ctx context.Context, batch []*entry) (messages []Message, 
 		for _, e := range some {
 			switch r, ok := there[e.id]; {
 			case !ok:
-			case r.XID != e.xid || r.Key != e.key: // a new message has got the id
+			case r.XID != e.xid || r.Key != e.key: // a new message has reused the row ID
 				return nil, nil, nil
 			case r.err != nil:
 				return []Message{r.Message}, []*entry{e}, r.err
@@ -128,20 +134,22 @@ func (o *Outbox) read(ctx context.Context, batch []*entry) (messages []Message, 
 				messages, found = append(messages, r.Message), append(found, e)
 			}
 		}
-		if len(there) == 0 { // perhaps because of an undo record: later ones must not overtake these
+		if len(there) == 0 { // an undo record may be the cause, and later messages must not overtake these
 			break
 		}
 	}
 	return messages, found, nil
 }
 
-// rowID identifies a row. Its id is not enough: after a restart MySQL 5.7 gives those of deleted rows to new ones.
+// rowID identifies a row by its ID and its message ID. The row ID alone is not enough, because after a restart MySQL
+// 5.7 reuses the IDs of deleted rows.
 type rowID struct {
 	id      int64
 	message string
 }
 
-// change runs a statement that ends in WHERE or AND on the given rows, and returns how many it affected.
+// change runs an UPDATE or DELETE on the given rows, and returns how many rows it affected. The statement must end in
+// WHERE or AND, and change appends the condition that selects the rows.
 func (o *Outbox) change(ctx context.Context, on Execer, statement string, rows []rowID) (affected int64, err error) {
 	for size := perStatement; len(rows) > 0; {
 		some := rows[:min(size, len(rows))]
@@ -154,7 +162,7 @@ func (o *Outbox) change(ctx context.Context, on Execer, statement string, rows [
 		list, names := in(messages)
 		result, err := on.ExecContext(ctx, o.sql(statement+" "+chosen+" AND message_id IN "+list), append(args, names...)...)
 		if err != nil && size > 1 && wrap.MySQLNumber(err) == 1175 {
-			size = 1 // with sql_safe_updates MariaDB accepts deleteByID only for a single row
+			size = 1 // with sql_safe_updates, MariaDB accepts deleteByID only for a single row
 			continue
 		}
 		if err != nil {
@@ -169,13 +177,15 @@ func (o *Outbox) change(ctx context.Context, on Execer, statement string, rows [
 	return affected, nil
 }
 
-// errUnreadable: a service without Qiao's SDK has written what is no message.
+// errUnreadable means that a row's headers are not valid. This can happen if a service writes to the table without
+// Qiao's SDK.
 var errUnreadable = errors.New("the message cannot be read")
 
-// columns are those of a Message.
+// columns lists the columns that make up a Message, in the order in which Message.scan reads them.
 const columns = "message_id, xid, topic, ordering_key, headers, body, created"
 
-// scan reads columns, with others before them.
+// scan fills m from a row that ends with the columns in the constant columns. Any preceding columns are scanned into
+// before.
 func (m *Message) scan(scan func(...any) error, before ...any) error {
 	var headers string
 	var created int64

@@ -6,25 +6,27 @@ import (
 )
 
 var (
-	// urlStart is what stands before the credentials in a URL.
+	// urlStart matches the scheme of a URL, which precedes the credentials.
 	urlStart = regexp.MustCompile(`^(?i:jdbc:oracle:\w+:|(?:jdbc:)?[a-z][\w+.:-]*://)`)
-	// afterCredentials follows the '@' in user:password@tcp(host:port)/database. A TCC
-	// action may have an '@' in its name, too.
+	// afterCredentials matches the text after the '@' in a DSN such as user:password@tcp(host:port)/database. It
+	// distinguishes a DSN from the name of a TCC action, which may also contain an '@'.
 	afterCredentials = regexp.MustCompile(`^\w*[(/]`)
-	// namedCredentials are those of host=db user=app password=secret, and of a URL's parameters.
+	// namedCredentials matches credentials in key=value form, as in "host=db user=app password=secret" or in a URL's
+	// query.
 	namedCredentials = regexp.MustCompile(`(?i)\b(user|username|password)\s*=\s*('(?:[^'\\]|\\.)*'|[^\s&;]*)`)
 )
 
 const hidden = "***"
 
-// HideCredentials removes users and passwords from a resource id, or from a comma-separated list of them. Use it for
-// errors, logs and pages: clients of seata-go name a database by its DSN. Ids that are stored or sent must stay
-// unchanged.
+// HideCredentials replaces user names and passwords with "***" in a resource ID, or in a comma-separated list of
+// resource IDs. Clients that use seata-go identify a database by its full DSN, so call it before you put a resource ID
+// into an error, a log or a web page. Do not use it for IDs that are stored or sent, which must stay unchanged.
 func HideCredentials(ids string) string {
 	if !strings.ContainsAny(ids, "@=") {
 		return ids
 	}
-	if !strings.Contains(ids, "@") && !namedCredentials.MatchString(ids) { // such as ?currentSchema=shop, for every branch
+	if !strings.Contains(ids, "@") && !namedCredentials.MatchString(ids) {
+		// a fast path for common IDs such as "…?currentSchema=shop"
 		return ids
 	}
 	list := strings.Split(ids, ",")
@@ -37,7 +39,7 @@ func HideCredentials(ids string) string {
 func hideCredentials(id string) string {
 	start := urlStart.FindString(id)
 	rest := namedCredentials.ReplaceAllString(id[len(start):], "$1="+hidden)
-	// A password may have '@' and '/'. As drivers do, take the last '@' before the database's name.
+	// A password may contain '@' and '/'. Like the database drivers, use the last '@' before the database name.
 	address := rest
 	if slash := strings.LastIndexByte(rest, '/'); strings.LastIndexByte(rest[:max(slash, 0)], '@') >= 0 {
 		address = rest[:slash]

@@ -2,11 +2,11 @@ package protocol
 
 import "strconv"
 
-// SeataVersion is the version that both our ends announce.
+// SeataVersion is the Seata version that Qiao's client and server announce to their peers.
 const SeataVersion = "2.5.0"
 
-// GlobalStatus is the state of a global transaction
-// (org.apache.seata.core.model.GlobalStatus). StatusNone stands for an absent one.
+// GlobalStatus is the state of a global transaction (org.apache.seata.core.model.GlobalStatus). StatusNone represents a
+// missing status.
 type GlobalStatus int8
 
 // Values of GlobalStatus.
@@ -58,10 +58,10 @@ var globalStatusNames = map[GlobalStatus]string{
 	StatusStopRollbackOrRollbackRetry: "StopRollbackOrRollbackRetry",
 }
 
-// String is the name that Seata gives the value, or its number.
+// String returns Seata's name for the value, or its number if it is unknown.
 func (v GlobalStatus) String() string { return nameOf(globalStatusNames, v) }
 
-// StatusNone is the absent status of a GlobalReport.
+// StatusNone is the status of a GlobalReport that carries no status.
 const StatusNone GlobalStatus = -1
 
 // BranchStatus is the state of a branch (org.apache.seata.core.model.BranchStatus).
@@ -106,10 +106,10 @@ var branchStatusNames = map[BranchStatus]string{
 	BranchPhaseOnePrepareFailed:                   "PhaseOnePrepareFailed",
 }
 
-// String is the name that Seata gives the value, or its number.
+// String returns Seata's name for the value, or its number if it is unknown.
 func (v BranchStatus) String() string { return nameOf(branchStatusNames, v) }
 
-// BranchType is the mode of a branch (org.apache.seata.core.model.BranchType).
+// BranchType is the transaction mode of a branch, such as AT or TCC (org.apache.seata.core.model.BranchType).
 type BranchType int8
 
 // Values of BranchType.
@@ -129,7 +129,7 @@ var branchTypeNames = map[BranchType]string{
 	TypeSagaAnnotation: "SAGA_ANNOTATION",
 }
 
-// String is the name that Seata gives the value, or its number.
+// String returns Seata's name for the value, or its number if it is unknown.
 func (v BranchType) String() string { return nameOf(branchTypeNames, v) }
 
 // ResultCode reports whether a request was carried out.
@@ -146,10 +146,10 @@ var resultCodeNames = map[ResultCode]string{
 	ResultSuccess: "Success",
 }
 
-// String is the name that Seata gives the value, or its number.
+// String returns Seata's name for the value, or its number if it is unknown.
 func (v ResultCode) String() string { return nameOf(resultCodeNames, v) }
 
-// ExceptionCode says why a request about a transaction failed (TransactionExceptionCode).
+// ExceptionCode is the reason why a request about a transaction failed (TransactionExceptionCode).
 type ExceptionCode int8
 
 // Values of ExceptionCode.
@@ -207,7 +207,7 @@ var exceptionCodeNames = map[ExceptionCode]string{
 	ExceptionBroken:                            "Broken",
 }
 
-// String is the name that Seata gives the value, or its number.
+// String returns Seata's name for the value, or its number if it is unknown.
 func (v ExceptionCode) String() string { return nameOf(exceptionCodeNames, v) }
 
 func nameOf[T interface {

@@ -4,9 +4,10 @@ import "strings"
 
 const httpSuffix = ":http"
 
-// HTTPClientID is the client id of an application's requests over HTTP, and so of the branches that it enlists. No
-// client of Seata's protocol can have it: the server ends their ids with the port that they connect from.
+// HTTPClientID returns the client ID for an application's requests over HTTP, and for the branches that these requests
+// register. It cannot collide with the ID of a client that uses Seata's protocol, because the server ends those IDs
+// with the client's port number.
 func HTTPClientID(application string) string { return application + httpSuffix }
 
-// IsHTTPClient reports whether a client id is one of HTTPClientID.
+// IsHTTPClient reports whether a client ID was made by HTTPClientID.
 func IsHTTPClient(clientID string) bool { return strings.HasSuffix(clientID, httpSuffix) }

@@ -1,8 +1,10 @@
 package protocol
 
-// Keys of a frame's head map that Qiao's own ends write, and Seata's ignore. They must not change. Package protocol/ext
-// says what they mean, and encodes and decodes them. The keys that carry a transaction between services are in
-// protocol/xid.
+// Keys of the head map, the key-value headers of a frame. Qiao's clients and servers use them for protocol extensions,
+// and Seata ignores them. They are part of the wire format and must not change.
+//
+// Package protocol/ext documents their meaning, and encodes and decodes them. The keys that propagate a transaction
+// between services are in protocol/xid.
 const (
 	HeadAddress      = "qiao-address"
 	HeadAgain        = "qiao-again"
@@ -81,26 +83,29 @@ const (
 	HeadXAFailure    = "qiao-xa-failure"
 )
 
-// Level is the value of HeadLevel. It does not change: HeadCapabilities says what a peer supports.
+// Level is the value of HeadLevel. It never changes, because a peer lists the features that it supports in
+// HeadCapabilities instead.
 const Level = "1"
 
-// ReserveFirst is the value of HeadReserve with which a node on a shared store answers a transaction manager: its
-// registrations do not see the queue, so a writer that can wait reserves its rows first. Other nodes answer "1".
+// ReserveFirst is the value of HeadReserve that a node on a shared store sends to a transaction manager. On these
+// nodes, branch registrations bypass the lock queue, so a writer that is able to wait should reserve its rows before it
+// registers. Other nodes send "1".
 const ReserveFirst = "first"
 
-// Values of HeadRelease. Clients send only the first.
+// Values of HeadRelease, which select the row reservations to release. Clients send only ReleaseHolder.
 const (
-	ReleaseHolder      = "holder"      // those of the holder in HeadReserve
-	ReleaseConnection  = "connection"  // those of the client, whose connection has ended
-	ReleaseTransaction = "transaction" // those of the transaction, which is decided or has released locks
+	ReleaseHolder      = "holder"      // the reservations of the holder named in HeadReserve
+	ReleaseConnection  = "connection"  // all reservations of a client that has disconnected
+	ReleaseTransaction = "transaction" // all reservations of a transaction that is decided or has released locks
 )
 
-// Values of HeadStore and HeadAgain.
+// Values of HeadStore and HeadAgain, which say whether a failed request had an effect. Unwritten means that it had
+// none, and MaybeWritten that it may have been carried out.
 const (
 	Unwritten    = "unwritten"
 	MaybeWritten = "unknown"
 )
 
-// DataAutoCommit is Seata's key in the application data of a branch registration: false
-// says that the caller keeps locks of its database until it is answered.
+// DataAutoCommit is a key that Seata defines in the application data of a branch registration. The value false means
+// that the caller holds locks in its database until it receives the response.
 const DataAutoCommit = "autoCommit"

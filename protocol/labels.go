@@ -6,7 +6,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/clip"
 )
 
-// Limits of HeadBusinessKey and HeadCause, in bytes.
+// Size limits, in bytes, for the values of HeadBusinessKey and HeadCause.
 const (
 	MaxBusinessKey = 256
 	MaxCause       = 1000

@@ -2,11 +2,11 @@ package protocol
 
 import "errors"
 
-// Errors that both kinds of managers know: a lock that a resource manager does not get makes
-// the transaction manager's transaction fail.
+// Lock errors. Resource managers and transaction managers share them, because a lock that a resource manager cannot get
+// also makes the global transaction fail.
 var (
-	// ErrLockConflict: a row is locked by another global transaction.
+	// ErrLockConflict means that a row is locked by another global transaction.
 	ErrLockConflict = errors.New("global lock conflict")
-	// ErrDeadlock: global transactions wait for each other's rows.
+	// ErrDeadlock means that global transactions are waiting for each other's rows.
 	ErrDeadlock = errors.New("global deadlock")
 )

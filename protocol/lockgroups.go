@@ -6,12 +6,18 @@ import (
 	"strings"
 )
 
-// LockGroups assigns the rows that follow a lock key's shared prefix to named groups. Transactions share a row only
-// within one group; the prefix itself is the group without a name. The form is "end:name,end:name", where end is the
-// offset in the lock key at which the group's rows end. The remaining rows are locked exclusively.
+// LockGroups divides the rows of a branch's lock key into named lock groups. Several transactions can hold a shared
+// lock on the same row, but only if they lock it in the same group.
+//
+// A lock key lists its rows in three sections. The shared prefix comes first, and forms the group without a name. The
+// rows of the named groups follow. All remaining rows are locked exclusively.
+//
+// The format is "end:name,end:name", where end is the offset in the lock key at which the group's rows end. For
+// example, "20:a,35:b" puts the rows from the end of the shared prefix to offset 20 into group a, and the rows from
+// there to offset 35 into group b.
 type LockGroups string
 
-// With appends a group. Its name must not be empty or have a comma.
+// With returns g with another group appended. The name must not be empty or contain a comma.
 func (g LockGroups) With(end int, name string) LockGroups {
 	if g != "" {
 		g += ","
@@ -19,7 +25,7 @@ func (g LockGroups) With(end int, name string) LockGroups {
 	return g + LockGroups(strconv.Itoa(end)+":"+name)
 }
 
-// All yields the end and the name of each group, up to the first malformed one.
+// All yields the end offset and the name of each group. It stops at the first malformed entry.
 func (g LockGroups) All() iter.Seq2[int, string] {
 	return func(yield func(int, string) bool) {
 		for item := range strings.SplitSeq(string(g), ",") {

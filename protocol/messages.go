@@ -1,10 +1,10 @@
 package protocol
 
-// TypeCode is the number that stands before a message body on the wire
+// TypeCode is the number that precedes a message's body on the wire and identifies its type
 // (org.apache.seata.core.protocol.MessageType).
 type TypeCode int16
 
-// Message type codes; a request is odd, its result the even number above it.
+// Message type codes. A request has an odd code, and its result has the next even code.
 const (
 	TypeGlobalBegin          TypeCode = 1
 	TypeGlobalBeginResult    TypeCode = 2
@@ -73,22 +73,20 @@ var typeCodeNames = map[TypeCode]string{
 	TypeBatchResult:          "BatchResult",
 }
 
-// String is the name of the constant without Type, or the number.
+// String returns the name of the constant without the prefix "Type", or the number if the code is unknown.
 func (v TypeCode) String() string { return nameOf(typeCodeNames, v) }
 
-// Message is one protocol message. The concrete types are the pointer types of
-// this package and nothing else.
+// Message is a message of Seata's protocol. Its only implementations are pointers to the message structs of this
+// package.
 type Message interface {
-	// TypeCode names the message on the wire.
+	// TypeCode returns the code that identifies the message's type on the wire.
 	TypeCode() TypeCode
 }
 
-// Heartbeat is a ping or a pong; the frame's message type tells which. It has
-// no body.
+// Heartbeat is a ping or a pong. It has no body; the frame's message type distinguishes the two.
 type Heartbeat struct{}
 
-// Identity is what a client says of itself when it registers a channel
-// (AbstractIdentifyRequest).
+// Identity describes a client when it registers a connection, which Seata calls a channel (AbstractIdentifyRequest).
 type Identity struct {
 	// Version is the client's Seata version, such as "2.5.0".
 	Version       string
@@ -100,54 +98,52 @@ type Identity struct {
 	ExtraData string
 }
 
-// RegisterTM announces a transaction manager's channel.
+// RegisterTM registers a connection as that of a transaction manager (TM).
 type RegisterTM struct{ Identity }
 
-// RegisterRM announces a resource manager's channel and its resources.
+// RegisterRM registers a connection as that of a resource manager (RM), and lists the resources that it serves.
 type RegisterRM struct {
 	Identity
-	// ResourceIDs is a comma-separated list; empty when a client re-registers
-	// with nothing yet.
+	// ResourceIDs is a comma-separated list. It is empty if a client registers again before it has any resources.
 	ResourceIDs string
 }
 
-// UnregisterRM withdraws resources from a channel (Seata 2.6 and later).
+// UnregisterRM removes resources from a connection (Seata 2.6 and later).
 type UnregisterRM struct {
 	Identity
 	ResourceIDs string
 }
 
-// RegisterTMResult answers RegisterTM. Frames of version 0 and 1 carry only
-// Identified and Version; frames of version 2 carry Result as well.
+// RegisterTMResult is the response to RegisterTM. Frames of version 0 and 1 carry only Identified and Version. Frames
+// of version 2 also carry Result.
 type RegisterTMResult struct {
 	Result
 	Identified bool
 	Version    string
 }
 
-// RegisterRMResult answers RegisterRM, with the layout of RegisterTMResult.
+// RegisterRMResult is the response to RegisterRM. It has the same layout as RegisterTMResult.
 type RegisterRMResult struct {
 	Result
 	Identified bool
 	Version    string
 }
 
-// UnregisterRMResult answers UnregisterRM, with the layout of RegisterTMResult.
+// UnregisterRMResult is the response to UnregisterRM. It has the same layout as RegisterTMResult.
 type UnregisterRMResult struct {
 	Result
 	Identified bool
 	Version    string
 }
 
-// Result is the head of every answer (AbstractResultMessage). Message is on
-// the wire only when Code is ResultFailed, cut to 32767 bytes.
+// Result holds the fields with which every response begins (AbstractResultMessage). Message is sent only if Code is
+// ResultFailed, and is truncated to 32767 bytes.
 type Result struct {
 	Code    ResultCode
 	Message string
 }
 
-// TxResult is the head of every answer about a transaction
-// (AbstractTransactionResponse).
+// TxResult holds the fields with which every response about a transaction begins (AbstractTransactionResponse).
 type TxResult struct {
 	Result
 	Exception ExceptionCode
@@ -155,7 +151,7 @@ type TxResult struct {
 
 func (r *TxResult) head() *TxResult { return r }
 
-// ResultOf returns the head of an answer about a transaction, or false for another message.
+// ResultOf returns the TxResult of a response about a transaction. For any other message it returns false.
 func ResultOf(m Message) (TxResult, bool) {
 	answer, ok := m.(interface{ head() *TxResult })
 	if !ok {
@@ -164,81 +160,82 @@ func ResultOf(m Message) (TxResult, bool) {
 	return *answer.head(), true
 }
 
-// Recode puts another exception code into an answer about a transaction. It leaves other messages alone.
+// Recode replaces the exception code in a response about a transaction with the result of code. It does nothing for
+// other messages.
 func Recode(m Message, code func(ExceptionCode) ExceptionCode) {
 	if answer, ok := m.(interface{ head() *TxResult }); ok {
 		answer.head().Exception = code(answer.head().Exception)
 	}
 }
 
-// OK is the head of an answer that reports success.
+// OK returns the TxResult of a successful response.
 func OK() TxResult { return TxResult{Result: Result{Code: ResultSuccess}} }
 
-// Failure is the head of an answer that reports a failure.
+// Failure returns the TxResult of a failed response.
 func Failure(code ExceptionCode, message string) TxResult {
 	return TxResult{Result: Result{Code: ResultFailed, Message: message}, Exception: code}
 }
 
 // GlobalBegin asks for a new global transaction.
 type GlobalBegin struct {
-	// TimeoutMillis is the time after which the coordinator rolls back by itself.
+	// TimeoutMillis is the transaction's timeout, after which the coordinator rolls it back.
 	TimeoutMillis int32
 	Name          string
 }
 
-// GlobalBeginResult answers GlobalBegin.
+// GlobalBeginResult is the response to GlobalBegin.
 type GlobalBeginResult struct {
 	TxResult
 	XID       string
 	ExtraData string
 }
 
-// Global is the body that GlobalCommit, GlobalRollback and GlobalStatus share.
+// Global is the body that GlobalCommit, GlobalRollback and GlobalStatusRequest share.
 type Global struct {
 	XID       string
 	ExtraData string
 }
 
-// GlobalCommit asks the coordinator to decide commit.
+// GlobalCommit asks the coordinator to commit a global transaction.
 type GlobalCommit struct{ Global }
 
-// GlobalRollback asks the coordinator to decide rollback.
+// GlobalRollback asks the coordinator to roll back a global transaction.
 type GlobalRollback struct{ Global }
 
 // GlobalStatusRequest asks for a global transaction's status.
 type GlobalStatusRequest struct{ Global }
 
-// GlobalReport tells the coordinator how a saga ended on the client's side.
+// GlobalReport reports the outcome of a saga, which runs in the client, to the coordinator.
 type GlobalReport struct {
 	Global
 	Status GlobalStatus
 }
 
-// GlobalCommitResult answers GlobalCommit.
+// GlobalCommitResult is the response to GlobalCommit.
 type GlobalCommitResult struct {
 	TxResult
 	Status GlobalStatus
 }
 
-// GlobalRollbackResult answers GlobalRollback.
+// GlobalRollbackResult is the response to GlobalRollback.
 type GlobalRollbackResult struct {
 	TxResult
 	Status GlobalStatus
 }
 
-// GlobalStatusResult answers GlobalStatusRequest.
+// GlobalStatusResult is the response to GlobalStatusRequest.
 type GlobalStatusResult struct {
 	TxResult
 	Status GlobalStatus
 }
 
-// GlobalReportResult answers GlobalReport.
+// GlobalReportResult is the response to GlobalReport.
 type GlobalReportResult struct {
 	TxResult
 	Status GlobalStatus
 }
 
-// BranchRegister asks for a branch of a global transaction, with its row locks.
+// BranchRegister asks the coordinator to add a branch to a global transaction, and to lock the branch's rows.
 type BranchRegister struct {
 	XID        string
 	Type       BranchType
@@ -248,7 +245,7 @@ type BranchRegister struct {
 	ApplicationData string
 }
 
-// BranchRegisterResult answers BranchRegister.
+// BranchRegisterResult is the response to BranchRegister.
 type BranchRegisterResult struct {
 	TxResult
 	BranchID int64
@@ -263,27 +260,28 @@ type GlobalLockQuery struct {
 	ApplicationData string
 }
 
-// GlobalLockQueryResult answers GlobalLockQuery.
+// GlobalLockQueryResult is the response to GlobalLockQuery.
 type GlobalLockQueryResult struct {
 	TxResult
 	Lockable bool
 }
 
-// BranchReport tells the coordinator how phase one of a branch ended.
+// BranchReport reports the result of a branch's phase one to the coordinator.
 type BranchReport struct {
 	XID        string
 	BranchID   int64
 	Status     BranchStatus
 	ResourceID string
-	// ApplicationData, when not empty, replaces the branch's.
+	// ApplicationData, if it is not empty, replaces the application data that is stored with the branch.
 	ApplicationData string
 	Type            BranchType
 }
 
-// BranchReportResult answers BranchReport.
+// BranchReportResult is the response to BranchReport.
 type BranchReportResult struct{ TxResult }
 
-// BranchOrder is the body that BranchCommit and BranchRollback share.
+// BranchOrder is the body of a phase-two request (an "order"), which the coordinator sends to a resource manager.
+// BranchCommit and BranchRollback share it.
 type BranchOrder struct {
 	XID             string
 	BranchID        int64
@@ -298,8 +296,7 @@ type BranchCommit struct{ BranchOrder }
 // BranchRollback is the phase-two request to roll a branch back.
 type BranchRollback struct{ BranchOrder }
 
-// BranchOutcome is the body that the answers to BranchCommit and
-// BranchRollback share.
+// BranchOutcome is the body that the responses to BranchCommit and BranchRollback share.
 type BranchOutcome struct {
 	TxResult
 	XID      string
@@ -307,33 +304,31 @@ type BranchOutcome struct {
 	Status   BranchStatus
 }
 
-// BranchCommitResult answers BranchCommit.
+// BranchCommitResult is the response to BranchCommit.
 type BranchCommitResult struct{ BranchOutcome }
 
-// BranchRollbackResult answers BranchRollback.
+// BranchRollbackResult is the response to BranchRollback.
 type BranchRollbackResult struct{ BranchOutcome }
 
-// UndoLogDelete tells a resource manager to delete undo logs older than
-// SaveDays. It has no answer.
+// UndoLogDelete asks a resource manager to delete the undo records that are older than SaveDays. It has no response.
 type UndoLogDelete struct {
 	Type       BranchType
 	ResourceID string
 	SaveDays   int16
 }
 
-// Merged carries several requests in one frame (MergedWarpMessage). IDs[i] is
-// the request id of Messages[i]; clients older than 1.5.0 send no IDs and want
-// a MergedResult.
+// Merged carries several requests in one frame (MergedWarpMessage). IDs[i] is the request ID of Messages[i]. Clients
+// older than 1.5.0 send no IDs, and expect a MergedResult.
 type Merged struct {
 	Messages []Message
 	IDs      []int32
 }
 
-// MergedResult answers Merged by position.
+// MergedResult is the response to Merged. Messages[i] is the response to the request at index i.
 type MergedResult struct{ Messages []Message }
 
-// BatchResult answers requests of several frames; IDs[i] is the request id
-// that Messages[i] answers.
+// BatchResult carries the responses to requests from several frames. IDs[i] is the ID of the request to which
+// Messages[i] responds.
 type BatchResult struct {
 	Messages []Message
 	IDs      []int32

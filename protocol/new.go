@@ -1,7 +1,7 @@
 package protocol
 
-// New returns an empty message of the type, or nil for a type that is unknown
-// or has no body.
+// New returns an empty message of the given type, for a decoder to fill. It returns nil if the type is unknown or has
+// no body.
 func New(code TypeCode) Message {
 	switch code {
 	case TypeGlobalBegin:
@@ -50,7 +50,7 @@ func New(code TypeCode) Message {
 	return newEnvelope(code)
 }
 
-// newEnvelope is New for registrations and messages that hold others.
+// newEnvelope is the part of New that handles client registrations and messages that contain other messages.
 func newEnvelope(code TypeCode) Message {
 	switch code {
 	case TypeRegisterTM:

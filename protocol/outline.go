@@ -5,38 +5,38 @@ import (
 	"slices"
 )
 
-// SagaOutline is what the engine of a saga tells the coordinator of its state machine, so that
-// people see how far the saga has come: the names of the states, and which can follow which. It is
-// in the application data of the saga's first branch.
+// SagaOutline summarizes a saga's state machine: the names of its states and the transitions between them. The saga
+// engine sends it to the coordinator in the application data of the saga's first branch, so that operators can see the
+// saga's progress.
 type SagaOutline struct {
-	// States are the names; the first is where the machine starts.
+	// States holds the names of the states. The first is the start state.
 	States []string `json:"states"`
-	// Next has for each state the places in States of those that can follow it.
+	// Next[i] holds the indexes in States of the states that can follow state i.
 	Next [][]int `json:"next"`
-	// Undo has for each state the place of the one that compensates it, or -1.
+	// Undo[i] is the index of the state that compensates state i, or -1 if there is none.
 	Undo []int `json:"undo"`
 }
 
-// maxOutline is how many bytes an outline may have: Seata's tables take 2000 characters.
+// maxOutline is the size limit of an encoded outline, in bytes. Seata's tables allow 2000 characters of application
+// data.
 const maxOutline = 1900
 
-// outlined is the application data that has an outline.
+// outlined is the JSON form of application data that contains an outline.
 type outlined struct {
 	Outline *SagaOutline `json:"qiao::saga,omitempty"`
 }
 
-// ApplicationData is the form in which a branch carries the outline. It is empty if the machine
-// is too large for it.
+// ApplicationData encodes the outline as the application data of a branch. It returns "" if the outline is too large.
 func (o SagaOutline) ApplicationData() string {
 	text, err := json.Marshal(outlined{&o})
-	if err != nil || len(text) > maxOutline { // names that are no UTF-8 become such
+	if err != nil || len(text) > maxOutline { // invalid UTF-8 in a name is replaced, and is not an error
 		return ""
 	}
 	return string(text)
 }
 
-// ParseSagaOutline reads the outline in a branch's application data; ok is false if there is none
-// or an invalid one.
+// ParseSagaOutline decodes the outline in a branch's application data. ok is false if the outline is missing or
+// invalid.
 func ParseSagaOutline(data string) (o SagaOutline, ok bool) {
 	var found outlined
 	if json.Unmarshal([]byte(data), &found) != nil || found.Outline == nil {
@@ -53,7 +53,9 @@ func ParseSagaOutline(data string) (o SagaOutline, ok bool) {
 	return o, true
 }
 
-// WholeSaga is the branch id in the phase-two request that drives a saga. A request with another one also says that a
-// person has done, or undone, the step of that branch by hand. Seata's engines do not look at it: the step is repeated.
-// The step's result, if there is one, follows the first line of the request's application data.
+// WholeSaga is the branch ID in a phase-two request that makes a saga engine continue or compensate a whole saga.
+//
+// A request with a real branch ID does the same, but also says that an operator has performed or undone that branch's
+// step by hand. The step's result, if there is one, follows the first line of the request's application data. Seata's
+// engines ignore the branch ID, so they repeat the step.
 const WholeSaga = -1

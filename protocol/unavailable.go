@@ -5,16 +5,17 @@ import (
 	"fmt"
 )
 
-// ErrUnavailable: no coordinator answered, or its store failed; the error is an *Unavailable.
+// ErrUnavailable means that no coordinator responded, or that the coordinator's store has failed. An error that matches
+// it is an [*Unavailable].
 var ErrUnavailable = errors.New("no coordinator is available")
 
-// Unavailable is the error of a request that no coordinator answered, or none could
-// carry out because their store failed or was full. That includes a request whose caller has stopped waiting.
+// Unavailable is the error of a request to which no coordinator responded, or which no coordinator could carry out
+// because the store has failed or is full. It is also returned if the caller stopped waiting for the response.
 type Unavailable struct {
 	// Op names the request, such as "begin", "commit" or "register branch".
 	Op string
-	// SafeToRetry: the request was certainly not carried out. Otherwise it may
-	// have been, with the answer lost.
+	// SafeToRetry is true if the request was certainly not carried out. If it is false, the request may have been
+	// carried out and only the response lost.
 	SafeToRetry bool
 	Cause       error
 }
@@ -24,7 +25,7 @@ func (e *Unavailable) Error() string {
 	if e.SafeToRetry {
 		carried = "it was not carried out"
 	}
-	if _, ok := e.Cause.(interface{ Abandoned() }); ok { // the coordinators are not to blame
+	if _, ok := e.Cause.(interface{ Abandoned() }); ok { // the caller gave up, so the coordinators are not at fault
 		return fmt.Sprintf("%s: %v; %s", e.Op, e.Cause, carried)
 	}
 	return fmt.Sprintf("%s: %v; %s: %v", e.Op, ErrUnavailable, carried, e.Cause)

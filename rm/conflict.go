@@ -5,22 +5,23 @@ import (
 	"strings"
 )
 
-// LockConflict is the error of a registration or lock check that met another
-// transaction's lock.
+// LockConflict is the error returned when a branch registration or a lock check finds a row that another global
+// transaction has locked.
 type LockConflict struct {
-	// Holder is the XID that holds the row, when the coordinator reported it.
+	// Holder is the XID of the transaction that holds the lock. It is empty if the coordinator did not report it.
 	Holder string
-	// FailFast: the holder is rolling back and may need rows that the caller's
-	// local transaction holds; waiting with them held cannot help.
+	// FailFast means that the caller should not wait for the lock. The holder is rolling back, and its rollback may
+	// need rows that the caller's local transaction has locked in the database.
 	FailFast bool
-	// Deadlock: the holder waits for a row of the caller's global transaction, perhaps
-	// through others; Message says which.
+	// Deadlock means that the holder is itself waiting, directly or through other transactions, for a row that the
+	// caller's global transaction holds. Message has the details.
 	Deadlock bool
-	Message  string
+	// Message is the coordinator's description of the conflict.
+	Message string
 }
 
-// Error shortens a Message that names the holder, so that the holder's XID appears once, and adds the remedy. Any other
-// Message is quoted in full.
+// Error describes the conflict. If Message names the holder, Error shortens it so that the holder's XID appears only
+// once, and adds advice on what to do. Any other Message is included in full.
 func (e *LockConflict) Error() string {
 	text := "global lock conflict"
 	if e.Holder != "" {
@@ -36,7 +37,7 @@ func (e *LockConflict) Error() string {
 	if e.Message != "" {
 		text += ": " + e.Message
 	}
-	if e.Holder != "" { // only a Qiao server tells it
+	if e.Holder != "" { // Only a Qiao server reports the holder.
 		text += "; see qiao tx show " + e.Holder
 	}
 	return text
@@ -65,7 +66,8 @@ var redundantIDs = regexp.MustCompile(`, xid = \S+\d| by global transaction the 
 // HeldBy reports whether the given transaction holds the row.
 func (e *LockConflict) HeldBy(xid string) bool { return e.Holder == xid }
 
-// Is makes errors.Is(err, ErrLockConflict) true, and ErrDeadlock if it is one.
+// Is reports whether target is ErrLockConflict, or is ErrDeadlock and the conflict is a deadlock. It is called by
+// errors.Is.
 func (e *LockConflict) Is(target error) bool {
 	return target == ErrLockConflict || e.Deadlock && target == ErrDeadlock
 }

@@ -22,17 +22,20 @@ const (
 	hangsAfter = 30 * time.Second
 )
 
-// attempt is one phase-two call, as the log and the metrics see it.
+// attempt tracks one call of a resource's Commit or Rollback, so that a call that fails or hangs appears in the log and
+// in the backlog metrics.
 type attempt struct {
 	failures *backlog.Failures
 	phase    string
 	xid      string
 	branch   int64
-	// resource has no credentials.
+	// resource is the resource ID with its credentials hidden, so that it is safe to log.
 	resource string
-	missing  phasetwo.Missing
+	// missing is the context of the call. The resource marks it if a branch that succeeded in phase one is no longer in
+	// the database.
+	missing phasetwo.Missing
 
-	// mu keeps a late timer from counting a call that has returned.
+	// mu guards timer. It keeps a timer that fires late from reporting a call that has already returned.
 	mu    sync.Mutex
 	timer *time.Timer
 }
@@ -47,7 +50,7 @@ func (a *attempt) attributes(more ...any) []any {
 	return append([]any{"xid", a.xid, "branch", a.branch, "resource", a.resource}, more...)
 }
 
-// watch counts the call as failing for as long as it hangs, until stopWatching.
+// watch records the branch as failing each time the call has run for another hangsAfter, until stopWatching is called.
 func (a *attempt) watch(ctx context.Context) {
 	began := time.Now()
 	a.mu.Lock()
@@ -79,7 +82,9 @@ func (a *attempt) done(ctx context.Context) {
 	}
 }
 
-// report logs a failed attempt: in summary if the coordinator retries it, and else in a line of its own.
+// report logs a failed attempt. Failures that the coordinator will retry are logged as a summary, to avoid flooding the
+// log. A final failure gets its own warning. A saga that is still running is not a failure, and is logged only at debug
+// level.
 func (m *Manager) report(ctx context.Context, a *attempt, status protocol.BranchStatus, final bool, err error) {
 	message, attributes := "branch "+a.phase+" failed", a.attributes("status", status, "error", redact.Error(err))
 	if p, ok := errors.AsType[*panicError](err); ok {
@@ -98,7 +103,7 @@ func (m *Manager) report(ctx context.Context, a *attempt, status protocol.Branch
 	}
 }
 
-// panicError is the panic of a resource's code.
+// panicError is a panic recovered from a resource's Commit or Rollback.
 type panicError struct {
 	error
 	value any

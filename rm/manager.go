@@ -16,8 +16,9 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// Manager knows the resources of this process and hands each phase-two request to the resource that it names. It is
-// safe for concurrent use.
+// Manager is the registry of this process's resources. The client passes it each phase-two request (the coordinator's
+// request to commit or roll back a branch, which identifiers call an "order"), and Manager dispatches the request to
+// the resource that it names. It is safe for concurrent use.
 type Manager struct {
 	log       *slog.Logger
 	failures  *backlog.Failures
@@ -25,7 +26,8 @@ type Manager struct {
 	resources map[resourceKey]Resource
 }
 
-// resourceKey: AT and XA give one database the same id.
+// resourceKey identifies a resource. It includes the branch type because AT and XA use the same ID for the same
+// database.
 type resourceKey struct {
 	kind protocol.BranchType
 	id   string
@@ -40,8 +42,8 @@ func NewManager(log *slog.Logger) *Manager {
 // Close removes the failing branches from the metrics at once. Without it they expire within minutes.
 func (m *Manager) Close() { m.failures.Clear() }
 
-// Add makes r the receiver of its phase-two requests. It fails when another resource of that type and id is known and
-// not closed, since their requests could not be told apart.
+// Add registers r to receive the phase-two requests for its branch type and ID. It fails if an open resource with the
+// same type and ID is already registered, because a request could then be meant for either of them.
 func (m *Manager) Add(r Resource) error {
 	key := resourceKey{r.BranchType(), r.ID()}
 	if key.id == "" {
@@ -61,7 +63,7 @@ func closed(r Resource) bool {
 	return ok && c.Closed()
 }
 
-// Remove forgets r; later phase-two requests for it are answered as retryable failures.
+// Remove unregisters r. Later phase-two requests for r fail with a retryable status.
 func (m *Manager) Remove(r Resource) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -82,8 +84,9 @@ func (m *Manager) IDs() []string {
 	return slices.Compact(ids)
 }
 
-// Left calls tell if the resource that o names was closed or removed. No resource is added during the call, so a
-// withdrawal that tell sends precedes the next registration of that id.
+// Left calls tell if no open resource has the ID that o names, for example because the resource was closed or removed.
+// The client uses tell to withdraw the resource from the coordinator. Add is blocked while tell runs, so the withdrawal
+// is sent before the next registration of that ID.
 func (m *Manager) Left(o protocol.BranchOrder, tell func()) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -95,7 +98,8 @@ func (m *Manager) Left(o protocol.BranchOrder, tell func()) {
 	tell()
 }
 
-// DatabaseIDs returns the DatabaseID of each of these resources, or "" for one that has none.
+// DatabaseIDs returns the DatabaseID for each resource ID in ids, in the same order. The entry is "" for a resource
+// that has no DatabaseID.
 func (m *Manager) DatabaseIDs(ids []string) []string {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -110,7 +114,8 @@ func (m *Manager) DatabaseIDs(ids []string) []string {
 	return all
 }
 
-// Sighting returns the latest one of the resources with this id.
+// Sighting returns the most recent observation of which server is the primary of the database with this resource ID. It
+// considers both the AT and the XA resource, and returns the zero value if neither has an observation.
 func (m *Manager) Sighting(id string) (latest ext.Sighting) {
 	for _, kind := range []protocol.BranchType{protocol.TypeAT, protocol.TypeXA} {
 		r, _ := m.find(kind, id)
@@ -131,9 +136,12 @@ func (m *Manager) find(kind protocol.BranchType, id string) (Resource, error) {
 	return r, nil
 }
 
-// Handle executes a phase-two request and returns the answer to send, or nil for a request that has none. A
-// BranchCommit or BranchRollback is always answered, whatever the resource does: a coordinator that gets no response
-// waits for its time-out. A failure's text travels in the answer, as evidence.
+// Handle executes a request from the coordinator and returns the response to send, or nil if the request takes no
+// response.
+//
+// A BranchCommit or BranchRollback always gets a response, even if the resource fails or panics. Otherwise the
+// coordinator would wait until its timeout. The response to a failed request includes the error's text, to help
+// diagnose the failure.
 func (m *Manager) Handle(ctx context.Context, order protocol.Message) protocol.Message {
 	if q, ok := ext.ParseInquiry(order); ok {
 		return m.inquire(ctx, q).Answer(order)
@@ -153,7 +161,8 @@ func (m *Manager) Handle(ctx context.Context, order protocol.Message) protocol.M
 	return nil
 }
 
-// inquire asks a resource about the work that it does outside of phase-two requests. Most do none.
+// inquire asks a resource about work that it does for a transaction outside of phase-two requests, such as running a
+// saga. Most resources do no such work, and their report is empty.
 func (m *Manager) inquire(ctx context.Context, q ext.Inquiry) (report ext.Report) {
 	defer func() {
 		if v := recover(); v != nil {
@@ -170,12 +179,14 @@ func (m *Manager) inquire(ctx context.Context, q ext.Inquiry) (report ext.Report
 	return report
 }
 
-// phase is one of the two ways in which phase two can go.
+// phase describes one direction of phase two, commit or rollback: the Resource method to call, and the statuses and
+// error codes to respond with.
 type phase struct {
 	name                         string
 	call                         func(Resource, context.Context, Branch) (protocol.BranchStatus, error)
 	done, retryable, unretryable protocol.BranchStatus
-	// notFound is retryable, too: the coordinator knows when to give up.
+	// notFound is the status for a branch that the resource cannot find. It is retryable, and the coordinator decides
+	// when to give up.
 	notFound protocol.BranchStatus
 	// The protocol has codes for a failed rollback only.
 	retryableCode, unretryableCode protocol.ExceptionCode
@@ -200,6 +211,8 @@ var (
 	}
 )
 
+// finish commits or rolls back the branch that o names, and converts the resource's result to a response. An unexpected
+// status is treated as a retryable failure.
 func (m *Manager) finish(ctx context.Context, p phase, o protocol.BranchOrder) protocol.BranchOutcome {
 	answer := protocol.BranchOutcome{TxResult: protocol.OK(), XID: o.XID, BranchID: o.BranchID}
 	a := m.newAttempt(p, o)
@@ -211,7 +224,8 @@ func (m *Manager) finish(ctx context.Context, p phase, o protocol.BranchOrder) p
 	a.stopWatching()
 	switch {
 	case err == nil && status == p.done, err == nil && o.Type == protocol.TypeSaga && status != protocol.BranchUnknown:
-		answer.Status = status // a saga that is ordered forward may come back, and the reverse
+		// Any status is valid for a saga: a commit request may end in compensation, and a rollback request in success.
+		answer.Status = status
 		if a.missing.Marked() {
 			answer.TxResult = protocol.Failure(protocol.ExceptionUnknown, ext.Missing)
 		}
@@ -234,8 +248,8 @@ func (m *Manager) finish(ctx context.Context, p phase, o protocol.BranchOrder) p
 	return answer
 }
 
-// call runs the resource's code. A panic there must not end the process, which
-// serves other transactions: it counts as a retryable failure.
+// call finds the resource and calls its Commit or Rollback. A panic in the resource is returned as a retryable failure,
+// so that it does not crash a process that also serves other transactions.
 func (m *Manager) call(ctx context.Context, p phase, o protocol.BranchOrder) (status protocol.BranchStatus, err error) {
 	r, err := m.find(o.Type, o.ResourceID)
 	if err != nil {
@@ -252,9 +266,10 @@ func (m *Manager) call(ctx context.Context, p phase, o protocol.BranchOrder) (st
 	})
 }
 
-// deleteUndo ignores a request for a resource that has no undo logs here: Seata's coordinator sends it for TCC
-// actions too, and for resources of other processes of the application
-// (org.apache.seata.server.coordinator.DefaultCoordinator, org.apache.seata.core.rpc.netty.ChannelManager).
+// deleteUndo asks a resource to delete its old undo logs. It ignores the request if the resource is not in this process
+// or keeps no undo logs. That case is normal: Seata's coordinator also sends the request for TCC actions, and for
+// resources of the application's other processes (org.apache.seata.server.coordinator.DefaultCoordinator,
+// org.apache.seata.core.rpc.netty.ChannelManager).
 func (m *Manager) deleteUndo(ctx context.Context, o *protocol.UndoLogDelete) (err error) {
 	r, err := m.find(o.Type, o.ResourceID)
 	cleaner, ok := r.(UndoCleaner)

@@ -7,35 +7,42 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Reservation asks for a turn at rows, before the database locks them.
+// Reservation is a request to join the coordinator's queue for some rows. A writer reserves rows before it locks them
+// in the database, so that it does not hold those database locks while it waits for the global locks.
 type Reservation struct {
 	XID        string
 	ResourceID string
 	// LockKey lists the rows, as in a Registration.
 	LockKey string
-	// Holder names the local transaction. It equals the RequestKey of its later Registration.
+	// Holder identifies the local transaction that makes the reservation. It must equal the RequestKey of the
+	// Registration that this local transaction sends later.
 	Holder string
-	// Wait is how long the caller waits for its turn.
+	// Wait is the longest time that the caller will wait in the queue.
 	Wait time.Duration
-	// HoldsLocks: the caller holds locks of the database on other rows.
+	// HoldsLocks means that the caller already holds database locks on other rows.
 	HoldsLocks bool
-	// Shared and Groups are as in a Registration. Holders that share a row have their turns at the same time.
+	// Shared and Groups have the same meaning as in a Registration. Callers that can share a row are granted it at the
+	// same time.
 	Shared int
 	Groups protocol.LockGroups
-	// Counters is advice that the coordinator shows with its hot rows: the declaration that would let the caller's
-	// statement share them, such as "stock.n".
+	// Counters is the counter declaration, such as "stock.n", that would let the caller's statement take shared locks
+	// on these rows. The coordinator shows it as advice in its list of hot rows.
 	Counters string
-	// Waited, if not nil, is set to true if the coordinator says that the turn came only after a wait.
+	// Waited, if not nil, is set to true if the coordinator reports that the caller had to wait for the rows.
 	Waited *bool
 }
 
-// LockReserver is implemented by Coordinators that let writers queue for rows. A reservation only orders the writers:
-// it is not stored and may be lost, so safety rests on the registration alone.
+// LockReserver is implemented by Coordinators that let writers queue for rows. A reservation only puts the writers in
+// order. It is not stored and may be lost, so correctness depends only on the locks that RegisterBranch takes.
 type LockReserver interface {
-	// ReserveLocks returns nil when it is the holder's turn, and a *LockConflict after r.Wait or for a deadlock. The
-	// turn lasts until the holder registers its branch or calls ReleaseLocks, or until its global transaction, its
-	// connection or a lease ends. With Java's coordinator, or an older one, it returns errors.ErrUnsupported at once.
+	// ReserveLocks waits until the rows are granted to r.Holder, and then returns nil. It returns a *LockConflict if
+	// r.Wait passes first, or if it finds a deadlock.
+	//
+	// The grant lasts until the holder registers its branch or calls ReleaseLocks. It also ends when the global
+	// transaction ends, the connection closes, or the grant's lease expires.
+	//
+	// With Java's coordinator or an older Qiao server, ReserveLocks returns errors.ErrUnsupported at once.
 	ReserveLocks(ctx context.Context, r Reservation) error
-	// ReleaseLocks ends all reservations of r.Holder; r.LockKey is ignored. It does not wait for an answer.
+	// ReleaseLocks ends all reservations of r.Holder; r.LockKey is ignored. It does not wait for a response.
 	ReleaseLocks(ctx context.Context, r Reservation)
 }

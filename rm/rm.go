@@ -34,16 +34,16 @@ var (
 	// ErrDeadlock means that global transactions wait for each other's rows, and this one was chosen as the victim.
 	// Roll the global transaction back, and run it again. Such an error matches ErrLockConflict, too.
 	ErrDeadlock = protocol.ErrDeadlock
-	// ErrNotActive means that the global transaction is unknown, decided, or timed out: it takes no new branch. Do
-	// not retry within it.
+	// ErrNotActive means that the global transaction accepts no new branches, because it is unknown, already decided,
+	// or timed out. Do not retry within the same global transaction.
 	ErrNotActive = errors.New("the global transaction is not active")
-	// ErrUnavailable means that no coordinator answered, or its store failed. An *Unavailable reports whether the
-	// request may have been carried out.
+	// ErrUnavailable means that no coordinator responded, or that the coordinator's store failed. The error's
+	// *Unavailable reports whether the request may have been carried out.
 	ErrUnavailable = protocol.ErrUnavailable
 	// ErrRefused means that the coordinator refused the request for another reason.
 	ErrRefused = errors.New("the coordinator refused")
-	// ErrNoTableLocks means that the coordinator is Java's, or an older one, and cannot tell whether any row of a
-	// table is locked.
+	// ErrNoTableLocks means that the coordinator cannot check whether any row of a table is locked, because it is
+	// Java's coordinator or an older Qiao server.
 	ErrNoTableLocks = errors.New("the coordinator supports only row locks, not table locks")
 )
 
@@ -57,45 +57,51 @@ var (
 //   - Cause is the underlying error.
 type Unavailable = protocol.Unavailable
 
-// Branch is a branch as phase two names it.
+// Branch identifies one piece of a resource's work in a global transaction. Phase two passes it to the resource's
+// Commit or Rollback.
 type Branch struct {
-	XID             string
-	ID              int64
-	Type            protocol.BranchType
-	ResourceID      string
+	XID        string
+	ID         int64
+	Type       protocol.BranchType
+	ResourceID string
+	// ApplicationData is the data that the resource stored with the branch in phase one, such as the argument of a TCC
+	// try.
 	ApplicationData string
 }
 
-// Resource takes part in global transactions: a database under AT or XA, a TCC
-// action. Its methods are called concurrently.
+// Resource is a participant in global transactions, such as a database in AT or XA mode, or a TCC action. Its methods
+// are called concurrently.
 type Resource interface {
-	// ID names the resource to the coordinator: equal for all processes that
-	// can finish each other's branches.
+	// ID returns the name under which the coordinator knows the resource. It must be the same in all processes that can
+	// commit or roll back each other's branches.
 	ID() string
 	BranchType() protocol.BranchType
-	// Commit carries out phase two of a committed transaction, and may be called again for a branch that is finished.
-	// It returns BranchPhaseTwoCommitted, ...CommitFailedRetryable, ...CommitFailedUnretryable, or
-	// ...CommitFailedXAERNOTARetryable for a branch that is not there and may still appear. An error counts as
-	// retryable unless the status says otherwise, and its text goes to the coordinator as evidence. A saga, which its
-	// application drives, may answer with any status: a request to go forward may end in compensation.
+	// Commit carries out phase two for a branch of a committed transaction. It may be called again for a branch that is
+	// already finished.
+	//
+	// It returns BranchPhaseTwoCommitted, ...CommitFailedRetryable or ...CommitFailedUnretryable. For a branch that
+	// does not exist yet but may still appear, it returns ...CommitFailedXAERNOTARetryable. An error counts as
+	// retryable unless the status says otherwise. The error's text is sent to the coordinator, to help diagnose the
+	// failure.
+	//
+	// A saga may return any status, because its application drives it: a request to go forward may end in compensation.
 	Commit(ctx context.Context, b Branch) (protocol.BranchStatus, error)
-	// Rollback does the same for a transaction that rolls back, with
-	// BranchPhaseTwoRollbacked, ...RollbackFailedRetryable,
-	// ...RollbackFailedUnretryable or ...RollbackFailedXAERNOTARetryable.
+	// Rollback carries out phase two for a branch of a transaction that rolls back, under the same rules as Commit. It
+	// returns BranchPhaseTwoRollbacked, ...RollbackFailedRetryable, ...RollbackFailedUnretryable or
+	// ...RollbackFailedXAERNOTARetryable.
 	Rollback(ctx context.Context, b Branch) (protocol.BranchStatus, error)
 }
 
-// Closable is implemented by resources that may end before the process does.
-// Once Closed is true another resource may take over the type and id, such as
-// the same database opened again.
+// Closable is implemented by resources that can be closed while the process keeps running. Once Closed returns true,
+// another resource may be registered with the same type and ID, for example when the same database is opened again.
 type Closable interface {
 	Closed() bool
 }
 
-// DatabaseTeller is a Resource that knows which database it is, whatever its ID says.
+// DatabaseTeller is implemented by resources that can identify their database independently of their resource ID.
 type DatabaseTeller interface {
-	// DatabaseID is a short text without commas that only resources on the same tables have. It is empty if that is
-	// not known.
+	// DatabaseID returns a short string without commas. Two resources return the same string only if they use the same
+	// tables. The string is empty if the database's identity is unknown.
 	DatabaseID() string
 }
 
@@ -111,7 +117,7 @@ type UndoCleaner interface {
 	DeleteUndo(ctx context.Context, age time.Duration) error
 }
 
-// Registration asks for a branch.
+// Registration is a request to add a branch to a global transaction, and to lock the branch's rows.
 type Registration struct {
 	XID        string
 	Type       protocol.BranchType
@@ -119,24 +125,26 @@ type Registration struct {
 	// LockKey lists the rows to lock: "table:pk,pk;table2:pk".
 	LockKey         string
 	ApplicationData string
-	// HoldsLocks: the caller keeps locks of the database until it is answered, so
-	// that waiting for a holder that rolls back cannot help (LockConflict.FailFast).
+	// HoldsLocks means that the caller holds database locks until it gets the response. If the transaction that holds
+	// the global lock is rolling back, it may need those database locks, so waiting cannot help (see
+	// LockConflict.FailFast).
 	HoldsLocks bool
-	// Wait is how long the coordinator may keep the request if another transaction holds the
-	// locks. It may answer sooner: then ask again at intervals.
+	// Wait is how long the coordinator may delay its response while another transaction holds the locks. The
+	// coordinator may report the conflict sooner, and the caller should then poll.
 	Wait time.Duration
-	// RequestKey is an optional idempotency key. It lets a coordinator that understands it recognise the same
-	// registration sent twice: it answers with the existing branch. So the client retries by itself when it cannot
-	// tell whether the branch was registered. Give each branch a key of its own.
+	// RequestKey is an optional idempotency key, which must be different for each branch. If a coordinator that
+	// supports such keys receives the same registration twice, it responds with the existing branch. This lets the
+	// client retry automatically when it does not know whether the branch was registered.
 	RequestKey string
 	// Shared is the length of the prefix of LockKey whose rows need only a shared lock, which conflicts with exclusive
 	// locks and with lock queries. The branch's undo must commute with the changes of the other holders. A coordinator
 	// that cannot share locks takes exclusive ones: see LockSharer.
 	Shared int
-	// Groups names further rows that are shared only within a group. A coordinator without groups locks them exclusively.
+	// Groups lists further rows that need only a shared lock, but may be shared only with transactions in the same lock
+	// group. A coordinator that does not support lock groups locks these rows exclusively.
 	Groups protocol.LockGroups
-	// NoReads, if not nil, is set to true if the coordinator remembers no read of the transaction from the branch's tables.
-	// AT then saves the request that compares the branch's writes with those reads.
+	// NoReads, if not nil, is set to true if the coordinator has no record that the transaction has read from the
+	// branch's tables. AT can then skip the request that compares the branch's writes with the transaction's reads.
 	NoReads *bool
 }
 
@@ -148,43 +156,47 @@ type Report struct {
 
 // LockAwaiter is implemented by Coordinators whose lock queries can block.
 type LockAwaiter interface {
-	// AwaitLocks is CheckLocks for a caller that waits for the rows to be free. A coordinator that queues the query
-	// answers the callers in the order in which they asked. Others answer at once.
+	// AwaitLocks is like CheckLocks, but waits up to the given duration for the rows to be unlocked. A coordinator that
+	// queues lock queries responds to the callers in their order of arrival. Other coordinators respond at once.
 	AwaitLocks(ctx context.Context, xid string, t protocol.BranchType, resourceID, lockKey string, wait time.Duration) error
 }
 
-// HoldingAwaiter is a LockAwaiter that can be told that the caller holds locks of the database meanwhile. Then it does not
-// wait for a transaction that rolls back, which may need those very rows: the answer is a *LockConflict with FailFast.
+// HoldingAwaiter is a LockAwaiter that also supports callers that hold database locks while they wait.
+// AwaitLocksHolding does not wait for a transaction that is rolling back, because that rollback may need the rows that
+// the caller has locked. It returns a *LockConflict with FailFast set instead.
 type HoldingAwaiter interface {
 	LockAwaiter
 	AwaitLocksHolding(ctx context.Context, xid string, t protocol.BranchType, resourceID, lockKey string, wait time.Duration) error
 }
 
-// Coordinator is a resource manager's interface to the transaction coordinator. client implements it over the wire.
+// Coordinator is a resource manager's interface to the transaction coordinator. Package client implements it over the
+// network.
 //
-// A wrapper, as for metrics, hides the optional interfaces of this package, and with them the queue for rows. To keep
-// them, give it a method Unwrap() Coordinator. Calls of those that the wrapper lacks then bypass it, so one that
-// changes resource ids or lock keys must implement them itself.
+// If you wrap a Coordinator, for example to add metrics, the wrapper hides this package's optional interfaces, such as
+// LockReserver. That disables queuing for rows. To keep the optional interfaces, give the wrapper a method Unwrap()
+// Coordinator. Calls of optional methods that the wrapper lacks then go directly to the wrapped Coordinator. A wrapper
+// that changes resource IDs or lock keys must therefore implement those methods itself.
 type Coordinator interface {
-	// RegisterResource makes the resource known on every coordinator, now and
-	// after each reconnection. It returns when one connected coordinator
-	// knows it, or with an error that wraps ErrUnavailable when ctx ends first.
+	// RegisterResource registers the resource with every coordinator, and registers it again after each reconnection.
+	// It returns as soon as one connected coordinator has accepted the resource. If ctx ends first, it returns an error
+	// that wraps ErrUnavailable.
 	RegisterResource(ctx context.Context, r Resource) error
-	// RegisterBranch returns the new branch's id; *LockConflict,
-	// ErrNotActive, ErrUnavailable, ErrRefused. After an *Unavailable that is not
-	// SafeToRetry there may be a branch; with the same RequestKey, and nothing else
-	// changed, it may be asked for again.
+	// RegisterBranch adds a branch to a global transaction and returns the branch's ID. It can fail with a
+	// *LockConflict, ErrNotActive, ErrUnavailable or ErrRefused.
+	//
+	// After an *Unavailable that is not SafeToRetry, the branch may or may not exist. It is then safe to send the
+	// identical Registration again if it has a RequestKey.
 	RegisterBranch(ctx context.Context, r Registration) (int64, error)
-	// ReportBranch reports how phase one ended. Idempotent.
+	// ReportBranch reports the result of a branch's phase one. It is idempotent.
 	ReportBranch(ctx context.Context, r Report) error
 	// CheckLocks returns a *LockConflict when one of the rows is locked by a
 	// transaction other than xid.
 	CheckLocks(ctx context.Context, xid string, t protocol.BranchType, resourceID, lockKey string) error
 }
 
-// TableChecker is implemented by a Coordinator that can ask for the locks of whole tables.
+// TableChecker is implemented by Coordinators that can check a whole table for locked rows.
 type TableChecker interface {
-	// CheckTables returns a *LockConflict when a transaction other than xid holds a row of
-	// one of the tables; ErrNoTableLocks.
+	// CheckTables returns a *LockConflict if a transaction other than xid has locked any row of the given tables. It
+	// returns ErrNoTableLocks if the server does not support this check.
 	CheckTables(ctx context.Context, xid, resourceID string, tables []string) error
 }

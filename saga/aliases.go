@@ -168,35 +168,38 @@ type Filter = sagalog.Filter
 //   - UnreadSignals lists the signals that were accepted for the saga, but that it never received.
 type Summary = sagalog.Summary
 
-// Errors of an Engine. Match them with errors.Is; those of saga/sagalog and
-// saga/machine come through as well.
+// Errors of an Engine. Match them with errors.Is. An Engine also returns errors of the packages saga/sagalog and
+// saga/machine.
 var (
-	// ErrRunning: the saga is running, here or in another process, so the call has changed nothing. [Engine.Compensate]
-	// describes one exception.
+	// ErrRunning means that the saga is running, in this process or another, so the call has changed nothing.
+	// [Engine.Compensate] describes one exception.
 	ErrRunning = driver.ErrRunning
-	// ErrUndoRequested: Compensate has stopped waiting, but its request is stored, and the saga will be undone.
+	// ErrUndoRequested means that Compensate has stopped waiting, but its request is stored, and the saga will be
+	// undone.
 	ErrUndoRequested = sagalog.ErrUndoRequested
-	// ErrClosed: the engine is closing. Its unfinished sagas continue when an engine recovers them.
+	// ErrClosed means that the engine is closing. Its unfinished sagas continue when an engine recovers them.
 	ErrClosed = driver.ErrClosed
-	// ErrNoService: a state names a service that this engine does not have.
+	// ErrNoService means that a state names a service that this engine does not have.
 	ErrNoService = driver.ErrNoService
-	// ErrFault: the state machine has a mistake, such as an expression that cannot be evaluated. The saga has ended.
+	// ErrFault means that the state machine has a mistake, such as an expression that cannot be evaluated. The saga has
+	// ended.
 	ErrFault = driver.ErrFault
 )
 
 // Errors of sagas in code.
 var (
-	// ErrChanged: the code does not match the saga's log. The saga stays where it is. For a saga in code the error is a
-	// *ChangedError.
+	// ErrChanged means that the code does not match the saga's log. The saga stops without being undone. For a saga in
+	// code, the error is a *ChangedError.
 	ErrChanged = driver.ErrChanged
-	// ErrNotRegistered: this engine does not have the code of the saga, or not in
-	// its version.
+	// ErrNotRegistered means that the saga's code, in the version that the saga started with, is not registered with
+	// this engine.
 	ErrNotRegistered = driver.ErrNotRegistered
-	// ErrNoSignal: Await has timed out.
+	// ErrNoSignal means that Await has timed out.
 	ErrNoSignal = code.ErrNoSignal
-	// ErrEnded: the saga has ended or is being undone, so a signal to it reaches nobody.
+	// ErrEnded means that the saga has ended or is being undone, so it cannot receive the signal.
 	ErrEnded = code.ErrEnded
 )
 
-// FromContext returns the Call that a service function serves.
+// FromContext returns the [Call] for which a step, compensation or service function is running. The Call holds the
+// idempotency key. The second result is false if ctx does not belong to a call.
 func FromContext(ctx context.Context) (Call, bool) { return driver.FromContext(ctx) }

@@ -12,7 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/states"
 )
 
-// Engine runs sagas. It may be used concurrently.
+// Engine runs sagas of both kinds: state machines in Seata's JSON language, and Go functions ("sagas in code"). It
+// records their progress in a log, so that they can continue after a crash. It is safe for concurrent use.
 type Engine struct {
 	driver *driver.Driver
 	states *states.Engine
@@ -39,7 +40,8 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 	return e, nil
 }
 
-// canRun reports whether this process can run a definition.
+// canRun reports whether this process can run sagas of the definition with the given ID. The definition must belong to
+// the engine's tenant, and its code or services must be registered.
 func (e *Engine) canRun(ctx context.Context, id string) bool {
 	d, err := e.driver.Definition(ctx, id)
 	switch {
@@ -57,7 +59,8 @@ func (e *Engine) canRun(ctx context.Context, id string) bool {
 	return err == nil
 }
 
-// engines implements driver.Engines and driver.FollowUps.
+// engines implements driver.Engines and driver.FollowUps. The driver calls it to act on notices, which are tasks stored
+// in the log, such as a request to undo a saga.
 type engines struct{ e *Engine }
 
 func (n engines) CanRun(ctx context.Context, definition string) bool {
@@ -91,39 +94,38 @@ func (n engines) Undo(ctx context.Context, request machine.Notice) error {
 	return err
 }
 
-// Close refuses new sagas and waits for those that run. When ctx ends first, they are stopped where they are: an engine
-// on the same log continues them. It does not wait for sagas in code that wait for a time or a signal.
+// Close refuses new sagas and waits for the running sagas to end. It does not wait for sagas in code that are waiting
+// for a timer or a signal. If ctx ends first, the remaining sagas are stopped, and an engine on the same log continues
+// them later.
 //
-// Close returns within a second of the end of ctx, even if a step ignores its context.
-// Unfinished sagas with no call in flight are released to other nodes, so close the
-// engine before its store.
+// Close returns within a second after ctx ends, even if a step ignores its context. It releases unfinished sagas that
+// have no call in flight to other nodes. That needs the store, so close the engine before you close its store.
 func (e *Engine) Close(ctx context.Context) error {
 	err := e.driver.Close(ctx)
 	e.code.ReportUnread(ctx)
 	return err
 }
 
-// Define parses a state machine and stores it. A saga keeps the definition that it began with. An invalid text yields a
-// *statelang.Error that lists every mistake.
+// Define parses the definition of a state machine and stores it. A saga that has already started keeps the definition
+// that it started with. If the text is invalid, the error is a *statelang.Error that lists every mistake.
 func (e *Engine) Define(ctx context.Context, text []byte) (*statelang.Machine, error) {
 	return e.states.Define(ctx, text)
 }
 
-// Func makes a function the method of a service: its arguments come from the
-// state's Input, its result goes to Output. It may take a context first and
-// return an error last. Arguments and the result go through encoding/json unless
-// their types are JSON's own.
+// Func registers fn as a method of a service that state machines can call. fn gets its arguments from the state's
+// Input, and its result goes to the state's Output. It may take a context as its first parameter, and return an error
+// as its last result. Arguments and the result are converted with encoding/json, unless they already have plain JSON
+// types.
 func (e *Engine) Func(service, method string, fn any) error {
 	return e.states.Func(service, method, fn)
 }
 
-// Service makes the exported methods of a value those of a service, under their own names and with a lower-case first
-// letter, as Java writes them.
+// Service registers all exported methods of value as methods of the named service, as Func does. Each method is
+// available under its Go name, such as "Reserve", and in Java's style with a lower-case first letter, "reserve".
 func (e *Engine) Service(name string, value any) error { return e.states.Service(name, value) }
 
-// Register gives the engine code that it can run. Several versions of one name may
-// be there: keep the old one until its sagas have ended. It writes a definition
-// named name@version to the store.
+// Register adds sagas in code to the engine, and writes a definition named name@version to the store for each. Several
+// versions of one name may be registered. Keep an old version registered until all its sagas have ended.
 func (e *Engine) Register(ctx context.Context, flows ...Registrable) error {
 	for _, f := range flows {
 		if err := e.code.Register(ctx, f.program()); err != nil {
@@ -133,9 +135,11 @@ func (e *Engine) Register(ctx context.Context, flows ...Registrable) error {
 	return nil
 }
 
-// Start runs a state machine to its end. A failed service is not an error: check the Saga's Status. An error means that
-// the saga did not begin, that the machine has a mistake (ErrFault, with the Saga), or that its end is not known yet.
-// If ctx ends first, the saga continues.
+// Start starts a state machine and waits for it to end. If ctx ends first, the saga continues.
+//
+// A failed service does not make Start return an error, so check the Saga's Status. An error means that the saga did
+// not begin, that its outcome is not known yet, or that the machine has a mistake. In the last case the error is
+// ErrFault, and the Saga is returned too.
 func (e *Engine) Start(ctx context.Context, name string, params map[string]any, o StartOptions) (*Saga, error) {
 	r, err := e.StartAsync(ctx, name, params, o)
 	if err != nil {
@@ -144,30 +148,33 @@ func (e *Engine) Start(ctx context.Context, name string, params map[string]any, 
 	return r.Wait(ctx)
 }
 
-// StartAsync starts a state machine, and returns when its first row is in the log. After an error that wraps
-// sagalog.ErrUnanswered the saga may have begun, and then continues: retry only with a BusinessKey. After any other
-// error it has not begun.
+// StartAsync starts a state machine, and returns as soon as the start is in the log.
+//
+// If the error wraps sagalog.ErrUnanswered, the saga may have begun, and in that case it continues. A retry is then
+// safe only with a BusinessKey. After any other error, the saga has not begun.
 func (e *Engine) StartAsync(ctx context.Context, name string, params map[string]any, o StartOptions) (*Run, error) {
 	return e.states.Start(ctx, name, params, o)
 }
 
-// Signal sends a signal to a saga in code, in this process or another, for a present or later [Await]. When it returns,
-// the signal is in the log; it is delivered once. The payload is encoded as JSON.
+// Signal sends a signal to a saga in code, which may be running in any process. The saga receives it in its current or
+// a later [Await]. The payload is encoded as JSON. When Signal returns nil, the signal is in the log, and is delivered
+// once.
 //
-// The error is [ErrEnded] if the saga has ended or is being undone. A saga can also end after it has accepted a signal
-// and before it waits for it. [Flow.OnUnreadSignal] then gets the signal; without that the engine logs a warning, and
-// [Engine.List] shows it.
+// The error is [ErrEnded] if the saga has ended or is being undone. A saga can also end after the signal was accepted,
+// without ever waiting for it. The signal is then passed to [Flow.OnUnreadSignal]. If that handler is not set, the
+// engine logs a warning, and [Engine.List] shows the signal.
 func (e *Engine) Signal(ctx context.Context, id, name string, payload any, o SignalOptions) error {
 	return e.code.Signal(ctx, id, name, payload, o)
 }
 
-// SignalByKey is [Engine.Signal] for the saga with a business key. If that saga has not started yet, the signal waits in
-// the log for it. So a wrong key is no error: [Engine.EarlySignals] lists the signals that are still waiting.
+// SignalByKey is like [Engine.Signal], but identifies the saga by its business key. If the saga has not started yet,
+// the signal is kept in the log until it does. A wrong key therefore causes no error. Use [Engine.EarlySignals] to list
+// the signals that are still waiting.
 func (e *Engine) SignalByKey(ctx context.Context, businessKey, name string, payload any, o SignalOptions) error {
 	return e.code.SignalByKey(ctx, businessKey, name, payload, o)
 }
 
-// Get returns a saga as the log has it.
+// Get reads the current state of a saga from the log.
 func (e *Engine) Get(ctx context.Context, id string) (*Saga, error) {
 	log, d, err := e.driver.Load(ctx, id)
 	if err != nil {
@@ -196,8 +203,8 @@ func (e *Engine) ByBusinessKey(ctx context.Context, key string) (*Saga, error) {
 	return e.shown(log, d)
 }
 
-// Wait returns a saga once it has ended. While another process runs it the error is
-// ErrRunning.
+// Wait waits until a saga has ended, and returns it. It waits only for a saga that this process is running. If another
+// process is running the saga, Wait returns ErrRunning.
 func (e *Engine) Wait(ctx context.Context, id string) (*Saga, error) {
 	if err := e.driver.Ended(ctx, id); err != nil {
 		return nil, err
@@ -209,9 +216,9 @@ func (e *Engine) Wait(ctx context.Context, id string) (*Saga, error) {
 	return s, err
 }
 
-// awaitEnd is Wait for a saga that any process may run, and that may move between them.
+// awaitEnd is like Wait, but also waits for a saga that runs in another process or moves between processes.
 func (e *Engine) awaitEnd(ctx context.Context, id string) (*Saga, error) {
-	_ = e.driver.Ended(ctx, id) // if it has stopped here without an end, it continues elsewhere
+	_ = e.driver.Ended(ctx, id) // Ignore the error: a saga that has stopped here before its end continues in another process.
 	for {
 		s, err := e.Get(ctx, id)
 		if err != nil || !s.Running {
@@ -223,8 +230,9 @@ func (e *Engine) awaitEnd(ctx context.Context, id string) (*Saga, error) {
 	}
 }
 
-// Forward continues a saga that has not succeeded: the state that failed runs again. params replace variables. A saga
-// that has succeeded is returned as it is.
+// Forward continues a saga that has not succeeded, by running its failed state or step again. The entries of params
+// replace variables of a state machine; a saga in code takes no params. A saga that has already succeeded is returned
+// unchanged.
 func (e *Engine) Forward(ctx context.Context, id string, params map[string]any) (*Saga, error) {
 	_, d, err := e.driver.Load(ctx, id)
 	switch {
@@ -242,8 +250,8 @@ func noParameters(id string) error {
 	return fmt.Errorf("saga %s: a saga in code takes no parameters when it continues; send it a Signal", id)
 }
 
-// SkipAndForward continues a saga after the state that failed, as if that state had not been there: it is marked SK in
-// the log.
+// SkipAndForward is like Forward, but skips the failed state instead of running it again. The state gets the status SK
+// in the log. Only state machines can skip a state.
 func (e *Engine) SkipAndForward(ctx context.Context, id string, params map[string]any) (*Saga, error) {
 	_, d, err := e.driver.Load(ctx, id)
 	if err != nil {
@@ -255,12 +263,13 @@ func (e *Engine) SkipAndForward(ctx context.Context, id string, params map[strin
 	return e.states.Forward(ctx, id, params, true)
 }
 
-// Recover resumes, in parallel, the sagas that this node was running when it stopped and those of dead nodes. Call it
-// when the engine has all its services and code. From then on the engine also takes over from nodes that die.
+// Recover resumes, in parallel, the sagas that this node was running when it stopped, and the sagas of dead nodes. From
+// then on, the engine also takes over the sagas of nodes that die later. Call Recover once the engine has all its
+// services and code.
 //
-// It returns the number of sagas when the state machines among them have ended, or when ctx ends; they continue then.
-// It does not wait for the end of sagas in code, which may take days. The error names the sagas that could not be
-// resumed.
+// Recover returns the number of sagas when all state machines among them have ended. It does not wait for sagas in code
+// to end, because they may take days. If ctx ends first, Recover returns and the sagas continue. The error names the
+// sagas that could not be resumed.
 func (e *Engine) Recover(ctx context.Context) (int, error) {
 	return e.driver.Recover(ctx, func(life context.Context, log *machine.Log, d sagalog.Definition) (*Run, *Saga, error) {
 		if d.Type == sagalog.Code {

@@ -18,35 +18,39 @@ import (
 // Flow is a saga that is written as a Go function. Make it with Code, and give it to
 // Engine.Register in each process that starts such sagas or may recover them.
 type Flow[In, Out any] struct {
-	// Timeout bounds a saga from its start, or from where it was resumed: one that has not ended then is undone. It
-	// must be longer than what the saga waits for. Zero means Config.Timeout. Set it before Register.
+	// Timeout limits the duration of a saga, counted from its start or from when it was resumed. A saga that has not
+	// ended by then is undone, so Timeout must be longer than the saga's timers and waits. Zero means Config.Timeout.
+	// Set it before Register.
 	Timeout time.Duration
-	// OnUnreadSignal is called for each signal that was accepted for a saga, but that the saga has ended without receiving.
-	// An example is a payment that arrives just after the wait for it has expired, and has to be refunded. A signal also
-	// counts as unread if the saga has received it, but was stopped by Compensate or its time-out before another step with
+	// OnUnreadSignal is called for each signal that was accepted for a saga, if the saga ended without receiving it. An
+	// example is a payment that arrives just after the wait for it has expired, and has to be refunded. A signal also
+	// counts as unread if the saga received it, but was stopped by Compensate or its timeout before another step with
 	// an undo began.
 	//
-	// It is called at least once, in any process that has the flow, and again until it returns nil. It may also be called
-	// for a signal whose sender got ErrEnded. So it must be idempotent. If it is nil, the engine logs a warning, and
-	// [Engine.List] shows the signal. Set it before Register.
+	// The function is called at least once, in any process that has registered the flow, and is retried until it
+	// returns nil. It may also be called for a signal whose sender got ErrEnded. So it must be idempotent.
+	//
+	// If OnUnreadSignal is nil, the engine logs a warning, and [Engine.List] shows the signal. Set it before Register.
 	OnUnreadSignal func(ctx context.Context, s UnreadSignal) error
 	name, version  string
 	fn             func(c *Context, in In) (Out, error)
 }
 
-// Code makes a function a saga. The function must be deterministic: what it does
-// may depend only on its input and on what the Context and the functions of this
-// package give it. All else, also the time, random numbers and goroutines, belongs
-// into steps. Whatever crashes, the function is run again from its start and gets
-// what the log has, until it comes to what was not done yet.
+// Code returns a Flow that runs fn as a saga.
 //
-// A saga keeps the version that it began with. In and Out, and what steps return, go through JSON, in which whole
-// numbers keep every digit.
+// After a crash, the engine replays the saga: it runs fn again from the start, and completed steps return their logged
+// results without being called. So fn must be deterministic. It may depend only on its input, and on the results of the
+// Context's methods and of this package's functions. Put everything else inside steps, including reading the clock,
+// random numbers and goroutines.
+//
+// A saga keeps the version that it started with. In, Out and the results of steps are stored as JSON, without loss of
+// precision for whole numbers.
 func Code[In, Out any](name, version string, fn func(c *Context, in In) (Out, error)) *Flow[In, Out] {
 	return &Flow[In, Out]{name: name, version: version, fn: fn}
 }
 
-// Registrable is a *Flow.
+// Registrable is a saga in code that [Engine.Register] accepts. Every *Flow implements it, whatever its type
+// parameters.
 type Registrable interface{ program() *code.Program }
 
 func (f *Flow[In, Out]) program() *code.Program {
@@ -61,45 +65,51 @@ func (f *Flow[In, Out]) program() *code.Program {
 		OnUnreadSignal: f.OnUnreadSignal}
 }
 
-// Step calls do, at least once, and returns its result when that is in the log. Under preset 2 it returns earlier, and the
-// result is logged together with the saga's next call or its end. If the saga fails later, or is rolled back, undo is called with the result: the last step first. undo may be nil.
+// Step runs one step of a saga. It calls do at least once, and returns the result once that is in the log. Under preset
+// 2, Step returns earlier, and the result is logged together with the saga's next call or its end.
 //
-// After an error the step is in doubt: the function gets the error as a *StepError,
-// and undo is called with the zero value, and must succeed if nothing was done. Wrap
-// the error with NotDone if that is certain. If the function handles the error and the saga succeeds, preset 2 undoes
-// the step then; otherwise the engine logs a warning. Do not retry a step in a loop, because each pass has another
-// idempotency key. Use [StepWithRetry].
+// If the saga later fails or is rolled back, undo is called with the step's result. Steps are undone in reverse order.
+// undo may be nil.
 //
-// FromContext has the key by which services recognise repetitions. The name appears
-// in the log, and as a branch of the transaction.
+// If do returns an error, Step returns it as a *StepError, and the step is "in doubt": it may or may not have done its
+// work. Its undo is then called with the zero value, and must succeed even if nothing was done. If do has certainly
+// done nothing, wrap its error with NotDone. If the saga's function handles the error and the saga succeeds, preset 2
+// undoes the step at the saga's end. Without that preset, the engine only logs a warning.
+//
+// Do not retry a step in a loop, because each iteration has a different idempotency key. Use [StepWithRetry].
+//
+// Inside do and undo, FromContext returns the idempotency key, with which a service can recognize repeated calls. The
+// step's name appears in the log, and as a branch of the global transaction.
 func Step[T any](c *Context, name string, do func(ctx context.Context) (T, error), undo func(ctx context.Context, result T) error) (T, error) {
 	return code.Step(c, name, do, undo)
 }
 
-// StepWithRetry is [Step] for a call that is repeated after an error. All attempts have the same idempotency key, and
-// the function sees only the outcome of the last. The count of attempts and the time of the next one are in the log, so
-// they survive a restart. An error that is wrapped with [Permanent] ends the retries.
+// StepWithRetry is like [Step], but retries do after an error. All attempts have the same idempotency key, and the
+// saga's function sees only the outcome of the last attempt. The number of attempts and the time of the next attempt
+// are logged, so they survive a restart. An error that is wrapped with [Permanent] ends the retries.
 //
-// If the step fails for good, it is in doubt unless every attempt has returned an error from [NotDone]. It is also in
-// doubt if the saga has restarted between two attempts, or is undone during a back-off.
+// If the last attempt fails, the step is in doubt, unless every attempt returned an error wrapped with [NotDone]. The
+// step is also in doubt if the saga restarted between two attempts, or is undone during a backoff.
 func StepWithRetry[T any](c *Context, name string, policy RetryPolicy, do func(ctx context.Context) (T, error), undo func(ctx context.Context, result T) error) (T, error) {
 	return code.StepWithRetry(c, name, policy, do, undo)
 }
 
-// Permanent wraps an error of [StepWithRetry] that another attempt would not cure. For a refusal that has changed nothing,
-// such as a declined card, return Permanent(NotDone(err)).
+// Permanent wraps an error to stop the retries of [StepWithRetry]. For a refusal that has changed nothing, such as a
+// declined card, return Permanent(NotDone(err)).
 func Permanent(err error) error { return code.Permanent(err) }
 
-// Await waits for a signal that Engine.Signal gives to the saga, which may have come
-// before. Each is delivered once, in the order of their arrival. With a timeout it
-// gives up after that time with ErrNoSignal, at once if it is negative; zero waits without end.
-// A signal that was sent after that time is left for a later Await, also if no node ran the saga then.
+// Await waits for a signal with the given name, sent by Engine.Signal, and returns its payload. The signal may have
+// been sent before the call. Each signal is delivered once, in the order of arrival.
+//
+// Await fails with ErrNoSignal when the timeout has passed. A timeout of zero means no limit, and a negative timeout
+// expires at once. A signal that was sent after the timeout expired is left for a later Await, even if no node was
+// running the saga at that time.
 func Await[T any](c *Context, name string, timeout time.Duration) (T, error) {
 	return code.Await[T](c, name, timeout)
 }
 
-// AwaitAny is [Await] for the first of several signals. It decodes that signal's payload into the variable of its case,
-// and returns its name. The other signals are left for a later wait.
+// AwaitAny is like [Await], but waits for the first of several signals. It decodes that signal's payload into the
+// variable of its case, and returns the signal's name. The other signals are left for a later wait.
 //
 //	var payment Payment
 //	var reason string
@@ -108,7 +118,7 @@ func AwaitAny(c *Context, timeout time.Duration, cases ...Case) (string, error) 
 	return code.AwaitAny(c, timeout, cases...)
 }
 
-// On returns the case of [AwaitAny] for the signal with a name. payload is the variable that receives its value.
+// On returns a case for [AwaitAny] that accepts the named signal, and decodes its value into payload.
 func On[T any](name string, payload *T) Case { return code.On(name, payload) }
 
 // Call runs f as a nested saga and returns its result. If it fails it is undone, and the error is a *StepError. It is
@@ -117,28 +127,30 @@ func (f *Flow[In, Out]) Call(c *Context, in In) (Out, error) {
 	return code.Call[Out](c, f.name+"@"+f.version, in)
 }
 
-// NotDone wraps the error of a step that has certainly done nothing, and so needs no undo. After any other error the
-// step is in doubt. So is a step that repeats a call interrupted by a crash, as that call may have done its work.
+// NotDone wraps the error of a step that has certainly done nothing, and so needs no undo. After any other error, the
+// step is in doubt and will be undone. NotDone has no effect if the call is being repeated after a crash, because the
+// interrupted call may have done its work.
 func NotDone(err error) error { return code.NotDone(err) }
 
-// Halt wraps the error of a saga's function so that the saga ends in doubt (UN), and nothing is undone.
-// [Engine.Forward], which a coordinator calls from time to time, retries the step that failed last and continues. If
-// the function has run another step because of that failure, the saga can only be undone.
+// Halt wraps the error that a saga's function returns, so that the saga ends with the status UN (unknown) and nothing
+// is undone. [Engine.Forward] then retries the step that failed last, and continues the saga. A coordinator calls
+// Forward periodically. If the function has run another step in reaction to that failure, the saga cannot continue and
+// can only be undone.
 func Halt(err error) error { return code.Halt(err) }
 
-// Started is a saga under way, or one that has ended.
+// Started is a handle for waiting on a saga that has been started. The saga may already have ended.
 type Started[Out any] struct {
-	// ID is the saga's, its XID under a coordinator.
+	// ID is the saga's ID. With a coordinator, it is the XID.
 	ID string
-	// Existed means that [Flow.StartOnce] has found the saga, instead of starting it.
+	// Existed is true if [Flow.StartOnce] found an existing saga instead of starting a new one.
 	Existed bool
-	// run is nil if Wait is to follow the saga to whichever process runs it.
+	// run is the saga's run in this process. If it is nil, Wait waits for the saga in whichever process runs it.
 	run    *Run
 	engine *Engine
 }
 
-// Wait returns the result of a saga once it has ended: an error that is a *FailedError if it has failed. If ctx ends
-// first, the saga continues.
+// Wait waits until the saga has ended, and returns its result. If the saga has failed, the error is a *FailedError. If
+// ctx ends first, the saga continues.
 func (s *Started[Out]) Wait(ctx context.Context) (Out, error) {
 	if s.run == nil {
 		saga, err := s.engine.awaitEnd(ctx, s.ID)
@@ -173,9 +185,9 @@ func (f *Flow[In, Out]) Start(ctx context.Context, e *Engine, in In, o StartOpti
 	return &Started[Out]{ID: r.ID, run: r, engine: e}, nil
 }
 
-// StartOnce starts the saga with a business key, or returns it if it exists already. In that case in is ignored. Use it
-// where a request may be repeated, and may reach another replica the second time. Wait of the result works as
-// [Flow.Wait] does.
+// StartOnce starts a saga with the given business key. If a saga with that key already exists, StartOnce returns it and
+// ignores in. Use StartOnce when a request may be repeated, possibly to a different replica. The result's Wait method
+// works across processes, as [Flow.Wait] does.
 //
 // The error wraps sagalog.ErrExists if the key belongs to a saga with another name.
 func (f *Flow[In, Out]) StartOnce(ctx context.Context, e *Engine, businessKey string, in In) (*Started[Out], error) {
@@ -199,7 +211,7 @@ func (f *Flow[In, Out]) StartOnce(ctx context.Context, e *Engine, businessKey st
 	return &Started[Out]{ID: s.ID, Existed: true, engine: e}, nil
 }
 
-// Run begins a saga and waits for its result, as Start and Wait.
+// Run starts a saga and waits for its result. It is a shorthand for Start followed by Wait.
 func (f *Flow[In, Out]) Run(ctx context.Context, e *Engine, in In, o StartOptions) (Out, error) {
 	s, err := f.Start(ctx, e, in, o)
 	if err != nil {
@@ -209,8 +221,9 @@ func (f *Flow[In, Out]) Run(ctx context.Context, e *Engine, in In, o StartOption
 	return s.Wait(ctx)
 }
 
-// Result waits for a saga that was begun earlier, also by another process, and
-// returns what Wait would have. While another process runs it the error is ErrRunning; [Flow.Wait] waits then too.
+// Result returns the result of a saga that was started earlier, by any process. If this process is running the saga,
+// Result waits for it to end. If another process is running it, Result returns ErrRunning; use [Flow.Wait] to wait in
+// that case too.
 func (f *Flow[In, Out]) Result(ctx context.Context, e *Engine, id string) (Out, error) {
 	saga, err := e.Wait(ctx, id)
 	return result[Out](e, saga, err)

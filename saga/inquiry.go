@@ -13,9 +13,12 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// Inquire implements ext.Responder. It calls no step and writes nothing.
+// Inquire implements ext.Responder. The coordinator sends an inquiry before it advises an operator to intervene. The
+// report says whether the saga is still running, and otherwise which step an operator could resolve by hand. Inquire
+// calls no step and writes nothing.
 func (r resource) Inquire(ctx context.Context, id string) (report ext.Report, err error) {
-	active := r.e.driver.Life(id) != nil // before the read, which then has all that an ended run wrote
+	// Check this before reading the log. If the local run has already ended, the read then sees all its writes.
+	active := r.e.driver.Life(id) != nil
 	log, d, err := r.e.driver.Load(ctx, id)
 	switch {
 	case errors.Is(err, sagalog.ErrNotFound):
@@ -34,7 +37,8 @@ func (r resource) Inquire(ctx context.Context, id string) (report ext.Report, er
 	}
 	step := &report.Step
 	inner, err := r.inquireNested(ctx, &machine.Row{InstanceID: id, ID: step.Branch})
-	if inner.Step.Key == "" || inner.Step.Undo != step.Undo { // nobody could tell what to do by hand
+	if inner.Step.Key == "" || inner.Step.Undo != step.Undo {
+		// The nested saga has no matching step, so an operator would not know what to do by hand.
 		*step = ext.Step{}
 	} else {
 		step.Name, step.Key, step.Input = step.Name+" / "+inner.Step.Name, inner.Step.Key, inner.Step.Input
@@ -42,6 +46,7 @@ func (r resource) Inquire(ctx context.Context, id string) (report ext.Report, er
 	return report, err
 }
 
+// inquireNested reports on the nested saga that step has started. The report is empty if there is no such saga.
 func (r resource) inquireNested(ctx context.Context, step *machine.Row) (ext.Report, error) {
 	ids, err := r.e.driver.Store.Children(ctx, driver.ChildOf(step))
 	if err != nil || len(ids) == 0 {
@@ -50,7 +55,7 @@ func (r resource) inquireNested(ctx context.Context, step *machine.Row) (ext.Rep
 	return r.Inquire(ctx, ids[0])
 }
 
-// advances reports whether a running saga has got past the place where it was last continued.
+// advances reports whether a saga is running forward and has completed a step since it was last started or resumed.
 func advances(log *machine.Log) bool {
 	i := log.Instance
 	return i.Live && i.Compensation == "" && slices.ContainsFunc(log.Rows, func(r *machine.Row) bool {
@@ -58,11 +63,12 @@ func advances(log *machine.Log) bool {
 	})
 }
 
-// awaits describes what a running saga waits for, unless it has a call in flight.
+// awaits describes the signals and timers that a running saga is waiting for. It returns "" if the saga has a call in
+// flight or is being undone.
 func (r resource) awaits(ctx context.Context, log *machine.Log) string {
 	waits, calls := code.Pending(log.Rows)
 	for _, row := range calls {
-		inner, _ := r.inquireNested(ctx, row) // without an answer it counts as a call
+		inner, _ := r.inquireNested(ctx, row) // After an error, the row counts as a call in flight.
 		if inner.Awaits == "" {
 			return ""
 		}

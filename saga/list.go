@@ -8,8 +8,9 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// List yields the sagas of the engine's tenant that match a filter. It needs no coordinator. They come in descending order of
-// their ids, which is the newest first, or with a coordinator the newest of each of its addresses.
+// List returns an iterator over the sagas of the engine's tenant that match f. It needs no coordinator. The sagas come
+// in descending order of ID, so the newest is first. With a coordinator, an ID starts with the coordinator's address,
+// so the order is newest first within each address.
 //
 //	for s, err := range engine.List(ctx, saga.Filter{State: sagalog.StateUndoFailed}) {
 //		if err != nil {
@@ -18,7 +19,8 @@ import (
 //		fmt.Println(s.ID, s.BusinessKey, s.UndoFailure)
 //	}
 //
-// Only a filter with a business key uses an index. The others scan the log, so they are for operators and background jobs.
+// Only a filter with a business key uses an index. Other filters scan the log, so they are meant for operators and
+// background jobs.
 func (e *Engine) List(ctx context.Context, f Filter) iter.Seq2[Summary, error] {
 	store, err := e.lister()
 	if err != nil {
@@ -28,8 +30,8 @@ func (e *Engine) List(ctx context.Context, f Filter) iter.Seq2[Summary, error] {
 	return store.List(ctx, f)
 }
 
-// EarlySignals returns the signals of [Engine.SignalByKey] whose sagas have not started, or have not waited for them yet.
-// The oldest comes first. One that stays in this list probably has a wrong business key.
+// EarlySignals returns the signals sent by [Engine.SignalByKey] whose sagas have not started, or have not waited for
+// them yet. The oldest comes first. A signal that stays in this list probably has a wrong business key.
 func (e *Engine) EarlySignals(ctx context.Context) ([]UnreadSignal, error) {
 	store, err := e.lister()
 	if err != nil {

@@ -15,8 +15,11 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// resource handles the coordinator's phase-two requests: commit means forward, rollback means compensate
-// (org.apache.seata.saga.rm.SagaResourceManager).
+// resource is the rm.Resource through which the coordinator drives sagas. A commit request continues the saga, and a
+// rollback request compensates it, as in org.apache.seata.saga.rm.SagaResourceManager.
+//
+// A request normally has the branch ID protocol.WholeSaga. Any other branch ID also means that an operator has done or
+// undone that branch's step by hand.
 type resource struct{ e *Engine }
 
 func (r resource) ID() string {
@@ -26,9 +29,11 @@ func (r resource) ID() string {
 
 func (r resource) BranchType() protocol.BranchType { return protocol.TypeSaga }
 
-// Closed lets another engine of the process take over the requests.
+// Closed implements rm.Closable, so that another engine in this process can take over the phase-two requests after
+// Close.
 func (r resource) Closed() bool { return r.e.driver.Closed() }
 
+// Commit continues the saga, and returns a branch status that describes how the saga has actually ended.
 func (r resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
 	_, d, err := r.e.driver.Load(ctx, b.XID)
 	if errors.Is(err, sagalog.ErrNotFound) { // it never began
@@ -63,20 +68,23 @@ func (r resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatu
 	return protocol.BranchPhaseTwoCommitFailedRetryable, failureReason(err, saga)
 }
 
-// forward continues a saga, unless its rollback has begun: the coordinator has then missed a report, and learns of it
-// from the answer.
+// forward continues a saga, unless its rollback has already begun. In that case the coordinator has missed a report,
+// and learns of the rollback from the response.
 func (r resource) forward(ctx context.Context, id string, d sagalog.Definition) (saga *Saga, err error) {
 	if d.Type == sagalog.Code {
 		saga, err = r.e.code.Commit(ctx, id)
 	} else {
 		saga, err = r.e.states.Commit(ctx, id)
 	}
-	if err != nil && ctx.Err() != nil && r.e.driver.Life(id) != nil { // it outlasts the request, which is no failure
+	if err != nil && ctx.Err() != nil && r.e.driver.Life(id) != nil {
+		// The request has ended while the saga is still running. That is not a failure.
 		err = fmt.Errorf("%w: %w", ErrRunning, err)
 	}
 	return saga, err
 }
 
+// Rollback compensates the saga. After a timeout, a saga whose recover strategy is Forward is not compensated: the
+// status CommitFailedRetryable makes the coordinator request a commit instead.
 func (r resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
 	log, d, err := r.e.driver.Load(ctx, b.XID)
 	if errors.Is(err, sagalog.ErrNotFound) {
@@ -110,7 +118,9 @@ func (r resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchSta
 	case !isLogged(saga, err):
 	case saga.Compensation == machine.Succeeded:
 		return protocol.BranchPhaseTwoRollbacked, nil
-	case saga.Compensation == "" && saga.Status == machine.Succeeded: // the coordinator requests a commit then, and hears of the end
+	case saga.Compensation == "" && saga.Status == machine.Succeeded:
+		// The saga has succeeded. This status makes the coordinator request a commit, whose response reports the
+		// success.
 		return protocol.BranchPhaseTwoCommitFailedRetryable, nil
 	case saga.Compensation == "" && !saga.Running && err == nil: // it has nothing to undo
 		return protocol.BranchPhaseTwoRollbacked, nil
@@ -118,13 +128,15 @@ func (r resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchSta
 	return protocol.BranchPhaseTwoRollbackFailedRetryable, failureReason(err, saga)
 }
 
-// isLogged reports whether the state that an operation returned is durable. A stopped run may be ahead of the log, and
-// a coordinator that hears of an end does not ask again.
+// isLogged reports whether the saga state that an operation returned is durable. The state of a run that was stopped
+// may be ahead of the log. It must not be reported, because the coordinator stops sending requests once it is told that
+// a saga has ended.
 func isLogged(s *Saga, err error) bool {
 	return s != nil && (err == nil || errors.Is(err, driver.ErrFault))
 }
 
-// failureReason is err, or why a saga has not come to its end.
+// failureReason returns err if it is not nil. Otherwise it returns the saga's failed compensation or its failure as an
+// error, or nil if there is neither.
 func failureReason(err error, s *Saga) error {
 	if err != nil || s == nil {
 		return err

@@ -9,13 +9,15 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// Replay checks that this engine could continue and undo stored sagas. Call it in a test before a deploy, on an engine
-// that has the new code and a sagalog.Snapshot as its store. It runs the functions of sagas against their logs, nested
-// sagas included, but calls no step, undo or service, and writes nothing.
+// Replay checks that this engine could continue and undo the stored sagas. Call it in a test before a deployment, on an
+// engine that has the new code and a sagalog.Snapshot as its store. It runs the sagas' functions against their logs,
+// including nested sagas, but calls no step, undo or service, and writes nothing.
 //
-// Without ids it checks the unfinished sagas of the engine's tenant; with Config.Application it skips those of other
-// applications whose code it lacks. It returns how many it has checked, and their errors joined,
-// such as ErrChanged, ErrNotRegistered and ErrNoService.
+// Without ids, it checks all unfinished sagas of the engine's tenant. If Config.Application is set, it skips the sagas
+// of other applications whose code this engine lacks.
+//
+// Replay returns the number of sagas checked, and their joined errors, such as ErrChanged, ErrNotRegistered and
+// ErrNoService.
 func (e *Engine) Replay(ctx context.Context, ids ...string) (checked int, err error) {
 	all := len(ids) == 0
 	if all {
@@ -37,7 +39,9 @@ func (e *Engine) Replay(ctx context.Context, ids ...string) (checked int, err er
 			return checked, errors.Join(append(failures, context.Cause(ctx))...)
 		case err != nil:
 		case all && (d.Tenant != e.driver.Tenant || app != "" && !strings.HasPrefix(app, d.App) && !e.canRun(ctx, d.ID)):
-			continue // the column may have cut the application's name
+			// Another tenant's or application's saga. d.App is compared as a prefix, because its column may have
+			// truncated it.
+			continue
 		case d.Type == sagalog.Code:
 			err = e.code.Check(ctx, log, d)
 		default:

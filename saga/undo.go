@@ -15,16 +15,21 @@ import (
 // undoWait is how long Compensate waits for another run to undo a saga.
 const undoWait = 10 * time.Second
 
-// Compensate undoes what a saga did, the last state first, also after it has succeeded. params replace variables. A saga
-// that was undone is returned as it is.
+// Compensate undoes the steps of a saga in reverse order, even if the saga has succeeded. The entries of params replace
+// variables of a state machine. A saga that is already undone is returned unchanged.
 //
-// Check the result's Compensation, because a failed compensation is no error. It is retried later if the engine has a
-// coordinator or preset 2. Before you repair it in another way, call [Engine.StopRetries].
+// A failed compensation does not make Compensate return an error, so check the result's Compensation field. The
+// compensation is retried later if the engine has a coordinator or uses preset 2. Call [Engine.StopRetries] before you
+// repair it in another way.
 //
-// Without params it also stops a saga that is running, in any process. If that process has not undone it after ten
-// seconds, or ctx ends first, the error wraps [ErrUndoRequested]: the saga starts no further step, and will be undone.
-// [ErrRunning] means the opposite: this call has undone nothing, and will not. There is one exception, for programs of
-// release 0.5.0: without preset 2 or Config.CompensateOnce, the error after the ten seconds wraps both.
+// Without params, Compensate also stops a saga that is running, in any process. It waits up to ten seconds, or until
+// ctx ends, for that process to undo the saga. Two errors describe a saga that is not undone yet:
+//
+//   - [ErrUndoRequested] means that the request is stored. The saga starts no further step, and will be undone.
+//   - [ErrRunning] means that this call has undone nothing, and will not cause an undo later.
+//
+// There is one exception, for compatibility with release 0.5.0. Without preset 2 or Config.CompensateOnce, the error
+// after the ten seconds wraps both ErrUndoRequested and ErrRunning, and the saga will be undone.
 func (e *Engine) Compensate(ctx context.Context, id string, params map[string]any) (*Saga, error) {
 	log, d, err := e.driver.Load(ctx, id)
 	if err != nil {
@@ -42,7 +47,8 @@ func (e *Engine) Compensate(ctx context.Context, id string, params map[string]an
 	defer stop()
 	for e.driver.AwaitEnd(wait, id) == nil {
 		s, err = e.Get(ctx, id)
-		if err == nil && (s.Running || s.Compensation == "") { // it has ended before its run met the request
+		if err == nil && (s.Running || s.Compensation == "") {
+			// The run ended before it saw the request, so undo the saga from here.
 			s, err = e.carryOut(ctx, id, d, machine.UndoRequested)
 		}
 		if isLogged(s, err) {
@@ -58,20 +64,22 @@ func (e *Engine) Compensate(ctx context.Context, id string, params map[string]an
 	return nil, errors.Join(undoPending{requested}, context.Cause(ctx))
 }
 
-// undoPending is the error of Compensate for a request that is stored. It hides the ErrRunning in the error that it holds,
-// because callers take that to mean that the saga will not be undone.
+// undoPending is the error that Compensate returns when its undo request is stored but not yet carried out. It hides
+// the ErrRunning in the wrapped error, because callers take ErrRunning to mean that the saga will not be undone.
 type undoPending struct{ error }
 
 func (e undoPending) Is(target error) bool { return target != ErrRunning && errors.Is(e.error, target) }
 
 func (e undoPending) As(target any) bool { return errors.As(e.error, target) }
 
-// StopRetries stops the engines from retrying a saga's failed compensation, for example before you refund by hand. It
-// waits for an attempt that is in progress, and reports whether any retries were scheduled. [Engine.List] shows such
-// sagas as Retrying. A later Compensate that fails starts the retries again. The undo of a step in doubt belongs to
-// the saga that has the step, which may be a nested one.
+// StopRetries stops all engines from retrying a saga's failed compensation, for example before you refund by hand. It
+// waits for an attempt that is in progress, and reports whether any retries were scheduled. [Engine.List] shows sagas
+// with scheduled retries as Retrying. If a later Compensate fails, the retries start again.
 //
-// While the saga is an open global transaction, the coordinator retries instead. The error then wraps
+// To stop retrying the undo of a step in doubt (see [Step]), pass the ID of the saga that contains the step, which may
+// be a nested saga.
+//
+// While the saga is an open global transaction, the coordinator does the retries instead. The error then wraps
 // sagalog.ErrCoordinatorRetries.
 func (e *Engine) StopRetries(ctx context.Context, id string) (stopped bool, err error) {
 	store, ok := e.driver.Store.(sagalog.RetryStopper)
@@ -85,13 +93,14 @@ func (e *Engine) StopRetries(ctx context.Context, id string) (stopped bool, err 
 	return false, err
 }
 
-// undo undoes a saga, or leaves that to its run. The error then wraps ErrUndoRequested, and also ErrRunning, which tells a
-// coordinator that nothing has failed.
+// undo compensates a saga, or stores a request for its current run to do so. In the second case the error wraps
+// ErrUndoRequested. It also wraps ErrRunning, so that a coordinator's request is not treated as failed.
 func (e *Engine) undo(ctx context.Context, log *machine.Log, d sagalog.Definition, kind machine.NoticeKind) (*Saga, error) {
 	const attempts, pause = 20, 50 * time.Millisecond
 	for attempt := 1; ; attempt++ {
 		s, err := e.tryUndo(ctx, log, d, kind)
-		// Another caller is restarting a saga that had ended. The log takes a request once it has that restart.
+		// The saga had ended, but another caller is restarting it. The log accepts an undo request only once that
+		// restart is written, so reload and retry.
 		overtaken := s == nil && !log.Instance.Live && (errors.Is(err, ErrRunning) || errors.Is(err, sagalog.ErrTaken))
 		if !overtaken || attempt == attempts || !driver.Sleep(ctx, pause) {
 			return s, err
@@ -103,6 +112,8 @@ func (e *Engine) undo(ctx context.Context, log *machine.Log, d sagalog.Definitio
 	}
 }
 
+// tryUndo makes one attempt of undo. For a running saga it first stores the request, so that the request survives if
+// the saga cannot be undone from this process.
 func (e *Engine) tryUndo(ctx context.Context, log *machine.Log, d sagalog.Definition, kind machine.NoticeKind) (*Saga, error) {
 	id := log.Instance.ID
 	requested, err := e.requestUndo(ctx, log, d, kind)
@@ -122,16 +133,18 @@ func (e *Engine) tryUndo(ctx context.Context, log *machine.Log, d sagalog.Defini
 	return nil, fmt.Errorf("%w; %w: %w", err, ErrRunning, ErrUndoRequested)
 }
 
-// requestUndo stores the request to undo a saga if that is running and may be stopped, and reports whether it did.
+// requestUndo stores a request to undo a saga, provided that the saga is running and may be interrupted. It reports
+// whether it stored the request.
 func (e *Engine) requestUndo(ctx context.Context, log *machine.Log, d sagalog.Definition, kind machine.NoticeKind) (bool, error) {
 	switch {
 	case !log.Instance.Live:
 		return false, nil
 	case kind == machine.TimedOut && (d.Type != sagalog.Code || e.code.Able(d) != nil):
-		// A state machine ends by its own time limit, and may still succeed. Only a saga's code knows its deadline.
+		// A state machine enforces its own timeout, and may still succeed. For a saga in code, only a process that has
+		// the code knows the deadline.
 		return false, nil
 	case d.Type != sagalog.Code:
-		// One that cannot be undone is better finished than stopped half-way.
+		// If the state machine cannot be undone, it is better to let it finish than to stop it halfway.
 		if undoable, err := e.states.Undoable(log, d); err != nil || !undoable {
 			return false, err
 		}
@@ -139,7 +152,7 @@ func (e *Engine) requestUndo(ctx context.Context, log *machine.Log, d sagalog.De
 	return e.driver.RequestUndo(ctx, log.Instance, kind)
 }
 
-// carryOut is undoHere for a stored request, which it then removes.
+// carryOut executes a stored undo request with undoHere, and removes the request once the outcome is in the log.
 func (e *Engine) carryOut(ctx context.Context, id string, d sagalog.Definition, kind machine.NoticeKind) (*Saga, error) {
 	s, err := e.undoHere(ctx, id, d, nil, driver.MayUndo(kind))
 	if isLogged(s, err) {
@@ -148,7 +161,7 @@ func (e *Engine) carryOut(ctx context.Context, id string, d sagalog.Definition, 
 	return s, err
 }
 
-// undoHere undoes a saga in this process, unless another one runs it.
+// undoHere compensates a saga in this process. It fails if another process is running the saga.
 func (e *Engine) undoHere(ctx context.Context, id string, d sagalog.Definition, params map[string]any, may driver.Undoable) (*Saga, error) {
 	switch {
 	case d.Type != sagalog.Code:
@@ -159,10 +172,12 @@ func (e *Engine) undoHere(ctx context.Context, id string, d sagalog.Definition, 
 	return e.code.Compensate(ctx, id, may)
 }
 
-// seataTimeout is the longest time-out that every coordinator can hold.
+// seataTimeout is the longest timeout that every coordinator supports, about 24.8 days. Seata stores milliseconds in an
+// int32.
 const seataTimeout = math.MaxInt32 * time.Millisecond
 
-// checkDeadline returns an error if a coordinator's time-out has come early, because it could not hold the saga's.
+// checkDeadline returns an error if the coordinator has timed a saga out before the saga's real deadline. That happens
+// when the saga's timeout is longer than seataTimeout.
 func (e *Engine) checkDeadline(i *machine.Instance, d sagalog.Definition) error {
 	timeout := e.driver.Timeout
 	if d.Type == sagalog.Code {

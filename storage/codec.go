@@ -10,18 +10,19 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// ErrBadEncoding reports bytes that AppendBatch or AppendState cannot have
-// written.
+// ErrBadEncoding is returned for data that is not a valid encoding of a Batch or a State.
 var ErrBadEncoding = errors.New("bad encoding")
 
-// The version is the first byte of every encoded Batch and State. Only those with shared locks have a later one,
-// so that earlier releases read all others.
+// The version is the first byte of every encoded Batch and State. The encoder uses the lowest version that can
+// represent the value. Only values with shared locks need a later version, so earlier releases can read all other
+// values.
 const (
 	codecVersion  = 1
-	sharedVersion = 3 // of format 3: each branch ends with Branch.Shared
-	groupsVersion = 4 // of format 4: Branch.Groups follows that
+	sharedVersion = 3 // data format 3: each branch ends with Branch.Shared
+	groupsVersion = 4 // data format 4: Branch.Groups follows Branch.Shared
 )
 
+// versionOf returns the lowest version that can encode the branches.
 func versionOf(branches []Branch) byte {
 	version := byte(codecVersion)
 	for i := range branches {
@@ -35,7 +36,7 @@ func versionOf(branches []Branch) byte {
 	return version
 }
 
-// Presence bits of an encoded Batch, and of its parts.
+// These flags, in the second byte of an encoded Batch, say which optional parts are present.
 const (
 	batchHasGlobal = 1 << iota
 	batchUnlocksAll
@@ -45,8 +46,8 @@ const (
 	batchHasNote
 )
 
-// AppendBatch appends the encoding of b to dst. Numbers are varints, texts have
-// their length before them. b has at most one note: see Batch.Parts.
+// AppendBatch appends the binary encoding of b to dst. Numbers are encoded as varints, and strings are prefixed with
+// their length. b must have at most one note: see [Batch.Parts].
 func AppendBatch(dst []byte, b *Batch) []byte {
 	var flags byte
 	if b.Global != nil {
@@ -93,8 +94,8 @@ func AppendBatch(dst []byte, b *Batch) []byte {
 	return dst
 }
 
-// DecodeBatch decodes what AppendBatch wrote: all of data. The result shares no
-// memory with data. The error wraps ErrBadEncoding.
+// DecodeBatch decodes a Batch that AppendBatch has encoded. data must hold exactly one Batch. The result shares no
+// memory with data. An error wraps ErrBadEncoding.
 func (t *Texts) DecodeBatch(data []byte) (*Batch, error) {
 	d := decoder{data: data, texts: t}
 	version := d.version()
@@ -131,7 +132,8 @@ func (t *Texts) DecodeBatch(data []byte) (*Batch, error) {
 	return b, nil
 }
 
-// DecodeBatch is that of Texts, for who decodes a few.
+// DecodeBatch is like [Texts.DecodeBatch], but does not intern strings. It suits callers that decode only a few
+// Batches.
 func DecodeBatch(data []byte) (*Batch, error) { return (*Texts)(nil).DecodeBatch(data) }
 
 // AppendState appends the encoding of s to dst.
@@ -143,8 +145,8 @@ func AppendState(dst []byte, s *State) []byte {
 	return appendBranches(dst, s.Branches)
 }
 
-// DecodeState decodes what AppendState wrote: all of data. The result shares no
-// memory with data. The error wraps ErrBadEncoding.
+// DecodeState decodes a State that AppendState has encoded. data must hold exactly one State. The result shares no
+// memory with data. An error wraps ErrBadEncoding.
 func (t *Texts) DecodeState(data []byte) (*State, error) {
 	d := decoder{data: data, texts: t}
 	version := d.version()
@@ -158,7 +160,7 @@ func (t *Texts) DecodeState(data []byte) (*State, error) {
 	return s, nil
 }
 
-// DecodeState is that of Texts, for who decodes a few.
+// DecodeState is like [Texts.DecodeState], but does not intern strings. It suits callers that decode only a few States.
 func DecodeState(data []byte) (*State, error) { return (*Texts)(nil).DecodeState(data) }
 
 func appendText(dst []byte, s string) []byte {
@@ -192,8 +194,9 @@ func (d *decoder) global(g *Global) {
 	g.Evidence = d.string()
 }
 
-// appendName encodes the name and the labels as one text. A name that contains the separator is always followed by
-// another, so that no part of it is decoded as labels.
+// appendName encodes a transaction's name and labels as one string, with labelsSeparator between them. The decoder
+// splits at the last separator. So if the name itself contains the separator, a separator is appended even without
+// labels. Otherwise a part of the name would be decoded as labels.
 func appendName(dst []byte, g *Global) []byte {
 	if g.Labels == "" && !strings.Contains(g.Name, labelsSeparator) {
 		return appendText(dst, g.Name)
@@ -238,8 +241,8 @@ func appendBranches(dst []byte, branches []Branch) []byte {
 	return dst
 }
 
-// Least sizes of list elements: a count that the rest of the data cannot hold
-// is refused before anything is allocated for it.
+// These are the minimum encoded sizes of list elements. The decoder uses them to reject a list that cannot fit into the
+// remaining data, before it allocates memory for the list.
 const (
 	minBranchBytes = 10
 	minChangeBytes = 3

@@ -5,7 +5,8 @@ import (
 	"math"
 )
 
-// decoder reads varints and texts. After the first error it returns zeros.
+// decoder reads the varints and strings of an encoded Batch or State. It remembers its first error, so that callers
+// need to check only once, with end.
 type decoder struct {
 	data  []byte
 	pos   int
@@ -19,7 +20,7 @@ func (d *decoder) fail(what string) {
 	}
 }
 
-// end fails unless everything was read.
+// end returns the decoder's first error. Unread data also counts as an error.
 func (d *decoder) end() error {
 	if d.pos != len(d.data) {
 		d.fail("bytes left over")
@@ -35,7 +36,7 @@ func (d *decoder) version() byte {
 	return v
 }
 
-// checkVersion accepts the lowest version only: equal values have equal encodings.
+// checkVersion fails unless version is the lowest that can encode the branches. So each value has exactly one encoding.
 func (d *decoder) checkVersion(version byte, branches []Branch) {
 	if version != versionOf(branches) {
 		d.fail(fmt.Sprintf("version %d without shared locks", version))
@@ -60,7 +61,7 @@ func (d *decoder) bool() bool {
 	return b == 1
 }
 
-// uvarint reads the shortest form only: equal values have equal encodings.
+// uvarint reads an unsigned varint. It accepts only the shortest form, so that each value has exactly one encoding.
 func (d *decoder) uvarint() uint64 {
 	var v uint64
 	for shift := uint(0); ; shift += 7 {
@@ -103,12 +104,13 @@ func (d *decoder) count(size int) int {
 	return int(n)
 }
 
-// string reads a text.
+// string reads a length-prefixed string.
 func (d *decoder) string() string { return string(d.part()) }
 
-// common reads a text that other transactions have, too.
+// common reads and interns a string that many transactions share, such as a resource id.
 func (d *decoder) common() string { return d.texts.share(d.part()) }
 
+// part reads a length-prefixed string, and returns it as a slice of d.data.
 func (d *decoder) part() []byte {
 	n := d.uvarint()
 	if n > uint64(len(d.data)-d.pos) {

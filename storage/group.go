@@ -5,8 +5,10 @@ import (
 	"strings"
 )
 
-// Group says that a cluster of coordinators serves a transaction group: a row of
-// Seata's vgroup_table. Its note's value says nothing but that it is there.
+// Group records that a cluster of coordinators serves a transaction group, the name under which Seata's clients look up
+// their coordinator. It corresponds to a row of Seata's vgroup_table.
+//
+// A Group is stored as a [Note] with all three fields in its key. The note's value is only a placeholder.
 type Group struct {
 	Name      string
 	Namespace string
@@ -15,19 +17,19 @@ type Group struct {
 
 const groupSeparator = "\x00"
 
-// Note is the note that keeps g.
+// Note returns the note that stores g.
 func (g Group) Note() Note {
 	return Note{Kind: NoteGroup, Key: g.Name + groupSeparator + g.Namespace + groupSeparator + g.Cluster, Value: "+"}
 }
 
-// Gone is the note that removes g.
+// Gone returns the note that deletes g.
 func (g Group) Gone() Note {
 	n := g.Note()
 	n.Value = ""
 	return n
 }
 
-// ParseGroup undoes Note and Gone. The error wraps ErrBadNote.
+// ParseGroup decodes a note from [Group.Note] or [Group.Gone]. An error wraps ErrBadNote.
 func ParseGroup(n Note) (Group, error) {
 	parts := strings.Split(n.Key, groupSeparator)
 	if n.Kind != NoteGroup || len(parts) != 3 || parts[0] == "" {

@@ -2,20 +2,22 @@ package storage
 
 import "time"
 
-// SequenceBits is how many low bits of a transaction's or branch's id count up;
-// the bits above name the node that made it. The layout is Seata's
+// SequenceBits is the number of low bits in a transaction or branch id that hold the sequence number. The bits above
+// them hold the worker id of the node that generated the id. This is Seata's layout
 // (org.apache.seata.common.util.IdWorker).
 const SequenceBits = 53
 
-// sequence is the part of an id that counts up.
+// sequence is the bit mask for an id's sequence number.
 const sequence = 1<<SequenceBits - 1
 
-// LastOfWorker is the highest id that the node which made an id can ever make. Only ids of one node are in the order of time.
+// LastOfWorker returns the highest possible id with the same worker id as id. Ids are ordered by time only within the
+// range of one worker.
 func LastOfWorker(id int64) int64 { return id | sequence }
 
-// LaterID returns that of two ids with the higher sequence, whichever node made
-// it, and of two with the same one the higher id. A node that starts above the latest id
-// of all nodes is above its own.
+// LaterID returns the id with the higher sequence number, regardless of the worker ids. If the sequence numbers are
+// equal, it returns the higher id.
+//
+// A node that starts above the latest sequence number of all nodes cannot reuse any of its own earlier ids.
 func LaterID(a, b int64) int64 {
 	if x, y := a&sequence, b&sequence; x > y || x == y && a > b {
 		return a
@@ -23,21 +25,24 @@ func LaterID(a, b int64) int64 {
 	return b
 }
 
-// Ids begin at the milliseconds since idEpoch, each with space for 4096, and from then on only count.
+// A node's first sequence number is the number of milliseconds since idEpochMillis, times 4096. After that, the node
+// only increments the number and does not read the clock.
 const (
 	idsPerMilliBits = 12
 	idEpochMillis   = 1_588_435_200_000 // 2020-05-03T00:00:00+08:00
 )
 
-// SequenceAt is the sequence with which a node begins that has never given an id.
+// SequenceAt returns the first sequence number of a node that starts at now and has never generated an id.
 func SequenceAt(now time.Time) int64 { return (now.UnixMilli() - idEpochMillis) << idsPerMilliBits }
 
-// clockTolerance is by how much the clocks of machines may differ in SequenceSince.
+// clockTolerance is the largest difference between machines' clocks that SequenceSince allows for.
 const clockTolerance = 30 * 24 * time.Hour
 
-// SequenceSince is a sequence above every one that any node can have reached by now, when the latest
-// id at a moment was last. No node gives more than 4096 ids in a millisecond, and each began
-// at the time by its clock or above the latest id.
+// SequenceSince returns a sequence number above any that a node can have reached by now, given that last was the latest
+// id at the time at. It is used to restore a backup, which does not know the ids that were generated after it.
+//
+// The bound holds because no node generates more than 4096 ids per millisecond, and each node starts either at
+// SequenceAt or just above the latest id.
 func SequenceSince(last int64, at, now time.Time) int64 {
 	since := max(now.Sub(at), 0) + clockTolerance
 	return max(last&sequence, SequenceAt(now)) + since.Milliseconds()<<idsPerMilliBits

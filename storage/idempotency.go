@@ -7,32 +7,34 @@ import (
 	"strings"
 )
 
-// LabelClaim has the Claim of a transaction that was begun with an idempotency key.
+// LabelClaim is the label that holds the [Claim] of a transaction that was begun with an idempotency key.
 const LabelClaim = "claim"
 
-// Claim binds an idempotency key to the transaction that it began. A store writes it together with the begin, and
-// until it expires refuses other begins with that key with *Claimed, also after the transaction has finished.
+// Claim binds an idempotency key to the transaction that was begun with it. A store writes the claim atomically with
+// the begin. Until the claim expires, the store refuses other begins with the same key with *Claimed, even after the
+// transaction has finished.
 //
-// A Batch carries it as a label, which releases without claims preserve and ignore.
+// A Batch carries the claim as a label, so that releases without support for claims preserve and ignore it.
 type Claim struct {
-	// Key is a hash of the application and its idempotency key, Digest one of the rest of the request.
-	Key    [16]byte
+	// Key is a hash of the application id and the idempotency key.
+	Key [16]byte
+	// Digest is a hash of the rest of the request.
 	Digest [8]byte
 	// ExpiresAt is in milliseconds since the Unix epoch. A store may keep the claim for longer.
 	ExpiresAt int64
-	// XID is empty in a label.
+	// XID identifies the transaction. It is empty when the claim is stored in that transaction's label.
 	XID string
 }
 
-// String encodes the claim. The texts sort by ExpiresAt.
+// String encodes the claim. Encoded claims sort by ExpiresAt.
 func (c Claim) String() string {
 	return fmt.Sprintf("%015d.%x.%x.%s", c.ExpiresAt, c.Key, c.Digest, c.XID)
 }
 
-// Name is Key as text.
+// Name returns Key in hexadecimal.
 func (c Claim) Name() string { return hex.EncodeToString(c.Key[:]) }
 
-// ParseClaim undoes String.
+// ParseClaim decodes the result of [Claim.String].
 func ParseClaim(text string) (c Claim, ok bool) {
 	parts := strings.SplitN(text, ".", 4)
 	if len(parts) != 4 || len(parts[1]) != 2*len(c.Key) || len(parts[2]) != 2*len(c.Digest) {
@@ -45,8 +47,8 @@ func ParseClaim(text string) (c Claim, ok bool) {
 	return c, err1 == nil && err2 == nil && err3 == nil
 }
 
-// Claim returns the claim that b makes, if it begins a transaction with one. A transaction that is copied from
-// another store (Resume) brings its claim along, but is never refused for it.
+// Claim returns the claim in b, and reports whether b begins a transaction that has one. A transaction that is copied
+// from another store (see Batch.Resume) keeps its claim, but a store never refuses the copy because of it.
 func (b *Batch) Claim() (Claim, bool) {
 	if b.Revision != 0 || b.Global == nil || b.Global.Labels == "" {
 		return Claim{}, false
@@ -56,7 +58,7 @@ func (b *Batch) Claim() (Claim, bool) {
 	return c, ok
 }
 
-// Claimed reports that the idempotency key of a begin belongs to an earlier transaction. Nothing was written.
+// Claimed is the error for a begin whose idempotency key belongs to an earlier transaction. Nothing was written.
 type Claimed struct{ Earlier Claim }
 
 func (e *Claimed) Error() string { return "the idempotency key has begun " + e.Earlier.XID }

@@ -6,33 +6,35 @@ import (
 	"strings"
 )
 
-// Labels are short named texts that are stored with a transaction. All but LabelFailing are set once.
+// Labels holds short name-value pairs that are stored with a transaction. Each label is set only once, except
+// LabelFailing.
 //
-// They are encoded as a URL query behind a prefix, "qiao:key=order-4711&cause=sold+out". That is ASCII, which every
-// database accepts, and a node passes on labels that it does not know.
+// The encoding is a prefix followed by a URL query, as in "qiao:key=order-4711&cause=sold+out". It is ASCII, so every
+// database accepts it. A node preserves labels that it does not know.
 type Labels string
 
 // Names of labels. They are stored, so they must not change.
 const (
 	// LabelKey is the business key, such as an order number. It need not be unique.
 	LabelKey = "key"
-	// LabelCause is why the application asked for the rollback.
+	// LabelCause holds the reason for the rollback, given by the application or found by the coordinator.
 	LabelCause = "cause"
-	// LabelParticipants is State.Participants at the decision, after which completed branches are removed.
+	// LabelParticipants holds State.Participants as of the decision. Phase two removes completed branches, so the list
+	// cannot be computed later.
 	LabelParticipants = "with"
-	// LabelResources has hashes of the resources of the branches at the decision.
+	// LabelResources holds hashes of the branches' resource ids as of the decision.
 	LabelResources = "on"
 	// LabelRestored is the time of the backup from which an undecided transaction was restored.
 	LabelRestored = "restored"
-	// LabelTimeout is a time-out in milliseconds that is too long for Global.TimeoutMillis.
+	// LabelTimeout holds a timeout in milliseconds that is too large for Global.TimeoutMillis.
 	LabelTimeout = "timeout"
-	// LabelFailing is when phase two began to fail, in milliseconds since the Unix epoch.
+	// LabelFailing is the time of the first failure in phase two, in milliseconds since the Unix epoch.
 	LabelFailing = "failing"
-	// LabelRetryOf is the XID of the rolled-back transaction that this one repeats.
+	// LabelRetryOf is the XID of the rolled-back transaction that this transaction retries.
 	LabelRetryOf = "retry-of"
-	// LabelInside is the XID of a transaction that is suspended until this one ends.
+	// LabelInside is the XID of an enclosing transaction, which is suspended until this transaction ends.
 	LabelInside = "inside"
-	// LabelOffenders has the ids of the branches that differ from the commit's receipt, each followed by a dot.
+	// LabelOffenders lists the ids of the branches that differ from the commit's receipt. Each id is followed by a dot.
 	LabelOffenders = "offenders"
 	// LabelCalls names the initiator's calls that have led to branches, as ext.CallNames.
 	LabelCalls = "calls"
@@ -40,14 +42,15 @@ const (
 
 const (
 	labelsPrefix = "qiao:"
-	// maxLabels is the width of Seata's global_table.application_data.
+	// maxLabels limits the encoded labels to the width of Seata's column global_table.application_data.
 	maxLabels = 2000
-	// labelsSeparator precedes the labels in the name of an encoded Global. Releases without labels take them for a
-	// part of the name, and so preserve them.
+	// labelsSeparator separates the name from the labels in an encoded Global, where both share one string. Releases
+	// without support for labels treat them as a part of the name, and so preserve them.
 	labelsSeparator = " \x1f" + labelsPrefix
 )
 
-// ParseLabels returns the labels in a stored text, or none if another program wrote it.
+// ParseLabels returns the labels in a stored string. It returns no labels if the string is not in their format, because
+// another program wrote it.
 func ParseLabels(text string) Labels {
 	if !strings.HasPrefix(text, labelsPrefix) || strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' }) {
 		return ""
@@ -66,8 +69,8 @@ func (l Labels) Get(name string) string {
 	return ""
 }
 
-// With adds a label, unless it is set or value is empty. All labels together are truncated to 2000 bytes, so add
-// those first that must stay whole.
+// With returns l with a label appended. It returns l unchanged if the label is already set or value is empty. The
+// result is truncated to 2000 bytes, so add labels that must stay complete first.
 func (l Labels) With(name, value string) Labels {
 	if value == "" || l.Get(name) != "" {
 		return l
@@ -79,7 +82,8 @@ func (l Labels) With(name, value string) Labels {
 	return (l + "&" + pair).Truncate(maxLabels)
 }
 
-// Replace sets a label, whether or not it is set. It comes first, so it stays whole.
+// Replace returns l with a label set to value, replacing any previous value. It puts the label first, so that
+// truncation does not affect it.
 func (l Labels) Replace(name, value string) Labels {
 	first := Labels("").With(name, value)
 	rest := l.Without(name)
@@ -89,7 +93,7 @@ func (l Labels) Replace(name, value string) Labels {
 	return (first + "&" + rest[len(labelsPrefix):]).Truncate(maxLabels)
 }
 
-// Without removes a label.
+// Without returns l without the named label.
 func (l Labels) Without(name string) Labels {
 	pairs := strings.Split(strings.TrimPrefix(string(l), labelsPrefix), "&")
 	pairs = slices.DeleteFunc(pairs, func(pair string) bool { return pair == "" || strings.HasPrefix(pair, name+"=") })
@@ -99,7 +103,8 @@ func (l Labels) Without(name string) Labels {
 	return Labels(labelsPrefix + strings.Join(pairs, "&"))
 }
 
-// Truncate shortens the encoding to at most limit bytes, at the expense of the labels that were added last.
+// Truncate shortens the encoding to at most limit bytes. It cuts off the labels that were added last, and may leave a
+// partial value.
 func (l Labels) Truncate(limit int) Labels {
 	if len(l) <= limit {
 		return l
@@ -110,8 +115,8 @@ func (l Labels) Truncate(limit int) Labels {
 	return ParseLabels(string(l[:limit]))
 }
 
-// BusinessKey returns LabelKey.
+// BusinessKey returns the value of LabelKey.
 func (g *Global) BusinessKey() string { return g.Labels.Get(LabelKey) }
 
-// RollbackCause returns LabelCause.
+// RollbackCause returns the value of LabelCause.
 func (g *Global) RollbackCause() string { return g.Labels.Get(LabelCause) }

@@ -8,39 +8,40 @@ import (
 	"unicode/utf8"
 )
 
-// MaxLocksPerBranch caps the rows one registration may lock.
+// MaxLocksPerBranch is the largest number of rows that one branch may lock.
 const MaxLocksPerBranch = 1_000_000
 
-// maxRowKeyBytes caps the names of one branch's rows: a long resource id times
-// many rows must not take the coordinator's memory.
+// maxRowKeyBytes limits the total size of one branch's row keys. Each key repeats the resource id, so a long id with
+// many rows could otherwise exhaust the coordinator's memory.
 const maxRowKeyBytes = 256 << 20
 
-// ErrBadLockKey reports a lock key that does not have the form
-// "table:pk,pk;table2:pk". The caller's registration is at fault.
+// ErrBadLockKey is returned for a lock key that does not have the form "table:pk,pk;table2:pk", or that exceeds the
+// limits. The client's registration is at fault.
 var ErrBadLockKey error = Unfit("bad lock key")
 
-// RowKey names one row for all transactions. The form is Seata's row_key:
-// resource^^^table^^^pk.
+// RowKey identifies one database row, and is the key of that row's global lock. It has the format of Seata's row_key
+// column: resource^^^table^^^pk.
 type RowKey string
 
 const rowKeySeparator = "^^^"
 
-// NewRowKey names the row pk of a table in a resource.
+// NewRowKey returns the key of the row with primary key pk in a table of a resource.
 func NewRowKey(resource, table, pk string) RowKey {
 	return RowKey(resource + rowKeySeparator + table + rowKeySeparator + pk)
 }
 
-// Split undoes NewRowKey.
+// Split returns the three parts of the key. It is the inverse of NewRowKey.
 func (k RowKey) Split() (resource, table, pk string) {
 	resource, rest, _ := strings.Cut(string(k), rowKeySeparator)
 	table, pk, _ = strings.Cut(rest, rowKeySeparator)
 	return resource, table, pk
 }
 
-// RowKeys lists the rows that a branch's lock key names, in its order, each
-// once. It splits as the Java server does (";", then the first ":", then ","); see
-// EachRow.
-// The error wraps ErrBadLockKey.
+// RowKeys expands a branch's lock key, such as "stock:1,2;orders:7", to one key for each row. It keeps the order and
+// removes duplicates.
+//
+// Like the Java server, it splits at ";", then at the first ":", and then at ",". See [EachRow] for details. An error
+// wraps ErrBadLockKey.
 func RowKeys(resource, lockKey string) ([]RowKey, error) {
 	c := rowCollector{resource: resource}
 	if err := c.measure(lockKey); err != nil {
@@ -57,10 +58,10 @@ func RowKeys(resource, lockKey string) ([]RowKey, error) {
 	return c.keys, EachRow(lockKey, c.add)
 }
 
-// HasFewRows reports whether a lock key is so short that the rows which it names are within all limits.
+// HasFewRows reports whether a lock key is so short that its rows cannot exceed any limit.
 func HasFewRows(resource, lockKey string) bool { return len(lockKey)+len(resource) < 4096 }
 
-// CheckRows reports whether RowKeys would take the lock key, without the keys.
+// CheckRows returns the error that RowKeys would return for the lock key, without building the row keys.
 func CheckRows(resource, lockKey string) error {
 	c := rowCollector{resource: resource}
 	return c.measure(lockKey)
@@ -68,25 +69,27 @@ func CheckRows(resource, lockKey string) error {
 
 // NamesRows reports whether a lock key names any row.
 func NamesRows(lockKey string) bool {
-	// The first row ends the search.
+	// errRow stops the iteration at the first row.
 	return EachRow(lockKey, func(string, string) error { return errRow }) == errRow
 }
 
 var errRow = errors.New("a row")
 
-// EachRow calls f with each row that the lock key names, in its order,
-// repetitions included, until f fails. The error is f's or wraps ErrBadLockKey.
+// EachRow calls f for each row in a lock key, in order and including duplicates, until f returns an error. It returns
+// that error, or an error that wraps ErrBadLockKey.
 //
-// Clients write "table:" when a statement matched no row, and leave separators
-// behind. What is blank is no row, as it is for the Java server, which gives up the
-// rest of the lock key there; here the rows after it are locked, too. A part without
-// a colon goes on with the table before it: it comes from a primary key that has a
-// semicolon in it, whose pieces then all are locked.
+// Clients send "table:" when a statement matched no row, and may leave extra separators. A blank primary key is not a
+// row, as in the Java server. But the Java server ignores the rest of the lock key from there on, whereas EachRow
+// continues, so that the later rows are locked too.
+//
+// A part without a colon belongs to the preceding table. It results from a primary key that contains a semicolon. For
+// example, "t:a;b" locks the rows "a" and "b" of table t.
 func EachRow(lockKey string, f func(table, pk string) error) error {
 	return EachRowAt(lockKey, func(table, pk string, _ int) error { return f(table, pk) })
 }
 
-// EachRowAt is EachRow that also tells where in the lock key the pk begins. It ends there with a comma, a semicolon or the lock key.
+// EachRowAt is like EachRow, but also passes the offset of pk in the lock key. The primary key ends at the next comma
+// or semicolon, or at the end of the lock key.
 func EachRowAt(lockKey string, f func(table, pk string, at int) error) error {
 	table, known := "", false
 	for end := -1; end < len(lockKey)-1; {
@@ -114,7 +117,8 @@ func EachRowAt(lockKey string, f func(table, pk string, at int) error) error {
 	return nil
 }
 
-// cut is strings.Cut for a separator of one byte. Lock keys are read several times for each branch.
+// cut is a faster strings.Cut for a one-byte separator. Speed matters because each branch's lock key is parsed several
+// times.
 func cut(s string, separator byte) (before, after string, found bool) {
 	if i := strings.IndexByte(s, separator); i >= 0 {
 		return s[:i], s[i+1:], true
@@ -122,17 +126,17 @@ func cut(s string, separator byte) (before, after string, found bool) {
 	return s, "", false
 }
 
-// isBlank reports whether a text has nothing but white space. Nearly every key shows with its first byte that it has
-// more.
+// isBlank reports whether s is empty or only white space. It checks the first byte first, which settles the question
+// for nearly every primary key.
 func isBlank(s string) bool {
 	return s == "" || (s[0] <= ' ' || s[0] >= utf8.RuneSelf) && strings.TrimSpace(s) == ""
 }
 
-// fewRows is the number up to which comparing rows is cheaper than hashing.
+// fewRows is the number of rows up to which a linear search for duplicates is cheaper than a map.
 const fewRows = 8
 
-// rowCollector gathers row keys in one string: nearly every branch has one or
-// two rows, and the store keeps each key as long as the lock.
+// rowCollector builds the result of RowKeys. All keys are slices of one string, to save allocations. That suits the
+// usual case: nearly every branch has one or two rows, and the store keeps each key for as long as its lock.
 type rowCollector struct {
 	rows, size int
 	resource   string
@@ -141,7 +145,8 @@ type rowCollector struct {
 	seen       map[RowKey]struct{}
 }
 
-// measure counts the rows and the bytes of their keys, against the limits.
+// measure counts the rows and the total size of their keys. It returns an error if the lock key is malformed or exceeds
+// a limit.
 func (c *rowCollector) measure(lockKey string) error {
 	if err := EachRow(lockKey, c.count); err != nil {
 		return err
@@ -169,7 +174,7 @@ func (c *rowCollector) add(table, pk string) error {
 	c.text.WriteString(table)
 	c.text.WriteString(rowKeySeparator)
 	c.text.WriteString(pk)
-	// The builder was grown to the full size: earlier keys stay where they are.
+	// The builder was grown to its final size, so it never reallocates and all keys share one buffer.
 	key := RowKey(c.text.String()[start:])
 	if c.seen == nil {
 		if !slices.Contains(c.keys, key) {

@@ -1,12 +1,13 @@
 package storage
 
-// SeveralGroups is the Lock.Group of a holder that has a row in more than one group, and so shares it with nobody. No
-// group can have this name.
+// SeveralGroups is the value of Lock.Group for a transaction that has locked a row in more than one lock group. That
+// transaction shares the row with no other transaction. No real group can have this name.
 const SeveralGroups = ","
 
-// LockGrouper is a LockSharer that may keep named lock groups (Branch.Groups).
+// LockGrouper is implemented by a [LockSharer] that may support named lock groups (Branch.Groups). Transactions can
+// share a row's lock only if they are in the same group, for example because they all decrease the same counter.
 type LockGrouper interface {
-	// GroupsLocks reports whether new branches may have them.
+	// GroupsLocks reports whether new branches may use named lock groups.
 	GroupsLocks() bool
 }
 
@@ -19,7 +20,8 @@ func GroupsLocks(s Store) bool {
 // Shares reports whether the branch has shared locks.
 func (b *Branch) Shares() bool { return b.Shared > 0 || b.Groups != "" }
 
-// SharedAt reports whether the row at an offset of the lock key is shared, and within which group.
+// SharedAt reports whether the row at the given offset in b.LockKey is locked in shared mode, and returns its lock
+// group. The rows in the prefix of length b.Shared are in the unnamed group "".
 func (b *Branch) SharedAt(offset int) (group string, shared bool) {
 	if offset < b.Shared || b.Groups == "" {
 		return "", offset < b.Shared

@@ -11,9 +11,10 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// Note is a small durable record beside the transactions. An empty Value is none.
+// Note is a small, durable key-value record that a store keeps in addition to the transactions, for example an
+// operator's account. An empty Value means that the note does not exist, so writing one deletes the note.
 type Note struct {
-	// Kind says what it is about; a kind has at most some thousand notes.
+	// Kind is the note's category, such as NoteAudit. A kind has at most a few thousand notes.
 	Kind string
 	// Key is unique within the kind.
 	Key   string
@@ -22,21 +23,22 @@ type Note struct {
 
 // Kinds of notes.
 const (
-	// NoteMove is about a copy from another store that is not done: such a store
-	// is not to be used. The key is the source.
+	// NoteMove marks an unfinished copy from another store. A store with this note must not be used. The key names the
+	// source.
 	NoteMove = "move"
-	// NoteGroup is the cluster that serves a transaction group: see Group.
+	// NoteGroup records which cluster serves a transaction group: see [Group].
 	NoteGroup = "vgroup"
-	// NoteAudit is what an operator did to a transaction. The keys are in the order of time.
+	// NoteAudit records an operator's action on a transaction. The keys sort by time.
 	NoteAudit = "audit"
-	// NotePeople are the accounts of people, NoteSession and NoteToken what they have logged in
-	// with (server/accounts).
+	// NotePeople holds user accounts. NoteSession and NoteToken hold the users' login sessions and access tokens. See
+	// server/accounts.
 	NotePeople  = "people"
 	NoteSession = "session"
 	NoteToken   = "token"
 )
 
-// ASCII writes JSON so that every character set of a database takes it.
+// ASCII replaces the non-ASCII characters in a JSON text by \u escapes, so that a database can store the text in any
+// character set.
 func ASCII(json string) string {
 	var b strings.Builder
 	for _, r := range json {
@@ -51,63 +53,66 @@ func ASCII(json string) string {
 	return b.String()
 }
 
-// Movable is a Store whose whole content can be copied to another (storage/move).
+// Movable is a Store whose entire content can be copied to or from another store (see storage/move). It also provides
+// access to notes.
 type Movable interface {
 	Store
 
-	// Outcomes calls f with the finished transactions that still answer with their
-	// outcome, in any order, until f returns false. ExpiresAt may be later than
-	// what was asked for, by up to a minute.
+	// Outcomes calls f for each finished transaction whose tombstone is still kept, in no particular order, until f
+	// returns false. ExpiresAt may be up to a minute later than the value that was written.
 	Outcomes(ctx context.Context, f func(Outcome) bool) error
 
-	// PutNote makes a note durable, or with an empty value removes it. It may be
-	// repeated.
+	// PutNote stores a note durably, or deletes it if its value is empty. It is idempotent.
 	PutNote(ctx context.Context, n Note) error
 
-	// SwapNote is PutNote if the note's value is old, which is empty where there is none; else
-	// it answers ErrMoved and writes nothing. It may be repeated: a note that has its new value
-	// already is no error. Transaction groups are not for it.
+	// SwapNote is a compare-and-swap: it stores n only if the note's current value is old. An empty old means that the
+	// note must not exist. Otherwise SwapNote returns ErrMoved and writes nothing.
+	//
+	// It is safe to retry, because it also succeeds if the note already has the new value. It must not be used for
+	// notes of kind NoteGroup.
 	SwapNote(ctx context.Context, old string, n Note) error
 
 	// Notes lists the notes of a kind in the order of their keys.
 	Notes(ctx context.Context, kind string) ([]Note, error)
 
-	// Others lists the other coordinators that have the store open now; none when
-	// the store lets in only one.
+	// Others lists the other coordinators that currently have the store open. The list is empty for a store that allows
+	// only one coordinator.
 	Others(ctx context.Context) ([]Node, error)
 }
 
-// Keeper is a Store that lacks characters of some texts for people: the names of transactions, and why they have not ended.
+// Keeper is implemented by a Store that cannot keep some descriptive texts exactly, for example because a column is too
+// narrow or lacks characters. This affects a transaction's name, labels and evidence.
 type Keeper interface {
-	// Kept is a transaction as the Store gives it back.
+	// Kept returns s as it would be read back from the store.
 	Kept(s State) State
 }
 
-// Outcome is a finished transaction. Stores find it by its id alone.
+// Outcome is the tombstone of a finished transaction, together with its id. Stores look up tombstones by id, without
+// the rest of the XID.
 type Outcome struct {
 	ID int64
 	Tombstone
 }
 
-// ErrBadNote reports a note that no store takes. Nothing was written.
+// ErrBadNote is returned for a malformed note, which no store accepts. Nothing was written.
 var ErrBadNote = errors.New("bad note")
 
-// Whole is the Batch that puts s, a transaction that lives, into another store as
-// it is: with its revision, its branches and the locks that they hold.
+// Whole returns a Batch that copies the unfinished transaction s into another store, including its revision, its
+// branches and their locks.
 func Whole(s *State) *Batch {
 	return &Batch{XID: s.XID, Resume: s.Revision, Global: &s.Global, Add: s.Branches}
 }
 
-// unknownPlace stands in the XID of a transaction of which only the id is known.
+// unknownPlace replaces the coordinator's address in the XID of a transaction of which only the id is known.
 const unknownPlace = "0.0.0.0:0"
 
-// Whole is the Batch that puts the finished transaction into another store.
+// Whole returns a Batch that copies the finished transaction's tombstone into another store.
 func (g Outcome) Whole() *Batch {
 	return &Batch{XID: xid.New(unknownPlace, g.ID), Global: &Global{ID: g.ID}, Finish: &g.Tombstone}
 }
 
-// Used is the Batch that tells a store that an id was used, for something that is
-// gone: it ends a transaction with that id, whose outcome has long expired.
+// Used returns a Batch that records an id as used, so that Store.LastID accounts for it. The Batch finishes a dummy
+// transaction with that id, whose tombstone has already expired.
 func Used(id int64) *Batch {
 	return Outcome{ID: id, Tombstone: Tombstone{Outcome: protocol.StatusFinished, ExpiresAt: 1}}.Whole()
 }

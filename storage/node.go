@@ -1,12 +1,12 @@
 package storage
 
-// Node is one of the coordinators that use a store together.
+// Node describes one of several coordinators that share a store.
 type Node struct {
-	// Worker is its part of new ids, 0 to 1023.
+	// Worker is the node's worker id, from 0 to 1023. It is a part of each id that the node generates.
 	Worker int
-	// Address is host:port, where clients and the other nodes reach it.
+	// Address is the host:port at which clients and the other nodes reach the node.
 	Address string
-	// Name is that of a node of a cluster; empty elsewhere.
+	// Name is the node's name in a Raft cluster. It is empty with other stores.
 	Name string
 }
 
@@ -14,7 +14,7 @@ type Node struct {
 type Shared interface {
 	Store
 
-	// Nodes lists those that are alive, this one among them, in the order of their
-	// workers. It answers from memory; what it tells is at most seconds old.
+	// Nodes lists the live nodes, including this node, ordered by worker id. The result comes from a cache, and is at
+	// most a few seconds old.
 	Nodes() []Node
 }

@@ -1,8 +1,9 @@
 package storage
 
-// ProgressObserver is an observer of finished transactions that also wants all other Batches.
+// ProgressObserver is an optional interface for an observer of finished transactions, such as the history. An observer
+// that implements it is also notified of Batches that do not finish their transaction.
 type ProgressObserver interface {
-	// Progressed reports that b was applied to a transaction in state before, and has not ended it. It must not block,
-	// and may keep the branches of before, but nothing else of its arguments.
+	// Progressed is called after b was applied to a transaction in state before, and did not finish it. It must not
+	// block. It may retain before.Branches, but no other part of its arguments.
 	Progressed(before *State, b *Batch)
 }

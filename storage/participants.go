@@ -8,9 +8,9 @@ import (
 )
 
 const (
-	// maxParticipants bounds the bytes of State.Participants.
+	// maxParticipants limits the result of State.Participants, in bytes.
 	maxParticipants = 600
-	// escapedColon stands for the colons of a host:port there.
+	// escapedColon replaces the colon of a host:port in that result, where colons separate the names.
 	escapedColon = "%3A"
 )
 
@@ -20,8 +20,9 @@ func (b *Branch) Application() string {
 	return name
 }
 
-// Service returns who carries out the branch's phase two. That is its application, or, if it was enlisted over HTTP, the
-// host and port of its URL, because a caller may enlist another service.
+// Service returns the name of the service that runs the branch's phase two. Usually that is the application that
+// registered it. For a branch enlisted over HTTP, it is the host and port of the branch's URL, because a caller may
+// enlist a different service.
 func (b *Branch) Service() string {
 	if !protocol.IsHTTPClient(b.ClientID) {
 		return b.Application()
@@ -31,8 +32,9 @@ func (b *Branch) Service() string {
 	return host
 }
 
-// Participants returns the applications and services of the branches, other than the initiator, with colons between
-// them. Those of completed branches are known from LabelParticipants.
+// Participants returns the applications and services that take part in the transaction, except its initiator. The names
+// are separated by colons, as in "stock:payment". Completed branches have been removed from the state, so their names
+// come from LabelParticipants.
 func (s *State) Participants() string {
 	all := s.Global.Labels.Get(LabelParticipants)
 	add := func(name string) {

@@ -9,18 +9,20 @@ import (
 )
 
 const (
-	// resourcesEnd shows that a store has not truncated LabelResources.
+	// resourcesEnd terminates the value of LabelResources. If it is missing, the label was truncated.
 	resourcesEnd = "_"
-	// maxResources bounds the label's bytes. It has room for about thirty resources.
+	// maxResources limits the size of LabelResources, in bytes. That is enough for about thirty resources.
 	maxResources = 240
 )
 
-// resourceTag is a short hash of a resource id as operators see it.
+// resourceTag returns a short hash of a resource id. It hashes the id without its credentials, because operators see
+// and search for that form.
 func resourceTag(id string) string {
 	return strconv.FormatUint(uint64(crc32.ChecksumIEEE([]byte(protocol.HideCredentials(id)))), 36) + "."
 }
 
-// WithResources adds LabelResources, unless there are too many. The steps of a saga are no resources.
+// WithResources returns l with LabelResources set to the hashes of the branches' resources. It returns l unchanged if
+// there are too many resources. Saga steps are not counted as resources.
 func (l Labels) WithResources(branches []Branch) Labels {
 	var tags string
 	for i := range branches {
@@ -37,7 +39,8 @@ func (l Labels) WithResources(branches []Branch) Labels {
 	return l.With(LabelResources, tags+resourcesEnd)
 }
 
-// MayHaveResource reports false only if the transaction certainly had no branch on a resource.
+// MayHaveResource reports whether the transaction may have had a branch on the given resource. A result of false is
+// certain. A result of true may be due to a hash collision, or to a missing or truncated label.
 func (l Labels) MayHaveResource(id string) bool {
 	tags := l.Get(LabelResources)
 	return !strings.HasSuffix(tags, resourcesEnd) || strings.Contains(tags, resourceTag(id))

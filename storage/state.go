@@ -20,29 +20,32 @@ type Global struct {
 	Group         string
 	Name          string
 	BeganAt       int64
-	// TimeoutMillis is the time-out as Seata's formats hold it, which is what Java and earlier releases see. Use Timeout.
+	// TimeoutMillis is the timeout as Seata's formats store it, and as Java and earlier releases see it. It cannot hold
+	// very long timeouts, so use [Global.Timeout] to read it.
 	TimeoutMillis int32
-	// DueAt is when the due-loop has to look at the transaction; 0 means never.
+	// DueAt is when the coordinator must next check the transaction, for its timeout or for a retry of phase two. Zero
+	// means never.
 	DueAt int64
-	// Attempts counts the rounds of phase two that did not finish it.
+	// Attempts counts the rounds of phase two that did not finish the transaction. While an operator has stopped the
+	// retries, it holds the bitwise complement of the count (see txn.IsStopped).
 	Attempts int32
-	// Evidence says why the transaction waits for an operator.
+	// Evidence describes why phase two is failing, or why the transaction waits for an operator.
 	Evidence string
 	Labels   Labels
 }
 
-// Timeout returns the milliseconds from BeganAt to the Deadline. A time-out that does not fit TimeoutMillis leaves the
-// largest value there, and is in LabelTimeout.
+// Timeout returns the transaction's timeout in milliseconds. A timeout that does not fit into TimeoutMillis is stored
+// in LabelTimeout, and TimeoutMillis then holds math.MaxInt32.
 func (g *Global) Timeout() int64 {
 	if g.TimeoutMillis < math.MaxInt32 {
 		return int64(g.TimeoutMillis)
 	}
-	// ParseInt saturates, here at 139 years, so that a damaged label overflows no time.Duration.
+	// With 43 bits, ParseInt saturates at 139 years, so a corrupt label cannot overflow a time.Duration.
 	long, _ := strconv.ParseInt(g.Labels.Get(LabelTimeout), 10, 43)
 	return max(long, math.MaxInt32)
 }
 
-// Deadline is the moment from which an undecided transaction is rolled back.
+// Deadline returns the time at which the transaction is rolled back if it is still undecided.
 func (g *Global) Deadline() int64 { return g.BeganAt + g.Timeout() }
 
 // Branch is one participant's part of a global transaction.
@@ -51,44 +54,46 @@ type Branch struct {
 	Type       protocol.BranchType
 	Status     protocol.BranchStatus
 	ResourceID string
-	// ClientID is "applicationId:ip:port" of the channel that registered it.
+	// ClientID identifies the client connection that registered the branch, as "applicationId:ip:port".
 	ClientID string
 	// LockKey lists the locked rows: "table:pk,pk;table2:pk". The branch holds
 	// those locks while Locked is true.
 	LockKey string
 	Locked  bool
-	// Shared is the length of the prefix of LockKey whose rows are locked in shared mode. It is 0 unless the store
-	// SharesLocks.
+	// Shared is the length, in bytes, of the prefix of LockKey whose rows are locked in shared mode. It is 0 unless the
+	// store supports shared locks (see [SharesLocks]).
 	Shared int
-	// Groups names the rows after that prefix that are shared within a group. It is empty unless the store GroupsLocks.
+	// Groups assigns rows after that prefix to named lock groups, within which they are shared. It is empty unless the
+	// store supports lock groups (see [GroupsLocks]).
 	Groups protocol.LockGroups `json:",omitempty"`
-	// ApplicationData is the participant's own, opaque here but for JSON keys
-	// that Seata defines.
+	// ApplicationData is the participant's own data, which it gets back in phase two. The coordinator treats it as
+	// opaque, except for certain JSON keys that Seata or Qiao's extensions define.
 	ApplicationData string
 	RegisteredAt    int64
-	// RequestKey recognises a repeated registration; empty for Java clients.
+	// RequestKey is the idempotency key by which a repeated registration is recognized. It is empty for Java clients.
 	RequestKey string
 }
 
-// State is one global transaction. It is a value: Apply returns another and
-// never changes the arrays of the one it was called on, so a State may be
-// shared freely.
+// State is the stored state of one global transaction, including its branches.
+//
+// A State is treated as immutable. Apply returns a new State, and never modifies the slices of the original. So a State
+// can be shared without copying or locking.
 type State struct {
 	XID string
-	// Revision counts the Batches applied; 0 means there is no transaction.
+	// Revision is the number of Batches that have been applied. Zero means that the transaction does not exist.
 	Revision uint64
 	Global   Global
 	// Branches are in the order of their registration.
 	Branches []Branch
-	// Outcome is set when the transaction has finished: nothing is left of it
-	// but its XID and this.
+	// Outcome is the final status, and is set when the transaction has finished. A store then keeps only the XID and
+	// the outcome.
 	Outcome protocol.GlobalStatus
 }
 
-// Exists reports whether there is, or was, such a transaction.
+// Exists reports whether the transaction is known, either as unfinished or by its tombstone.
 func (s *State) Exists() bool { return s.Revision > 0 || s.Finished() }
 
-// Finished reports whether only the outcome is left.
+// Finished reports whether the transaction has ended, so that only its outcome is left.
 func (s *State) Finished() bool { return s.Outcome != protocol.StatusUnKnown }
 
 // Branch returns the branch with the id, or nil.
@@ -101,60 +106,62 @@ func (s *State) Branch(id int64) *Branch {
 	return nil
 }
 
-// BranchChange replaces parts of a branch.
+// BranchChange updates the status, and optionally the data, of an existing branch.
 type BranchChange struct {
 	ID     int64
 	Status protocol.BranchStatus
-	// ApplicationData replaces the branch's when not nil.
+	// ApplicationData, if not nil, replaces the branch's application data.
 	ApplicationData *string
 }
 
-// Batch is one transition of one transaction: applied whole and durably, or
-// not at all. Its parts take effect in the order of its fields.
+// Batch is one state transition of one transaction, and the unit of writing to a [Store]. A store applies it atomically
+// and durably, or not at all. Its parts take effect in the order of the fields below.
 type Batch struct {
 	XID string
-	// Revision is the revision the batch was computed from; 0 begins a new
-	// transaction. A store that finds another answers ErrMoved.
+	// Revision is the revision of the state from which the batch was computed, or 0 to begin a new transaction. If the
+	// stored revision differs, the store refuses the batch with ErrMoved.
 	Revision uint64
-	// At is the deciding node's clock, in milliseconds since the Unix epoch.
-	// Stores take the highest seen as the time by which tombstones expire.
+	// At is the time on the node that computed the batch, in milliseconds since the Unix epoch. Stores use the highest
+	// At that they have seen as the clock for expiring tombstones.
 	At int64
 	// Global, when not nil, replaces the transaction's own record.
 	Global *Global
-	// Add registers branches, with their locks when Locked.
+	// Add lists the branches to register. A branch with Locked set also acquires its row locks.
 	Add []Branch
 	// Change alters branches that exist or were just added.
 	Change []BranchChange
-	// Unlock releases the locks of these branches, which stay; UnlockAll those
-	// of every branch.
-	Unlock    []int64
+	// Unlock lists branches whose locks are released. The branches themselves remain.
+	Unlock []int64
+	// UnlockAll releases the locks of all branches.
 	UnlockAll bool
 	// Remove deletes branches and releases their locks.
 	Remove []int64
-	// Finish, when not nil, ends the transaction: its record and all its
-	// branches and locks go, and a tombstone stays.
+	// Finish, if not nil, ends the transaction. Its record, branches and locks are deleted, and replaced by this
+	// tombstone.
 	Finish *Tombstone
 
-	// Resume, in a Batch that begins a transaction, is the revision that it has
-	// afterwards: it goes on here as it was in another store (see Whole). 0 is an
-	// ordinary beginning.
+	// Resume is used to copy a transaction from another store (see [Whole]). If it is nonzero, the batch must begin the
+	// transaction, which gets this revision instead of 1.
 	Resume uint64
-	// Notes are written, or removed, in the same step. A Batch without an XID has nothing else:
-	// it concerns no transaction.
+	// Notes are written or deleted atomically with the rest of the batch. A Batch without an XID concerns no
+	// transaction, and contains only notes.
 	Notes []Note
 
-	// next is what After returns, if it is known: see LeadsTo.
+	// next is the precomputed state after the batch, or nil. See LeadsTo.
 	next *State
-	// from is what the Batch was computed from, if it is known: see ComputedFrom.
+	// from is the state from which the batch was computed, or nil. See ComputedFrom.
 	from *State
 }
 
-// ComputedFrom has a store whose database may lose revisions notice that: see Contradicts. s must not be changed any more.
+// ComputedFrom records that b was computed from state s. It lets a store detect that its database has lost writes: see
+// [Batch.Contradicts]. s must not be modified afterwards.
 func (b *Batch) ComputedFrom(s *State) { b.from = s }
 
-// Contradicts reports whether b was computed from another state than s, although both have one revision: a replica of a
-// database that takes over may lack the last steps, and others have come in their place. Such a Batch might end
-// branches of which it does not know, or send phase-two requests without what others have reported of them.
+// Contradicts reports whether b was computed from a state that differs from s, although both have the same revision.
+//
+// That can happen after a database failover. The new primary may lack the last few Batches, and different Batches may
+// then reach the same revision. Applying b could then end branches that b does not know of. It could also send
+// phase-two requests without the data that was reported for those branches in the meantime.
 func (b *Batch) Contradicts(s *State) bool {
 	if b.from == nil || b.from.Revision != s.Revision {
 		return false
@@ -164,13 +171,15 @@ func (b *Batch) Contradicts(s *State) bool {
 	})
 }
 
-// LeadsTo spares stores a computation: next is what Apply returned for b on the
-// state that b was computed from. Neither may be changed any more.
+// LeadsTo records the state that results from b, so that [State.After] need not compute it again. next must be the
+// result of applying b to the state from which b was computed. Neither b nor next may be modified afterwards.
 func (b *Batch) LeadsTo(next *State) { b.next = next }
 
-// Then is the one batch that does what b and next do in turn, where next was
-// computed from the state that b leads to. Neither is changed. After a batch
-// that releases all locks none may add a branch: its locks would go too.
+// Then merges two Batches into a new Batch that has the effect of b followed by next. next must have been computed from
+// the state after b. Neither argument is modified.
+//
+// If b has UnlockAll set, next must not add a branch, because the merged Batch would release the new branch's locks
+// too.
 func (b *Batch) Then(next *Batch) *Batch {
 	both := *b
 	both.next = nil
@@ -188,9 +197,11 @@ func (b *Batch) Then(next *Batch) *Batch {
 	return &both
 }
 
-// Parts are the Batches as which a log keeps b, one after the other: b without its notes, and
-// each note by itself. Nodes of the first release read no other form. A note that follows a step
-// has a Revision, and is only written if the step was.
+// Parts splits b into the consecutive Batches that a log stores: first b without its notes, and then one Batch for each
+// note. Nodes of the first release cannot read any other form.
+//
+// A note that was split from a transaction's Batch has a nonzero Revision. This tells the store to write the note only
+// if the transaction's Batch was applied.
 func (b *Batch) Parts() []*Batch {
 	if len(b.Notes) == 0 || b.XID == "" && len(b.Notes) == 1 {
 		return []*Batch{b}
@@ -208,21 +219,23 @@ func (b *Batch) Parts() []*Batch {
 	return parts
 }
 
-// Tombstone is what a finished transaction leaves.
+// Tombstone is the record that remains of a finished transaction. Until it expires, late or repeated requests can learn
+// the outcome.
 type Tombstone struct {
 	Outcome protocol.GlobalStatus
 	// ExpiresAt is in milliseconds since the Unix epoch.
 	ExpiresAt int64
 }
 
-// ErrInvalidBatch reports a Batch that contradicts the state it names: a
-// mistake of the program that built it, never of a caller's data. It must not
-// be retried.
+// ErrInvalidBatch is returned for a Batch that does not fit the transaction's state, for example because it changes an
+// unknown branch. It indicates a bug in the code that built the Batch, and is never caused by a client's data. The
+// Batch must not be retried.
 var ErrInvalidBatch = errors.New("batch contradicts the state")
 
-// Apply returns the state after b. It fails with ErrMoved when b was computed
-// from another revision, and with ErrInvalidBatch; s is unchanged always. It
-// does not look at other transactions' locks: that is the store's part.
+// Apply returns the state that results from applying b to s. It never modifies s. It returns ErrMoved if b was computed
+// from another revision, and ErrInvalidBatch if b does not fit the state.
+//
+// Apply does not check for conflicts with other transactions' locks. The store must do that.
 func (s State) Apply(b *Batch) (State, error) {
 	next, err := s.apply(b)
 	if err != nil {
@@ -270,8 +283,10 @@ func (s *State) apply(b *Batch) (*State, error) {
 	return next, nil
 }
 
-// After is Apply for who keeps the result, which must not be changed. What
-// LeadsTo told is taken for it: a transaction has one state at each revision.
+// After is like Apply, but returns a pointer that the caller may keep. The result must not be modified.
+//
+// If [Batch.LeadsTo] has recorded the result, After returns it without computing it again. That is valid because a
+// transaction has only one state at each revision.
 func (s *State) After(b *Batch) (*State, error) {
 	if b.next != nil && !s.Finished() && s.Revision == b.Revision && (s.Revision == 0 || s.XID == b.XID) {
 		return b.next, nil
@@ -279,7 +294,7 @@ func (s *State) After(b *Batch) (*State, error) {
 	return s.apply(b)
 }
 
-// branches computes the branches after b, copying before the first change.
+// branches returns the list of branches after b. It never modifies old.
 func (b *Batch) branches(old []Branch) ([]Branch, error) {
 	if len(b.Add)+len(b.Change)+len(b.Unlock) == 0 && !b.UnlockAll {
 		if rest, ok := trimBranches(old, b.Remove); ok {
@@ -335,8 +350,9 @@ func (b *Batch) branches(old []Branch) ([]Branch, error) {
 	return branches, nil
 }
 
-// trimBranches removes branches without copying, and reports whether it could: each must be at an end, as
-// they are in phase two, and one must remain.
+// trimBranches is the fast path for removing branches, which reslices instead of copying. It reports whether it
+// succeeded. Each removed branch must be first or last in the list, as is usual in phase two, and at least one branch
+// must remain.
 func trimBranches(branches []Branch, ids []int64) ([]Branch, bool) {
 	for _, id := range ids {
 		switch last := len(branches) - 1; {

@@ -8,39 +8,38 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Errors of a Store. Others wrap one of these or mean the same as ErrUnknown.
+// These are the errors of a Store. Treat an error that wraps none of them like ErrUnknown.
 var (
-	// ErrMoved: the transaction's revision is not the batch's. Load again and
-	// decide again.
+	// ErrMoved means that the transaction's revision differs from the batch's, because another Batch was applied first.
+	// Load the state again, and compute a new Batch.
 	ErrMoved = errors.New("the transaction has moved on")
-	// ErrFull: the store refuses new transactions and branches because its
-	// space runs out; decisions and phase two go on. Retry later.
+	// ErrFull means that the store is running out of space, and refuses new transactions and branches. Decisions and
+	// phase two are still accepted. Retry later.
 	ErrFull = errors.New("the store is nearly full")
-	// ErrUnavailable: nothing was written, and the store takes nothing now.
-	// Safe to retry.
+	// ErrUnavailable means that the store currently accepts no requests. Nothing was written, so it is safe to retry.
 	ErrUnavailable = errors.New("the store is unavailable")
-	// ErrUnknown: the batch may or may not have been made durable.
+	// ErrUnknown means that the batch may or may not have become durable.
 	ErrUnknown = errors.New("the outcome of the batch is unknown: ask again")
-	// ErrLeadLost: the node of a cluster has lost the lead while it wrote. The next leader
-	// knows whether the Batch is durable.
+	// ErrLeadLost means that this node lost the leadership of its cluster during the write. Only the next leader knows
+	// whether the Batch is durable.
 	ErrLeadLost = errors.New("the node does not lead the cluster any more")
-	// ErrClosed: the store was closed; nothing was written.
+	// ErrClosed means that the store was closed. Nothing was written.
 	ErrClosed = errors.New("the store is closed")
-	// ErrDamaged: the transaction's record in the store was edited and is invalid. The transaction
-	// stays as it is, with its locks, until the record is corrected: nothing was written. The
-	// errors that match it say what is wrong, and where.
+	// ErrDamaged means that the transaction's stored record is invalid, because it was edited. Nothing was written. The
+	// transaction stays unchanged, and keeps its locks, until the record is corrected. Errors that match ErrDamaged say
+	// what is wrong, and where.
 	ErrDamaged = errors.New("the transaction is damaged")
-	// ErrUnfit: the store can never keep this, and nothing was written. The errors that
-	// match it say what is wrong.
+	// ErrUnfit means that the store can never accept this data. Nothing was written. Errors that match ErrUnfit give
+	// the reason.
 	ErrUnfit = errors.New("the store cannot keep it")
-	// ErrLogin: the server that has the store did not take the user or the password.
+	// ErrLogin means that the database server rejected the user name or the password.
 	ErrLogin = errors.New("the login failed")
-	// ErrLasting: to repeat this does not help until somebody has changed rights, tables or settings, or has started this
-	// program again. The errors that match it say what is wrong.
+	// ErrLasting means that the failure is permanent. Retrying does not help until an administrator changes
+	// permissions, tables or settings, or restarts this program. Errors that match ErrLasting give the reason.
 	ErrLasting = errors.New("this does not pass by itself")
 )
 
-// Lasting is the text of an error that matches ErrLasting.
+// Lasting is an error with its own message that matches ErrLasting.
 type Lasting string
 
 func (l Lasting) Error() string { return string(l) }
@@ -48,7 +47,7 @@ func (l Lasting) Error() string { return string(l) }
 // Is makes errors.Is(err, ErrLasting) true.
 func (l Lasting) Is(target error) bool { return target == ErrLasting }
 
-// Unfit is the text of an error that matches ErrUnfit.
+// Unfit is an error with its own message that matches ErrUnfit.
 type Unfit string
 
 func (u Unfit) Error() string { return string(u) }
@@ -56,8 +55,7 @@ func (u Unfit) Error() string { return string(u) }
 // Is makes errors.Is(err, ErrUnfit) true.
 func (u Unfit) Is(target error) bool { return target == ErrUnfit }
 
-// LockHeld reports that a row belongs to another transaction. Nothing was
-// written.
+// LockHeld is the error for a lock conflict: another transaction holds the lock on a row. Nothing was written.
 type LockHeld struct {
 	Key    RowKey
 	Holder Lock
@@ -69,21 +67,23 @@ func (e *LockHeld) Error() string {
 		table, pk, protocol.HideCredentials(resource), e.Holder.XID, e.Holder.BranchID, e.Holder.Status)
 }
 
-// Lock is the holder of one row.
+// Lock describes the holder of a global row lock.
 type Lock struct {
 	XID      string
 	BranchID int64
-	// Status is the holding transaction's.
+	// Status is the status of the transaction that holds the lock.
 	Status protocol.GlobalStatus
-	// Shared: other transactions may hold shared locks on the row, too.
+	// Shared is true if other transactions may hold shared locks on the same row.
 	Shared bool
 	// Group is the lock group of a shared lock.
 	Group string
 }
 
-// LockSharer is a Store that may keep shared locks (Branch.Shared), which conflict with exclusive ones and with
-// those of other groups. Its CheckLocks reports both kinds, for each row an exclusive one first. ScanLocks and Stats have
-// each holder of a shared row.
+// LockSharer is implemented by a Store that may support shared locks (Branch.Shared). A shared lock conflicts with
+// exclusive locks, and with shared locks of other lock groups.
+//
+// The store's CheckLocks reports both kinds of lock, and prefers an exclusive lock if a row has both. Its ScanLocks and
+// Stats include every holder of a shared row.
 type LockSharer interface {
 	// SharesLocks reports whether new branches may have shared locks.
 	SharesLocks() bool
@@ -95,83 +95,92 @@ func SharesLocks(s Store) bool {
 	return ok && sharer.SharesLocks()
 }
 
-// ReadTracker is a Store whose coordinator may be succeeded by a node of an older release. Such a node would not know that
-// transactions rely on its predecessor's memory of their reads, and would let their overwrites pass unchecked.
+// ReadTracker is implemented by a Store whose coordinator may fail over to a node of an older release.
+//
+// A coordinator can remember in memory which rows a transaction has read, to check the transaction's later overwrites.
+// A node of an older release would not know that transactions rely on that memory, and would accept their overwrites
+// unchecked.
 type ReadTracker interface {
-	// TracksReads reports whether all nodes are new enough.
+	// TracksReads reports whether all nodes run a release that supports the tracking of reads.
 	TracksReads() bool
 }
 
-// Store keeps transactions. All methods are safe for concurrent use.
+// Store is the durable storage of a coordinator's transactions and row locks. All methods are safe for concurrent use.
 type Store interface {
-	// Load returns the transaction as of the last applied Batch; the zero State
-	// (not Exists) when there is none, and one that is Finished while its
-	// tombstone lasts.
+	// Load returns a transaction's state after its last applied Batch. For an unknown transaction, it returns the zero
+	// State, whose Exists is false. For a finished transaction, it returns a State whose Finished is true, until the
+	// tombstone expires.
 	Load(ctx context.Context, xid string) (State, error)
 
-	// Submit has b made durable, whole or not at all, and waits for nothing. An error
-	// means that nothing was written. Without one, done is called once with the outcome:
-	// from another goroutine or later, never by Submit itself. It must not block, as
-	// others wait behind it. b must not be changed any more.
+	// Submit starts writing b atomically and durably, and returns without waiting. b must not be modified afterwards.
 	//
-	// The outcome is ErrMoved when the revision differs and *LockHeld when an added
-	// branch wants a row of another transaction; then nothing was written, but for
-	// one case: a store that lost the answer to b and sent it again cannot tell
-	// whether b itself was what moved the transaction before others went on.
-	// A begin with a Claim may be refused with *Claimed.
+	// If Submit returns an error, nothing was written. Otherwise the store calls done exactly once with the result. It
+	// does so from another goroutine or at a later time, never from within Submit. done must not block, because it
+	// would delay other Batches' callbacks.
+	//
+	// The result is ErrMoved if the revision differs, and *LockHeld if an added branch needs a row that another
+	// transaction has locked. A begin with a Claim may be refused with *Claimed.
+	//
+	// In these cases nothing was written, with one exception. A store may lose its database's response, and send b
+	// again. If other Batches were applied in between, it cannot tell whether the first attempt succeeded.
 	Submit(b *Batch, done func(error)) error
 
-	// Apply is Submit for who waits for the outcome. When ctx ends first that is unknown.
+	// Apply is like Submit, but waits for the result. If ctx ends first, it is unknown whether b was written.
 	Apply(ctx context.Context, b *Batch) error
 
-	// ReadsAtOnce reports whether Load and CheckLocks wait for no disk and no network.
+	// ReadsAtOnce reports whether Load and CheckLocks are served from memory, without waiting for a disk or the
+	// network.
 	ReadsAtOnce() bool
 
-	// CheckLocks answers *LockHeld when one of the rows belongs to a
-	// transaction other than xid.
+	// CheckLocks returns *LockHeld if a transaction other than xid holds a lock on one of the rows.
 	CheckLocks(ctx context.Context, xid string, rows []RowKey) error
 
-	// Due lists transactions whose DueAt is not 0 and not after now, earliest
-	// first, at most limit.
+	// Due returns the XIDs of up to limit transactions whose DueAt is nonzero and not after now, earliest first.
 	Due(ctx context.Context, now int64, limit int) ([]string, error)
 
-	// Scan calls f with each live (not finished) transaction whose id is over
-	// after, in the order of ids, until f returns false. The view is one moment's
-	// per transaction, not across them. Damaged ones are left out: when f has had all
-	// others the answer is ErrDamaged.
+	// Scan calls f for each unfinished transaction whose id is greater than after, in the order of ids, until f returns
+	// false. Each State is consistent in itself, but the scan is not a snapshot across transactions.
+	//
+	// Scan skips damaged transactions, and returns ErrDamaged after it has visited all others.
 	Scan(ctx context.Context, after int64, f func(State) bool) error
 
 	// ScanLocks calls f with each held row lock until f returns false.
 	ScanLocks(ctx context.Context, f func(RowKey, Lock) bool) error
 
-	// LastID is the latest transaction or branch id ever applied, by LaterID; 0
-	// when none. New ids must have a sequence above its own. The highest number
-	// would not do, as it is always that of the node with the highest worker id.
+	// LastID returns the latest transaction or branch id that was ever applied, as ordered by [LaterID], or 0 if there
+	// is none. New ids must have a higher sequence number. The numerically highest id would not work, because it always
+	// belongs to the node with the highest worker id.
 	LastID(ctx context.Context) (int64, error)
 
-	// Stats counts what the store holds.
+	// Stats returns the store's counters.
 	Stats() Stats
 
-	// Close waits for Applies under way and releases the store.
+	// Close waits for the writes in progress, and releases the store's resources.
 	Close() error
 }
 
-// Queue is a Store that writes in the order in which it is asked to, and is used by one coordinator at a time.
+// Queue is a Store that applies Batches in the order of their submission, and is used by only one coordinator at a
+// time. The coordinator can therefore continue with a transaction before its previous Batch is durable.
 type Queue interface {
 	Store
 
-	// Enqueue is Submit for a Batch that nobody waits for. What is submitted after it has returned takes effect after b, or is
-	// refused with ErrMoved because b was lost. b is written together with that, or soon. An error means that nothing
-	// was done, and that b has to be waited for: Submit tells more.
+	// Enqueue is like Submit, but for a Batch that no client waits for. The store writes b together with the next
+	// submitted Batch, or after a short delay.
+	//
+	// A Batch that is submitted after Enqueue has returned takes effect after b. If b is lost, a Batch that builds on
+	// it is refused with ErrMoved.
+	//
+	// If Enqueue returns an error, it has done nothing. The caller must then use Submit and wait for the result, which
+	// also gives a more precise error.
 	Enqueue(b *Batch, done func(error)) error
 }
 
-// Stats counts what a store holds and has done since it was opened.
+// Stats holds counts of a store's current contents, and of its writes since it was opened.
 type Stats struct {
 	Globals, Branches, Locks, Tombstones int64
 	// Damaged counts the transactions that this node has found damaged: see ErrDamaged.
 	Damaged int64
-	// Batches counts applied ones; Entries the records that carried them: a
-	// durable store makes one record and one fsync of many Batches.
+	// Batches is the number of applied Batches. Entries is the number of log entries that carried them. A durable store
+	// combines many Batches into one entry with one fsync.
 	Batches, Entries uint64
 }

@@ -6,12 +6,12 @@ import (
 	"strings"
 )
 
-// CheckTables answers *LockHeld when a transaction other than xid holds a row of one of the
-// tables. It looks at all locks of the store, in an order of the store's own, so it only
-// sees for certain what was locked when it began and is locked when it ends.
+// CheckTables returns *LockHeld if a transaction other than xid holds a lock on any row of the given tables. It scans
+// all locks of the store, in no particular order. So it is only guaranteed to find a lock that is held throughout the
+// scan.
 //
-// Tables are compared by their last names, in any letter case and without quotes, since
-// clients write them differently: a table of the same name in another schema conflicts, too.
+// Clients spell table names differently, so names are compared without schema, quotes and letter case. As a result, a
+// table with the same name in another schema also conflicts.
 func CheckTables(ctx context.Context, s Store, xid, resource string, tables []string) error {
 	if len(tables) == 0 {
 		return nil
@@ -34,6 +34,7 @@ func CheckTables(ctx context.Context, s Store, xid, resource string, tables []st
 	return err
 }
 
+// lastName returns a table's name in lower case, without its schema and quotes.
 func lastName(table string) string {
 	return strings.ToLower(strings.Trim(table[strings.LastIndexByte(table, '.')+1:], "`\""))
 }

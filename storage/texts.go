@@ -1,16 +1,19 @@
 package storage
 
-// Texts has texts that many transactions have, such as the names of resources and clients, so that what is decoded with it
-// has them in memory once and not once for each branch. It forgets: then there is another copy. It is for one goroutine; nil
-// shares nothing.
+// Texts is a cache that interns strings during decoding. Many transactions contain the same strings, such as resource
+// ids and client ids. With Texts, the decoded values share one copy of each string, instead of having a copy for each
+// branch.
+//
+// The cache has a fixed size, so an evicted string is simply allocated again. Texts is not safe for concurrent use. A
+// nil *Texts is valid, and interns nothing.
 type Texts struct {
 	recent [1 << 10]string
 }
 
-// maxShared is the longest text that is kept for others.
+// maxShared is the length of the longest string that is interned.
 const maxShared = 256
 
-// share returns the text that some bytes are.
+// share converts s to a string, and reuses a cached copy if there is one.
 func (t *Texts) share(s []byte) string {
 	if t == nil || len(s) > maxShared {
 		return string(s)

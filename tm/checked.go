@@ -11,17 +11,21 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// Go runs fn in a new goroutine, as a part of the transaction of ctx. The commit waits for it, and in a called service
-// so does the reply. If fn fails or panics, the transaction rolls back, or the reply becomes an error.
-// The contexts of the other functions are then cancelled, and Run or the reply waits up to 3 s for them to return.
-// A retry begins only when they have. fn may itself call Tx.Commit or Tx.Rollback, with the context that it was given:
-// that call does not wait for fn.
+// Go runs fn in a new goroutine as part of the transaction of ctx. The commit waits for fn. In a called service, the
+// handler's reply waits for it.
 //
-// Under client.Config.Preset, the context of fn keeps the deadline of ctx, but does not end when ctx is cancelled. So fn
-// survives a deferred cancel, and a time-out middleware.
+// If fn fails or panics, the transaction rolls back, or in a called service the reply becomes an error. The contexts of
+// the other functions started with Go are then cancelled, and Run or the reply waits up to 3 s for them to return. A
+// retry begins only after all of them have returned.
 //
-// Where nothing would wait, as outside of a transaction, Go calls fn itself and returns its error. Otherwise an error
-// means that fn does not run, because another one has failed, or the function or handler has returned.
+// fn may itself call Tx.Commit or Tx.Rollback with the context that it was given. That call does not wait for fn.
+//
+// With client.Config.Preset, the context of fn keeps the deadline of ctx, but is not cancelled when ctx is. So fn
+// survives a deferred cancel or a timeout middleware.
+//
+// If there is no commit or reply that would wait for fn, for example outside of a transaction, Go calls fn
+// synchronously and returns its error. Otherwise an error means that fn was not started, because another function
+// started with Go has failed, or because the transaction's function or the handler has already returned.
 func Go(ctx context.Context, fn func(ctx context.Context) error) error {
 	if scope := inflight.ScopeOf(ctx); scope != nil {
 		return scope.Go(ctx, fn)
@@ -29,18 +33,22 @@ func Go(ctx context.Context, fn func(ctx context.Context) error) error {
 	return fn(ctx)
 }
 
-// stopTasks cancels the functions of Go, and waits a moment for them.
+// stopTasks cancels the functions started with Go (the "tasks"), and waits up to 3 s for them to return.
 func (t *Tx) stopTasks(ctx context.Context) { t.work.StopTasks(ctx, t.manager.log) }
 
-// AcceptErrors returns a context for calls whose work is to commit even if they answer with an error, such as a
-// payment that records its refusal. Without it such work is a mismatch. A call whose reply is lost is never accepted.
-// It also accepts an exception that a Java service hides behind a success status: see ErrHiddenError.
+// AcceptErrors returns a context for calls whose work should commit even if they return an error, such as a payment
+// service that records a declined payment. Without AcceptErrors, such work counts as a mismatch (see ErrMismatch). A
+// call whose reply is lost is never accepted.
+//
+// AcceptErrors also accepts an exception that a Java service hides behind a success status: see ErrHiddenError.
 func AcceptErrors(ctx context.Context) context.Context { return inflight.AcceptErrors(ctx) }
 
 var errCannotCheck = fmt.Errorf("%w: it is Seata's or an older Qiao, and cannot check transactions; "+
 	"upgrade it, or unset tm.Config.Checked and, under a preset, set Without: client.CheckedCommits", ErrRefused)
 
-// newCheck returns what the commit request says about the transaction's work.
+// newCheck builds Qiao's additions to the commit request. The main one is the receipt: the list of the work that this
+// process knows of, which the coordinator compares with the registered branches. The client writes the result of that
+// comparison into the returned Check.
 func (t *Tx) newCheck() *txlabel.Check {
 	scope := t.work
 	commit := ext.Commit{RollbackOnXAFailure: scope.Has(preset.PreparedBranches)}
@@ -54,7 +62,11 @@ func (t *Tx) newCheck() *txlabel.Check {
 	return &txlabel.Check{Commit: commit}
 }
 
-// applyVerdict reports the result of the comparison, and adds it to outcome, the error of an answered commit.
+// applyVerdict handles the result of the coordinator's comparison of the receipt with the branches. outcome is the
+// error derived from the commit response, or nil if the transaction committed.
+//
+// If a mismatch made the coordinator refuse a checked commit, applyVerdict adds ErrMismatch to outcome. Otherwise it
+// returns outcome unchanged. It also logs every mismatch, and reports a checked commit that was not compared.
 func (t *Tx) applyVerdict(ctx context.Context, check *txlabel.Check, outcome error) error {
 	found := ext.Hazard{Kind: check.Kind, XID: t.xid, Cause: check.Mismatch, BusinessKey: t.key, Call: check.Call}
 	switch {
@@ -76,8 +88,8 @@ func (t *Tx) applyVerdict(ctx context.Context, check *txlabel.Check, outcome err
 	return outcome
 }
 
-// mismatchRemedy returns the advice that ends the error of a mismatch. A lost branch gets none, because the fault is in
-// the coordinator's store.
+// mismatchRemedy returns the advice to append to a mismatch error. Only an orphan (a branch that the receipt does not
+// list) gets advice. A lost branch gets none, because the fault is in the coordinator's store.
 func mismatchRemedy(kind ext.HazardKind) string {
 	if kind != ext.HazardOrphan {
 		return ""
@@ -86,7 +98,7 @@ func mismatchRemedy(kind ext.HazardKind) string {
 		"call it with tm.AcceptErrors(ctx) to commit that write, or return its error to roll back"
 }
 
-// keySuffix ends the error of a refusal with the business key, if there is one.
+// keySuffix returns the business key formatted for the end of an error message, or "" if the transaction has none.
 func (t *Tx) keySuffix() string {
 	if t.key == "" {
 		return ""

@@ -10,28 +10,34 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Commit commits the transaction; nil means that the coordinator has decided so, though branches may still be
-// carrying it out. It rolls back instead, and returns why, when the time-out has passed (ErrTimedOut), when a
-// participant prevented the commit (ErrRollbackOnly) or when ctx has ended. Other errors are an *Outcome or those of
-// Coordinator; they wrap ErrOutcomeUnknown unless the request certainly was not carried out, in which case the
-// time-out rolls back. Commit is safe to retry: once a request may have been carried out, it only asks how the
-// transaction ends.
+// Commit commits the transaction. A nil result means that the coordinator has decided to commit, although branches may
+// still be committing. Like Run, Commit first waits for work that other goroutines are doing in the transaction.
 //
-// Commit first waits for work that other goroutines have under way, as Run does.
+// Commit rolls back instead, and returns the reason, if the timeout has passed (ErrTimedOut), if a participant
+// prevented the commit (ErrRollbackOnly), or if ctx has ended.
+//
+// Any other error is an *Outcome or comes from the Coordinator. If the request failed, the error wraps
+// ErrOutcomeUnknown, unless the request was certainly not carried out. In that case the transaction rolls back when its
+// timeout passes.
+//
+// Commit is safe to retry. Once a request may have been carried out, later calls only ask the coordinator for the
+// outcome.
 func (t *Tx) Commit(ctx context.Context) error {
 	t.running.Store(true)
 	defer t.running.Store(false)
 	done := t.work.Decide(ctx)
 	defer done()
 	err := withPointer(t.commit(ctx, t.requestCommit))
-	t.complete(ctx, err) // first, or a cancelled task that rolls back would run the hooks with its context
+	// before stopTasks, or a cancelled task that calls Rollback would run the hooks with its cancelled context
+	t.complete(ctx, err)
 	if t.hasEnded() {
 		t.stopTasks(ctx)
 	}
 	return err
 }
 
-// commit is Commit without the completion hooks. request asks the coordinator.
+// commit does the work of Commit, except for the completion hooks. It prepares the transaction, unless an earlier
+// commit request may have been carried out, and then calls request to send the commit request.
 func (t *Tx) commit(ctx context.Context, request func(context.Context) error) error {
 	if s := t.apply(commitCalled); !s.commitSent() {
 		if err := t.prepare(ctx); err != nil {
@@ -54,17 +60,22 @@ func (t *Tx) commit(ctx context.Context, request func(context.Context) error) er
 	return err
 }
 
-// rollbackInstead ends a commit that cause prevents, and returns its error.
+// rollbackInstead rolls the transaction back because cause prevents its commit. It returns the error for the caller of
+// the commit.
 func (t *Tx) rollbackInstead(ctx context.Context, cause error) error {
 	conflict, err := t.rollback(ctx, cause, false)
 	err = errors.Join(cause, err)
-	if errors.Is(err, inflight.ErrTask) && !errors.Is(err, ErrLockConflict) { // as for the error of Run's function
+	if errors.Is(err, inflight.ErrTask) && !errors.Is(err, ErrLockConflict) {
+		// A failed function of Go is treated like a failed function of Run: add the lock conflict that the coordinator
+		// reported.
 		err = errors.Join(err, conflict)
 	}
 	t.reportCommit(ctx, err)
 	return err
 }
 
+// requestCommit sends the commit request, and updates the state from the response. After an error that leaves open
+// whether the coordinator carried the request out, it returns ErrOutcomeUnknown.
 func (t *Tx) requestCommit(ctx context.Context) error {
 	check := t.newCheck()
 	status, err := t.manager.coordinator.Commit(check.With(ctx), t.xid)
@@ -91,8 +102,9 @@ func (t *Tx) requestCommit(ctx context.Context) error {
 	return fmt.Errorf("commit of %s: %w", t.xid, err)
 }
 
-// requestLastCommit is requestCommit for Run, whose caller cannot ask again. If ctx ends the request, it still ends the
-// transaction, whose rows would otherwise stay locked until the time-out.
+// requestLastCommit sends the commit request for Run, whose caller has no Tx and so cannot retry the commit. If ctx
+// ends during the request, requestLastCommit still tries to end the transaction. Otherwise its rows would stay locked
+// until the timeout.
 func (t *Tx) requestLastCommit(ctx context.Context) error {
 	err := t.requestCommit(ctx)
 	switch {
@@ -101,13 +113,16 @@ func (t *Tx) requestLastCommit(ctx context.Context) error {
 	case !t.commitSent():
 		_, failed := t.rollback(ctx, err, false)
 		return errors.Join(err, failed)
-	case time.Until(t.deadline()) <= rollbackWait: // as after a deadline of ctx: the time-out is just as quick
+	case time.Until(t.deadline()) <= rollbackWait:
+		// The timeout will end the transaction just as quickly. This is the usual case after ctx has reached its
+		// deadline.
 		return err
 	}
-	// The request may still arrive, so it is repeated: not every coordinator orders a commit and a rollback that race.
+	// The first request may still arrive, so repeat the commit instead of rolling back. Not every coordinator
+	// serializes a commit and a rollback that race.
 	ctx, cancel := withGracePeriod(ctx)
 	defer cancel()
-	status, failed := t.manager.coordinator.Status(ctx, t.xid) // unlike a commit, it does not wait for phase two
+	status, failed := t.manager.coordinator.Status(ctx, t.xid) // unlike a commit request, Status does not wait for phase two
 	var again error
 	switch {
 	case failed != nil, status == protocol.StatusFinished:
@@ -123,7 +138,8 @@ func (t *Tx) requestLastCommit(ctx context.Context) error {
 	return again
 }
 
-// certainlyNotCommitted reads the error of a commit request.
+// certainlyNotCommitted reports whether err, the error of a commit request, proves that the request did not commit the
+// transaction.
 func certainlyNotCommitted(err error) bool {
 	var lost *Unavailable
 	if errors.As(err, &lost) {

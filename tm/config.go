@@ -11,38 +11,41 @@ import (
 type Config struct {
 	// Timeout applies to transactions whose Options set none. Default DefaultTimeout.
 	Timeout time.Duration
-	// Checked refuses the hazards that are otherwise only reported, in every service that takes part. Above all, a
-	// transaction rolls back with ErrMismatch if it has work that its function does not know of, such as that of a call
-	// which a proxy has repeated. It needs Qiao's coordinator. See docs/preset.md.
+	// Checked turns hazards (signs that a transaction may not be atomic) into errors, in every service that takes part.
+	// By default they are only reported. Most importantly, a transaction rolls back with ErrMismatch if it contains
+	// work that its function does not know of, such as the work of a call that a proxy repeated. Checked requires
+	// Qiao's coordinator. See docs/preset.md.
 	Checked bool
-	// RollbackIfGone has the coordinator roll back an undecided transaction of Run when it has not heard from this
-	// process for five seconds, so that a killed service does not keep rows locked until the time-out. A process that
-	// a debugger has stopped counts as gone, too. Seata's coordinator ignores the setting. See docs/transactions.md.
+	// RollbackIfGone makes the coordinator roll back an undecided transaction of Run when it has not heard from this
+	// process for five seconds. A killed service then does not keep rows locked until the timeout. A process that is
+	// paused in a debugger also counts as gone. Seata's coordinator ignores this setting. See docs/transactions.md.
 	RollbackIfGone bool
 	// Hooks are called for every transaction that the Manager begins.
 	Hooks []Hook
 	// OnFailure, if not nil, is called on the caller's goroutine for every transaction that did not begin, or did not
 	// end as requested. Use it for alerts; the caller still gets the error.
 	OnFailure func(ctx context.Context, f Failure)
-	// Guard, when not nil, is asked before a transaction begins.
+	// Guard, if not nil, is called before each transaction begins, and can refuse it.
 	Guard Guard
-	// DegradeCheck, when not nil, lets Run go on without global transactions while
-	// no coordinator answers. Read its comment first.
+	// DegradeCheck, if not nil, lets Run continue without global transactions while no coordinator responds. This gives
+	// up atomicity, so read the documentation of the type first.
 	DegradeCheck *DegradeCheck
-	// RollbackOnFailedCall rolls a transaction back if a unary call that was still running at its commit fails. By default
-	// that is only logged, since the call may be a read, or one of several attempts.
+	// RollbackOnFailedCall rolls a transaction back if a unary call that was still running when the commit began then
+	// fails. By default the failure is only logged, because the call may be a read, or one of several attempts.
 	RollbackOnFailedCall bool
-	// IgnoreRunningCalls commits without waiting for unary calls, such as long polls. The function must then wait for
-	// each call that writes. The commit still waits for the writes and tries of this process.
+	// IgnoreRunningCalls makes the commit skip its wait for running unary calls, such as long polls. The transaction's
+	// function must then itself wait for each call that writes. The commit still waits for the database writes and TCC
+	// tries of this process.
 	IgnoreRunningCalls bool
 	// IgnoreUnfinishedRollback makes Run retry, or return a lock conflict, as soon as the rollback is decided. The next
 	// attempt may then see work that is about to be undone, such as an idempotency key, and must not rely on it.
 	IgnoreUnfinishedRollback bool
-	// NestedIgnoresRules makes every error of a Nested part roll the enclosing transaction back, whatever the part's
-	// RollbackFor and NoRollbackFor say.
+	// NestedIgnoresRules makes every error from a Run with Nested propagation roll back the enclosing transaction,
+	// regardless of that Run's RollbackFor and NoRollbackFor.
 	NestedIgnoresRules bool
-	// RollbackCause, if not nil, returns what the coordinator records of the error that causes a rollback; "" records
-	// nothing. The default is the error's text. Everybody who may read transactions sees its first 1000 bytes.
+	// RollbackCause, if not nil, converts the error that causes a rollback into the text that the coordinator records.
+	// Return "" to record nothing. The default is the error's message. Everyone who may read transactions can see the
+	// first 1000 bytes of the text.
 	RollbackCause func(err error) string
 	// Logger logs panics of hooks and changes of the degraded state. Nil means slog.Default.
 	Logger *slog.Logger
@@ -50,39 +53,40 @@ type Config struct {
 
 // Info describes a transaction that this process began.
 type Info struct {
-	// Name and Timeout are those of the Options, with the default filled in.
+	// Name and Timeout come from the Options. Timeout has its default filled in.
 	Name    string
 	Timeout time.Duration
 	// XID is empty before the transaction has begun.
 	XID string
-	// BusinessKey is that of the Options.
+	// BusinessKey comes from the Options.
 	BusinessKey string
 }
 
-// Hook has callbacks for the steps of a transaction, on the goroutine that takes them. Functions that are nil are
-// skipped. A hook only observes: it has no error to return, and one that panics is logged and skipped. To prevent a
-// commit, call SetRollbackOnly in BeforeCommit.
+// Hook holds callbacks for the steps of a transaction. Each callback runs on the goroutine that performs the step, and
+// nil callbacks are skipped. A hook only observes: it cannot return an error, and a panic in it is logged and ignored.
+// To prevent a commit, call SetRollbackOnly in BeforeCommit.
 //
-// The context of BeforeCommit and BeforeRollback carries the transaction, those of the others do not: what is done
-// there is not part of it.
+// The context passed to BeforeCommit and BeforeRollback carries the transaction. The contexts of the other callbacks do
+// not, so work done in them is not part of the transaction.
 type Hook struct {
 	BeforeBegin, AfterBegin func(ctx context.Context, t Info)
-	// BeforeCommit is called for every transaction whose commit is asked for,
-	// also when it will turn into a rollback. AfterCommit is called when the
-	// coordinator has decided to commit, and then only.
+	// BeforeCommit is called whenever a commit is requested, even if the commit will turn into a rollback. AfterCommit
+	// is called only when the coordinator has decided to commit.
 	BeforeCommit, AfterCommit func(ctx context.Context, t Info)
 	// AfterRollback is called when the coordinator has decided to roll back;
 	// branches may still be carrying it out.
 	BeforeRollback, AfterRollback func(ctx context.Context, t Info)
-	// AfterCompletion is called once, last, when the transaction has been decided or given up. err is the caller's
-	// error: nil after a commit, and after a Tx.Rollback that succeeded. A Tx.Commit whose answer was lost counts as
-	// given up; one that is repeated may still bring an AfterCommit, and a repeated Tx.Rollback an AfterRollback.
+	// AfterCompletion is called once, after the other callbacks, when the transaction has been decided or given up. err
+	// is the error that the caller gets. It is nil after a commit, and after a successful Tx.Rollback.
+	//
+	// A Tx.Commit whose response was lost counts as giving up. So AfterCommit may still follow if Tx.Commit is retried,
+	// and AfterRollback if Tx.Rollback is retried.
 	AfterCompletion func(ctx context.Context, t Info, err error)
 }
 
-// AddHook adds a hook to the one transaction that ctx carries, after its other hooks: its AfterCommit is the place
-// for what must happen only if the transaction commits, such as a mail. It returns false, and has no effect, when
-// this process did not begin that transaction, or when it is too late to call the hook.
+// AddHook adds a hook to the transaction that ctx carries, after its other hooks. Use its AfterCommit for actions that
+// must happen only if the transaction commits, such as sending an email. AddHook returns false and has no effect if
+// this process did not begin the transaction, or if it is too late to call the hook.
 func AddHook(ctx context.Context, h Hook) bool {
 	t := launcher(ctx)
 	if t == nil {
@@ -97,7 +101,7 @@ func AddHook(ctx context.Context, h Hook) bool {
 	return true
 }
 
-// tooLateFor reports whether a step that h has a function for has passed. The caller holds t.mu.
+// tooLateFor reports whether h has a callback for a step that has already happened. The caller must hold t.mu.
 func (t *Tx) tooLateFor(h Hook) bool {
 	if t.notified.Load() && (h.AfterCommit != nil || h.AfterRollback != nil) {
 		return true
@@ -108,27 +112,29 @@ func (t *Tx) tooLateFor(h Hook) bool {
 	return t.completed.Load() || h.BeforeCommit != nil || h.BeforeRollback != nil && t.hasEnded()
 }
 
-// Guard protects a service, or its coordinator, from more transactions than it
-// can bear: a rate limit, a circuit breaker. Module client/sentinel has one on
-// Alibaba's Sentinel.
+// Guard protects a service or its coordinator from overload by refusing new transactions, for example with a rate limit
+// or a circuit breaker. The module client/sentinel has an implementation based on Alibaba's Sentinel.
 type Guard interface {
-	// Enter is called before a transaction begins, with its name. An error refuses: nothing is begun, and the caller
-	// gets the error with ErrProtected. Otherwise exit is called once, when the transaction has been decided or given
-	// up, with its caller's error; it must not be nil.
+	// Enter is called with the transaction's name before the transaction begins. If it returns an error, no transaction
+	// begins, and the caller gets that error wrapped with ErrProtected.
+	//
+	// Otherwise Enter must return a non-nil exit function. exit is called once, when the transaction has been decided
+	// or given up, with the error that the caller gets.
 	Enter(ctx context.Context, name string) (exit func(err error), err error)
 }
 
-// FailureKind says what went wrong with a transaction.
+// FailureKind classifies a Failure by the step that failed.
 type FailureKind uint8
 
 // The kinds of failure.
 const (
-	// BeginFailed means that no transaction began, or an orphaned one that will time out.
+	// BeginFailed means that the begin failed. If the coordinator did create a transaction, that transaction will time
+	// out.
 	BeginFailed FailureKind = iota + 1
-	// CommitFailed means that commit was asked for, and the transaction is rolled back, ended in a heuristic way, or
-	// its outcome is unknown.
+	// CommitFailed means that a commit was requested, but the transaction was rolled back, did not end as decided (see
+	// ErrHeuristic), or has an unknown outcome.
 	CommitFailed
-	// RollbackFailed means that rollback was asked for and did not succeed, or not for certain.
+	// RollbackFailed means that a rollback was requested, and it failed or its result is unknown.
 	RollbackFailed
 	// RollingBack means that rollback is decided, but a branch has not rolled back yet. The coordinator retries until
 	// it has.

@@ -8,21 +8,20 @@ import (
 	"time"
 )
 
-// DegradeCheck is Seata's client.tm.degradeCheck: when transactions fail one
-// after the other because no coordinator answers, Run calls its function without
-// a global transaction, so that the service goes on; when a coordinator answers
-// again, Run returns to global transactions by itself.
+// DegradeCheck configures a fallback for coordinator outages, like Seata's client.tm.degradeCheck. When several
+// requests in a row fail because no coordinator responds, the Manager becomes degraded: Run calls its function without
+// a global transaction, so that the service stays available. When a coordinator responds again, Run automatically goes
+// back to using global transactions.
 //
-// What runs degraded is not atomic over several services and cannot be rolled
-// back: use it only where being available counts for more, and never with TCC,
-// whose Try refuses to run outside of a transaction. A Run inside a transaction
-// that was begun earlier still joins it, and Begin never degrades.
+// Work done in degraded mode is not atomic across services, and cannot be rolled back. Use DegradeCheck only where
+// availability matters more. Never use it with TCC, whose Try refuses to run outside of a transaction. A Run inside an
+// existing transaction still joins that transaction, and Begin never degrades.
 type DegradeCheck struct {
-	// AllowTimes is how many failures in a row degrade, and how many answers in
-	// a row end it. Default 10, as in Seata.
+	// AllowTimes is the number of consecutive failures that start degraded mode, and the number of consecutive
+	// responses that end it. The default is 10, as in Seata.
 	AllowTimes int
-	// Period is the time between two probes, each a transaction without a branch
-	// that is begun and committed. Default 2 s, as in Seata.
+	// Period is the interval between probes. A probe begins and commits an empty transaction. The default is 2 s, as in
+	// Seata.
 	Period time.Duration
 }
 
@@ -36,7 +35,8 @@ func (d DegradeCheck) withDefaults() DegradeCheck {
 	return d
 }
 
-// degrade counts failures and answers. A nil *degrade never degrades.
+// degrade implements DegradeCheck. It counts failures and responses to decide whether the Manager is degraded. A nil
+// *degrade never degrades.
 type degrade struct {
 	check DegradeCheck
 	log   *slog.Logger
@@ -63,8 +63,9 @@ func (d *degrade) active() bool {
 	return d.degraded
 }
 
-// record notes whether a coordinator answered a request that ctx bounded: any
-// answer counts, a refusal too. A caller that gives up shows nothing.
+// record counts the result of a request made with ctx, and enters or leaves degraded mode when the streak reaches
+// AllowTimes. Any response from a coordinator counts as a success, even a refusal. The result is ignored if ctx has
+// ended, because a caller that gives up proves nothing about the coordinator.
 func (d *degrade) record(ctx context.Context, err error) {
 	if d == nil || ctx.Err() != nil {
 		return
@@ -89,11 +90,11 @@ func (d *degrade) record(ctx context.Context, err error) {
 	}
 }
 
-// Degraded reports whether Run works without global transactions at the moment.
+// Degraded reports whether Run currently works without global transactions. See DegradeCheck.
 func (m *Manager) Degraded() bool { return m.degrade.active() }
 
-// Probe checks the coordinator periodically, as DegradeCheck configures, until ctx ends. client calls it; without a
-// DegradeCheck it returns at once.
+// Probe checks the coordinator once every DegradeCheck.Period until ctx ends. Package client calls it. If
+// Config.DegradeCheck is nil, Probe returns immediately.
 func (m *Manager) Probe(ctx context.Context) {
 	if m.degrade == nil {
 		return

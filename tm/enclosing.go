@@ -8,11 +8,13 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// blockedTransaction returns the XID of a transaction that cannot be decided before the caller returns, or "".
+// blockedTransaction returns the XID of an enclosing transaction that cannot be decided until the caller returns, or ""
+// if there is none.
 //
-// A transaction that begins inside another one must not wait for that one's decision. The context alone does not show
-// this, because it is also handed to goroutines that run beside the enclosing transaction. Those are right to wait,
-// and so is a handler whose reply has begun.
+// A transaction that begins inside another transaction must not wait for the outer transaction's decision, because that
+// would be a deadlock. The context alone does not show whether the outer transaction is blocked, since it is also
+// passed to goroutines that run concurrently with that transaction. These goroutines can safely wait, and so can a
+// handler that has already started its reply. So blockedTransaction also inspects the call stack.
 func blockedTransaction(ctx context.Context) string {
 	enclosing := enclosingXID(ctx)
 	if enclosing == "" || inflight.Unawaited(ctx, enclosing) || !calledByTransaction() {
@@ -21,7 +23,7 @@ func blockedTransaction(ctx context.Context) string {
 	return enclosing
 }
 
-// enclosingXID returns the transaction that ctx carries, or that it carried before Suspend.
+// enclosingXID returns the XID of the transaction that ctx carries, or that it carried before Suspend.
 func enclosingXID(ctx context.Context) string {
 	if x := xid.FromContext(ctx); x != "" {
 		return x
@@ -32,7 +34,9 @@ func enclosingXID(ctx context.Context) string {
 	return inflight.HandlerXID(ctx)
 }
 
-// calledByTransaction reports whether the goroutine runs the function of Run, a task of Go, or a handler behind a middleware.
+// calledByTransaction reports whether the current goroutine is running the function of Run, a function started with Go,
+// or a handler behind Qiao's middleware. It searches the call stack by function name, so the names below must be kept
+// in sync with the code.
 func calledByTransaction() bool {
 	const sdk = "github.com/qiao-tx/qiao/"
 	var callers [256]uintptr

@@ -12,7 +12,7 @@ import (
 var (
 	// ErrTimedOut means that the transaction outlived its time-out and is rolled back.
 	ErrTimedOut = errors.New("the global transaction timed out")
-	// ErrRolledBack means that commit was asked for, but rollback had been decided.
+	// ErrRolledBack means that a commit was requested, but the coordinator had decided to roll back.
 	ErrRolledBack = errors.New("the global transaction is rolled back")
 	// ErrRollbackOnly means that a participant prevented the commit, so the transaction was rolled back. The
 	// participant's reason is wrapped as well.
@@ -21,37 +21,42 @@ var (
 	// permanently in phase two, or an operator stopped it. It needs an operator: see qiao tx show, or the
 	// coordinator's console.
 	ErrHeuristic = errors.New("the global transaction did not end as decided")
-	// ErrCommitted means that Tx.Rollback was called after Tx.Commit had succeeded, as a deferred one is. It has done
-	// nothing, and nothing is wrong. The error also matches ErrHeuristic, as does every rollback that comes too late.
+	// ErrCommitted means that Tx.Rollback was called after Tx.Commit had succeeded, as happens with a deferred
+	// Rollback. The call did nothing, and nothing is wrong. The error also matches ErrHeuristic, like the error of
+	// every rollback that comes too late.
 	ErrCommitted = errors.New("the global transaction has already committed")
-	// ErrNotFound means that the coordinator does not know the transaction, or no longer.
+	// ErrNotFound means that the coordinator never knew the transaction, or has forgotten it.
 	ErrNotFound = errors.New("the coordinator does not know the global transaction")
 	// ErrOutcomeUnknown means that the transaction may have committed or rolled back. Do not run it again until
 	// Manager.Wait has returned its outcome.
 	ErrOutcomeUnknown = errors.New("the outcome of the global transaction is unknown")
-	// ErrGlobalOutcomeUnknown is ErrOutcomeUnknown, under a name that tells it from datasource.ErrLocalOutcomeUnknown.
+	// ErrGlobalOutcomeUnknown is an alias of ErrOutcomeUnknown, whose name distinguishes it from
+	// datasource.ErrLocalOutcomeUnknown.
 	ErrGlobalOutcomeUnknown = ErrOutcomeUnknown
-	// ErrUnavailable means that no coordinator answered, or its store failed; the error is an *Unavailable. The error
-	// of Run matches it only if the transaction has certainly not committed.
+	// ErrUnavailable means that no coordinator responded, or that the coordinator's store failed. The error is an
+	// *Unavailable. An error from Run matches it only if the transaction has certainly not committed.
 	ErrUnavailable = protocol.ErrUnavailable
-	// ErrLockConflict means that a participant, in whichever service, wanted a row that another global transaction
-	// has locked. The transaction is rolled back; run it again. Where transactions waited for each other, the error
-	// matches ErrDeadlock, too. They are those of package rm.
+	// ErrLockConflict means that a participant, in any service, needed a row that another global transaction has
+	// locked. The transaction is rolled back, and can be run again. If transactions were waiting for each other, the
+	// error also matches ErrDeadlock. Package rm exports the same two errors.
 	ErrLockConflict = protocol.ErrLockConflict
 	ErrDeadlock     = protocol.ErrDeadlock
-	// ErrMismatch means that the branches of a checked transaction were not those of its successful calls: a call was
-	// repeated, or failed after it had written. The transaction is rolled back. A retry helps only if the fault was
-	// temporary. If a service writes and answers with an error on purpose, call it with AcceptErrors.
+	// ErrMismatch means that the branches of a checked transaction (see Config.Checked) did not match the work of its
+	// successful calls: a call was repeated, or it failed after it had written. The transaction is rolled back. A retry
+	// helps only if the fault was temporary. If a service writes and then returns an error on purpose, call it with
+	// AcceptErrors.
 	ErrMismatch = errors.New("its branches differ from the work that its caller knows of")
-	// ErrBranchMismatch is ErrMismatch, under a name that tells it from datasource.ErrContextMismatch.
+	// ErrBranchMismatch is an alias of ErrMismatch, whose name distinguishes it from datasource.ErrContextMismatch.
 	ErrBranchMismatch = ErrMismatch
 	// ErrHiddenError means that a Java handler threw an exception, its reply had a success status, and the transaction's
 	// function asked to commit. The safeguard client.HandledErrors then rolls the transaction back, and Options.Retries
 	// does not retry it. Check the reply and return an error, or make the call with AcceptErrors.
 	ErrHiddenError = errors.New("a called service has hidden an error")
-	// ErrPropagation means that the Propagation of a Run does not fit what its context carries. Nothing was run.
+	// ErrPropagation means that Run was called inside a transaction with the Propagation Never, or outside of one with
+	// Mandatory. The function was not run.
 	ErrPropagation = errors.New("the propagation forbids it")
-	// ErrProtected means that the Guard let no transaction begin. Nothing was run; it may be tried again later.
+	// ErrProtected means that the Guard refused to let the transaction begin. Nothing was run, and the caller may retry
+	// later.
 	ErrProtected = errors.New("refused by the guard of global transactions")
 	// ErrRefused means that the coordinator refused the request for another reason.
 	ErrRefused = errors.New("the coordinator refused")
@@ -67,12 +72,13 @@ var (
 //   - Cause is the underlying error.
 type Unavailable = protocol.Unavailable
 
-// Outcome is the error of a transaction whose status is not the one that its caller requested.
+// Outcome is the error returned when a commit or rollback request ends with an unexpected status, for example a commit
+// of a transaction that has been rolled back.
 type Outcome struct {
 	XID string
 	// Asked is "commit" or "rollback".
 	Asked string
-	// Status is what the coordinator answered.
+	// Status is the status that the coordinator returned.
 	Status protocol.GlobalStatus
 	// kinds are the sentinels that the error matches.
 	kinds []error
@@ -92,9 +98,8 @@ func (e *Outcome) Error() string {
 // Unwrap returns the sentinels that describe the outcome.
 func (e *Outcome) Unwrap() []error { return e.kinds }
 
-// commitOutcome is nil when status says that the transaction commits. Java's
-// transaction manager takes several other statuses for success; they are
-// errors here.
+// commitOutcome converts the status in a commit response to an error. It returns nil if the transaction has committed
+// or is committing. Java's transaction manager treats several other statuses as success, but they are errors here.
 func commitOutcome(x string, status protocol.GlobalStatus) error {
 	var kinds []error
 	switch status {
@@ -120,14 +125,18 @@ func commitOutcome(x string, status protocol.GlobalStatus) error {
 	return &Outcome{XID: x, Asked: "commit", Status: status, kinds: kinds}
 }
 
-// forgotten is the outcome of a commit when the coordinator does not know the transaction, and may have committed it.
+// forgotten returns the error for a commit of a transaction that the coordinator does not know, but may have committed
+// after an earlier request.
 func forgotten(x string) error {
 	return &Outcome{XID: x, Asked: "commit", Status: protocol.StatusFinished, kinds: []error{ErrNotFound, ErrOutcomeUnknown}}
 }
 
-// rollbackOutcome is nil when status says that the transaction rolls back, or
-// is unknown to the coordinator: what nobody asked to commit and no longer
-// exists is rolled back.
+// rollbackOutcome converts the status in a rollback response to an error. It returns nil if the transaction has rolled
+// back or is rolling back.
+//
+// asked is true if a commit request may have been carried out. It matters when the coordinator does not know the
+// transaction: without a commit request the transaction must have been rolled back, but with one its outcome is
+// unknown.
 func rollbackOutcome(x string, status protocol.GlobalStatus, asked bool) error {
 	var kinds []error
 	switch status {

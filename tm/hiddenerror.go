@@ -9,8 +9,10 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// refuseHiddenError prevents the commit if a call has a hidden error and the safeguard HandledErrors is on.
-// It must run after the wait for running calls, whose replies may bring such an error.
+// refuseHiddenError prevents the commit if a call has a hidden error and the safeguard HandledErrors is on. A hidden
+// error is an exception that a Java handler threw although its reply has a success status.
+//
+// It must run after the wait for running calls, because their replies may report such an error.
 func (t *Tx) refuseHiddenError(ctx context.Context) {
 	if !t.work.Has(preset.HandledErrors) {
 		return

@@ -8,7 +8,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// notify calls one function of every hook that has it.
+// notify calls one step's callback on every hook that defines it. pick selects the callback and binds its arguments, or
+// returns nil. step is the name to log if a callback panics.
 func (m *Manager) notify(hooks []Hook, step string, pick func(Hook) func()) {
 	for _, h := range hooks {
 		if call := pick(h); call != nil {
@@ -17,7 +18,7 @@ func (m *Manager) notify(hooks []Hook, step string, pick func(Hook) func()) {
 	}
 }
 
-// callHook runs a callback of the application, whose panic must not affect the transaction.
+// callHook runs an application callback. It recovers and logs a panic, which must not affect the transaction.
 func (m *Manager) callHook(step string, call func()) {
 	defer func() {
 		if v := recover(); v != nil {
@@ -28,7 +29,7 @@ func (m *Manager) callHook(step string, call func()) {
 	call()
 }
 
-// bind gives a hook's function its arguments.
+// bind returns a function that calls fn with ctx and t, or nil if fn is nil.
 func bind(ctx context.Context, fn func(context.Context, Info), t Info) func() {
 	if fn == nil {
 		return nil
@@ -36,6 +37,7 @@ func bind(ctx context.Context, fn func(context.Context, Info), t Info) func() {
 	return func() { fn(ctx, t) }
 }
 
+// failed calls Config.OnFailure, if it is set.
 func (m *Manager) failed(ctx context.Context, kind FailureKind, t Info, err error) {
 	if m.cfg.OnFailure != nil {
 		m.callHook("failure", func() { m.cfg.OnFailure(ctx, Failure{Kind: kind, Info: t, Err: err}) })
@@ -47,19 +49,20 @@ func (t *Tx) info() Info {
 	return Info{Name: t.name, Timeout: t.timeout, XID: t.xid, BusinessKey: t.key}
 }
 
+// hooksNow returns the current hooks. AddHook may append more later.
 func (t *Tx) hooksNow() []Hook {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.hooks
 }
 
-// within returns ctx with the transaction, for hooks that belong to it.
+// within returns a context that carries the transaction, for work and hooks that are part of it.
 func (t *Tx) within(ctx context.Context) context.Context {
 	return context.WithValue(xid.NewContext(ctx, t.xid), txKey{}, t)
 }
 
-// without returns ctx without the transaction, for hooks that come after it. A
-// Run may have been called inside another one, which stays.
+// without returns a context that does not carry the transaction, for hooks that run after its decision. If ctx carries
+// a different transaction, as when one Run is called inside another, ctx is returned unchanged.
 func (t *Tx) without(ctx context.Context) context.Context {
 	if xid.FromContext(ctx) == t.xid {
 		return xid.NewContext(ctx, "")
@@ -69,20 +72,20 @@ func (t *Tx) without(ctx context.Context) context.Context {
 
 func (t *Tx) beforeCommit(ctx context.Context, hooks []Hook) {
 	if t.completed.Load() && t.rollbackOnly.Load() != nil {
-		return // a Commit that is repeated, and cannot commit
+		return // this is a repeated Commit that cannot succeed
 	}
 	t.manager.notify(hooks, "before commit", func(h Hook) func() { return bind(t.within(ctx), h.BeforeCommit, t.info()) })
 }
 
 func (t *Tx) beforeRollback(ctx context.Context) {
 	if t.completed.Load() {
-		return // a Rollback that is repeated, or deferred
+		return // this is a repeated or deferred Rollback
 	}
 	inside := t.within(ctx)
 	t.manager.notify(t.hooksNow(), "before rollback", func(h Hook) func() { return bind(inside, h.BeforeRollback, t.info()) })
 }
 
-// reportCommit reports the result of a commit to the hooks and the failure handler.
+// reportCommit calls Config.OnFailure if the commit failed. Otherwise it calls the AfterCommit hooks, at most once.
 func (t *Tx) reportCommit(ctx context.Context, err error) {
 	ctx = t.without(ctx)
 	if err != nil {
@@ -90,12 +93,13 @@ func (t *Tx) reportCommit(ctx context.Context, err error) {
 		return
 	}
 	if !t.notified.CompareAndSwap(false, true) {
-		return // a Commit that is repeated
+		return // an earlier call has already notified the hooks
 	}
 	t.manager.notify(t.hooksNow(), "after commit", func(h Hook) func() { return bind(ctx, h.AfterCommit, t.info()) })
 }
 
-// reportRollback does the same for a rollback.
+// reportRollback calls Config.OnFailure if the rollback failed. Otherwise it calls the AfterRollback hooks, at most
+// once, and first reports RollingBack if branches are still rolling back.
 func (t *Tx) reportRollback(ctx context.Context, status protocol.GlobalStatus, err error) {
 	ctx = t.without(ctx)
 	if err != nil {
@@ -111,7 +115,7 @@ func (t *Tx) reportRollback(ctx context.Context, status protocol.GlobalStatus, e
 	t.manager.notify(t.hooksNow(), "after rollback", func(h Hook) func() { return bind(ctx, h.AfterRollback, t.info()) })
 }
 
-// complete notifies the hooks and the Guard of the end, once.
+// complete calls the AfterCompletion hooks and the Guard's exit function. Only the first call has an effect.
 func (t *Tx) complete(ctx context.Context, err error) {
 	if !t.completed.CompareAndSwap(false, true) {
 		return

@@ -6,8 +6,9 @@ import (
 	"github.com/qiao-tx/qiao/internal/errdoc"
 )
 
-// entries are the entries of the error reference that errors point to. Errors that forbid a retry come first. Then a
-// cause comes before its effect: a mismatch, for example, also matches ErrRolledBack.
+// entries maps sentinel errors to their entries in the manual's error reference. An error message ends with a "pointer"
+// to the first entry that matches, so the order matters. Errors that forbid a retry come first. After them, a cause
+// comes before its effect: a mismatch, for example, also matches ErrRolledBack.
 var entries = errdoc.Table{
 	{Sentinel: ErrCommitted, Entry: errdoc.Committed},
 	{Sentinel: ErrHeuristic, Entry: errdoc.Heuristic},
@@ -23,14 +24,16 @@ var entries = errdoc.Table{
 	{Sentinel: ErrRolledBack, Entry: errdoc.RolledBack},
 }
 
-// withPointer ends an error of this package with a pointer to the error reference. Do not pass it the error of Run's
-// function, which callers may compare with ==.
+// withPointer appends a pointer to the error reference to the message of an error from this package. Do not pass it the
+// error of Run's function, because callers may compare that error with ==.
 func withPointer(err error) error {
-	if _, ok := err.(*Outcome); ok { // it prints the pointer itself, so that type assertions work
+	if _, ok := err.(*Outcome); ok {
+		// Outcome.Error adds the pointer itself. Leave it unwrapped, so that type assertions work.
 		return err
 	}
 	return entries.Wrap(err)
 }
 
-// join is errors.Join for an error that the application gets. The result has one pointer, even if several parts have one.
+// join combines errors for the application, like errors.Join. The message has only one pointer to the error reference,
+// even if several of the errors have one.
 func join(errs ...error) error { return withPointer(errors.Join(errs...)) }

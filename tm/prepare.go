@@ -8,11 +8,17 @@ import (
 	"github.com/qiao-tx/qiao/internal/redact"
 )
 
-// prepare runs the BeforeCommit hooks and awaits the work under way. It returns why the transaction cannot commit, or
-// nil: nothing can prevent the commit request then.
+// prepare does everything that must happen before the commit request: it runs the BeforeCommit hooks, and waits for
+// running work. It returns the reason why the transaction must roll back instead, if there is one. After it returns
+// nil, nothing can prevent the commit request.
+//
+// The awaited work may add hooks, and those may start more work, so prepare loops until no new hooks appear.
 func (t *Tx) prepare(ctx context.Context) error {
-	t.awaitTasks(ctx, t.work.Wait) // first, so that their writes do not count as undeclared
-	// The other wait comes after the hooks, since a hook may be what ends the work, as by committing a local transaction.
+	// Wait for the functions of Go first. Otherwise their writes would be reported as work that the application left
+	// running.
+	t.awaitTasks(ctx, t.work.Wait)
+	// Note the running writes and calls now, but wait for them only after the hooks have run. A hook may be needed to
+	// finish that work, for example by committing a local transaction.
 	t.work.Watch()
 	hooks := t.hooksNow()
 	for {
@@ -29,8 +35,9 @@ func (t *Tx) prepare(ctx context.Context) error {
 	}
 }
 
-// finishPreparing returns the hooks that the awaited work has added after the first seen. Only if there are none is the
-// transaction prepared, under the same lock, so that AddHook accepts no hook that would be skipped.
+// finishPreparing returns the hooks that were added while prepare waited; seen is the number of hooks before the wait.
+// If there are none, it moves the transaction to the prepared state. Both happen under one lock, so that AddHook cannot
+// accept a hook that would never run.
 func (t *Tx) finishPreparing(seen int) (added []Hook) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -41,7 +48,9 @@ func (t *Tx) finishPreparing(seen int) (added []Hook) {
 	return added
 }
 
-// awaitTasks calls wait, for the functions of Go, until the time-out. Its error prevents the commit.
+// awaitTasks calls wait, which waits for the functions started with Go, and limits it to the transaction's timeout. An
+// error from wait marks the transaction rollback-only. awaitTasks does nothing if the transaction has ended or already
+// cannot commit.
 func (t *Tx) awaitTasks(ctx context.Context, wait func(context.Context) error) {
 	if t.whyNotCommit(ctx) != nil || t.hasEnded() {
 		return
@@ -56,7 +65,9 @@ func (t *Tx) awaitTasks(ctx context.Context, wait func(context.Context) error) {
 	}
 }
 
-// awaitWork waits for the writes, tries and unary calls that other goroutines have begun in the transaction.
+// awaitWork waits for the database writes, TCC tries and unary calls that other goroutines have begun in the
+// transaction, and then seals the scope, so that it refuses new writes. A failed write marks the transaction
+// rollback-only. The caller must therefore check whyNotCommit even if the result is nil.
 func (t *Tx) awaitWork(ctx context.Context) error {
 	t.awaitTasks(ctx, func(ctx context.Context) error {
 		_, err := t.work.End(ctx)
@@ -84,7 +95,8 @@ func (t *Tx) awaitWork(ctx context.Context) error {
 		return errors.Join(t.whyNotCommit(ctx), unfinished)
 	}
 	t.refuseHiddenError(ctx)
-	if failures.Call != nil && failures.Write == nil { // it may have been a read, or one of several attempts
+	if failures.Call != nil && failures.Write == nil {
+		// Only warn, because the call may have been a read, or one of several attempts.
 		t.manager.log.WarnContext(ctx, "a global transaction commits although a call that its function did not wait for has failed; "+
 			"wait for the call, or set tm.Config.RollbackOnFailedCall",
 			"name", t.name, "xid", t.xid, "business_key", t.key, "error", redact.Error(failures.Call))
@@ -92,7 +104,8 @@ func (t *Tx) awaitWork(ctx context.Context) error {
 	return nil
 }
 
-// unprepare lets the transaction continue after a commit request that certainly was not carried out.
+// unprepare reopens the transaction for work after a commit request that was certainly not carried out. If the Manager
+// has stopped tracking the transaction meanwhile, it becomes abandoned instead.
 func (t *Tx) unprepare() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -104,6 +117,8 @@ func (t *Tx) unprepare() {
 	t.work.Unseal()
 }
 
+// whyNotCommit returns the reason why the transaction must roll back, or nil. The reasons are a rollback-only mark, an
+// expired timeout, and the end of ctx.
 func (t *Tx) whyNotCommit(ctx context.Context) error {
 	if doom := t.rollbackOnly.Load(); doom != nil {
 		return fmt.Errorf("%s is rolled back: %w: %w%s", t.xid, ErrRollbackOnly, *doom, t.keySuffix())
@@ -112,7 +127,8 @@ func (t *Tx) whyNotCommit(ctx context.Context) error {
 		return fmt.Errorf("%s is rolled back: %w: it lasted more than %v", t.xid, ErrTimedOut, t.timeout)
 	}
 	if err := whyEnded(ctx); err != nil {
-		t.rollbackOnly.CompareAndSwap(nil, new(err)) // also for a Commit that is repeated with another context
+		// remember it, so that a Commit retried with another context also rolls back
+		t.rollbackOnly.CompareAndSwap(nil, new(err))
 		return fmt.Errorf("%s is rolled back: %w", t.xid, err)
 	}
 	return nil

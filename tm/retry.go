@@ -14,9 +14,10 @@ import (
 
 const (
 	defaultRetryDelay = 20 * time.Millisecond
-	// maxRetryGrowth caps the back-off, as a multiple of the first delay.
+	// maxRetryGrowth caps the backoff, as a multiple of the first delay.
 	maxRetryGrowth = 64
-	// conflictWait is how long a Run that does not retry waits for its rollback before it invites a retry.
+	// conflictWait is how long Run waits for the rollback to finish before it returns a lock conflict or a mismatch.
+	// The caller is likely to retry after these errors, and must not see the work that is being undone.
 	conflictWait = 3 * time.Second
 )
 
@@ -25,7 +26,8 @@ var (
 	errTaskRunning      = errors.New("it is not run again, because a function of tm.Go is still running; make that return when its context ends")
 )
 
-// launchWithRetries runs fn in one transaction after another, as opts allow, and returns the error of the last.
+// launchWithRetries runs fn in a new transaction, and retries it in further transactions as opts allow. It retries only
+// after the coordinator has confirmed the rollback, and returns the error of the last attempt.
 func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(ctx context.Context) error) error {
 	first := cmp.Or(max(opts.RetryDelay, 0), defaultRetryDelay)
 	from := origin{inside: blockedTransaction(ctx)}
@@ -37,7 +39,8 @@ func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(c
 		if s, _ := tx.current(); !s.rollsBack() {
 			return err
 		}
-		// If this is a handler whose caller is about to time out, the caller would repeat the call beside the next attempt.
+		// Do not retry in a handler whose caller is about to time out. The caller would repeat its call while the next
+		// attempt is still running.
 		again := n < opts.Retries && opts.retries(err) && !inflight.CallerTimeoutOf(ctx).Imminent()
 		var unfinished error
 		if again {
@@ -56,21 +59,23 @@ func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(c
 		from.earlier = tx.attempts()
 		delay := backoff.Delay(n, first, max(first, maxRetryGrowth*first))
 		select {
-		case <-time.After(delay/2 + rand.N(delay)): // with jitter, or those that conflicted would meet again
+		case <-time.After(delay/2 + rand.N(delay)): // add jitter, or the conflicting transactions would collide again
 		case <-ctx.Done():
 			return join(err, whyEnded(ctx))
 		}
 	}
 }
 
-// attempts returns what the next attempt has to know of this one, and of those before it.
+// attempts returns a summary of this attempt and the earlier ones. The next attempt uses it to detect a service that
+// replays a cached reply for work that was rolled back.
 func (t *Tx) attempts() inflight.Attempts {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.work.Attempts(t.orphaned)
 }
 
-// awaitAttempt returns nil once nothing is left of the transaction that the next attempt could overlap.
+// awaitAttempt waits until the rollback has finished and all functions started with Go have returned, so that the next
+// attempt cannot overlap this one. It returns an error if that takes longer than the transaction's timeout.
 func (t *Tx) awaitAttempt(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, t.timeout)
 	defer cancel()
@@ -83,8 +88,9 @@ func (t *Tx) awaitAttempt(ctx context.Context) error {
 	return nil
 }
 
-// awaitRollback returns nil once every branch is rolled back. Until then another attempt could read what this one has
-// left, and conclude that the work is done.
+// awaitRollback waits up to limit for every branch to roll back, and returns nil if all have. Before then, another
+// attempt could read this attempt's changes, and wrongly conclude that the work is done. With
+// Config.IgnoreUnfinishedRollback it does not wait.
 func (t *Tx) awaitRollback(ctx context.Context, limit time.Duration) error {
 	if _, status := t.current(); !rollbackInProgress(status) || t.manager.cfg.IgnoreUnfinishedRollback {
 		return nil
@@ -92,25 +98,27 @@ func (t *Tx) awaitRollback(ctx context.Context, limit time.Duration) error {
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	status, err := t.manager.Wait(limited, t.xid)
-	if err != nil { // not wrapped, since ErrUnavailable invites a retry
+	if err != nil { // Do not wrap err: if the result matched ErrUnavailable, the caller would retry.
 		return errors.Join(fmt.Errorf("%s: %w (%v)", t.xid, errStillRollingBack, err), whyEnded(ctx))
 	}
 	return rollbackOutcome(t.xid, status, false)
 }
 
-// retries reports whether a transaction that was rolled back with err is run again.
+// retries reports whether Run should retry a transaction that was rolled back with err.
 func (o Options) retries(err error) bool {
 	switch {
 	case mayHaveCommitted(err), errors.Is(err, errStillRollingBack), errors.Is(err, errTaskRunning),
-		errors.As(err, new(nonRetryableError)): // as of a RequiresNew inside it
+		errors.As(err, new(nonRetryableError)): // for example from an inner Run with RequiresNew
 		return false
 	case len(o.RetryFor) == 0:
-		// A stored reply does not invite the caller's own retry, which would know nothing of the earlier attempts.
+		// Only Run itself retries after ErrStoredReply, so that error is not part of invitesRetry. A retry by the
+		// caller would know nothing of the earlier attempts.
 		return invitesRetry(err) || errors.Is(err, inflight.ErrStoredReply)
 	}
 	return matchesAny(o.RetryFor, err)
 }
 
+// invitesRetry reports whether err is an error after which the caller is expected to run the transaction again.
 func invitesRetry(err error) bool {
 	return errors.Is(err, ErrLockConflict) || errors.Is(err, ErrMismatch)
 }

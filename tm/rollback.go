@@ -11,19 +11,19 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// rollbackWait bounds how long a rollback request may outlive the caller's context. After that, the coordinator's
-// time-out rolls back.
+// rollbackWait limits how long a rollback request may continue after the caller's context has ended. If it has not
+// succeeded by then, the coordinator rolls back at the transaction's timeout.
 const rollbackWait = 10 * time.Second
 
-// Rollback rolls the transaction back. It does so even when ctx has ended, and takes at most 10 s after that. An
-// error is an *Outcome or one of Coordinator's; a coordinator that did not receive the request rolls back when the
-// time-out passes. Rollback is safe to retry.
+// Rollback rolls the transaction back. It works even if ctx has ended, and then takes at most 10 s more. Any error is
+// an *Outcome or comes from the Coordinator. If the coordinator did not receive the request, it rolls back when the
+// timeout passes. Rollback is safe to retry.
 //
-// It is also safe to defer: after a Commit that has succeeded, it does nothing and returns ErrCommitted. After one
-// whose outcome is unknown it may come too late: the error then wraps ErrHeuristic, or ErrOutcomeUnknown if the
+// It is also safe to defer. After a successful Commit, it does nothing and returns ErrCommitted. After a Commit with an
+// unknown outcome, Rollback may come too late. The error then wraps ErrHeuristic, or ErrOutcomeUnknown if the
 // coordinator has forgotten the transaction.
 //
-// To record why with the coordinator, call SetRollbackOnly first.
+// To have the coordinator record the reason for the rollback, call SetRollbackOnly first.
 func (t *Tx) Rollback(ctx context.Context) error {
 	if s, status := t.current(); s == committed {
 		return &Outcome{XID: t.xid, Asked: "rollback", Status: status, kinds: []error{ErrCommitted, ErrHeuristic}}
@@ -35,13 +35,13 @@ func (t *Tx) Rollback(ctx context.Context) error {
 	done := t.work.Decide(ctx)
 	defer done()
 	_, err := t.rollback(ctx, cause, false)
-	t.complete(ctx, err) // first, as in Commit
+	t.complete(ctx, err) // before stopTasks, for the same reason as in Commit
 	t.stopTasks(ctx)
 	return err
 }
 
-// rollback is Rollback without the completion hooks. slow says that cause is something that did not answer in time.
-// conflict is the lock that a participant did not get, if the coordinator tells of one.
+// rollback does the work of Rollback, except for the completion hooks. slow is true if cause is a timeout (see
+// TookTooLong). The result conflict is a participant's lock conflict, if the coordinator reports one.
 func (t *Tx) rollback(ctx context.Context, cause error, slow bool) (conflict, err error) {
 	t.work.Fail(ErrRolledBack)
 	t.beforeRollback(ctx)
@@ -57,7 +57,8 @@ func (t *Tx) rollback(ctx context.Context, cause error, slow bool) (conflict, er
 	return conflict, err
 }
 
-// withCause returns the context for a rollback request. cause may be nil.
+// withCause returns a context that makes a rollback request carry the text of cause, for the coordinator to record.
+// cause may be nil.
 func (m *Manager) withCause(ctx context.Context, cause error) context.Context {
 	var text string
 	switch {
@@ -65,34 +66,38 @@ func (m *Manager) withCause(ctx context.Context, cause error) context.Context {
 	case m.cfg.RollbackCause != nil:
 		m.callHook("rollback cause", func() { text = m.cfg.RollbackCause(cause) })
 	default:
-		text = fmt.Sprint(cause) // survives an Error method that panics, as that of a nil pointer may
+		text = fmt.Sprint(cause) // Sprint recovers if the Error method panics, as it may on a nil pointer
 	}
 	return txlabel.Cause.With(ctx, errdoc.Strip(text))
 }
 
+// slowKey is the context key that TookTooLong reads.
 type slowKey struct{}
 
-// TookTooLong reports, in Coordinator.Rollback, whether the cause is slowness: the transaction timed out, its caller
-// stopped waiting, or a call in it did. The coordinator shows such rollbacks to its operator.
+// TookTooLong reports whether a rollback was caused by slowness: the transaction timed out, its caller stopped waiting,
+// or one of its calls timed out. Implementations of Coordinator.Rollback call it with their context. The coordinator
+// shows such rollbacks to its operator.
 func TookTooLong(ctx context.Context) bool { return ctx.Value(slowKey{}) != nil }
 
-// minSlowCancel is the age from which a cancelled transaction counts as too slow for its caller. Earlier
-// cancellations have other reasons.
+// minSlowCancel is the minimum age at which a cancelled transaction counts as too slow for its caller. An earlier
+// cancellation is assumed to have another reason.
 const minSlowCancel = time.Second
 
-// gaveUp reports whether the caller of a transaction did not wait for its end.
+// gaveUp reports whether the caller stopped waiting for a transaction that began at started: ctx has passed its
+// deadline, or is cancelled and the transaction is at least minSlowCancel old.
 func gaveUp(ctx context.Context, started time.Time) bool {
 	return errors.Is(ctx.Err(), context.DeadlineExceeded) || ctx.Err() != nil && time.Since(started) >= minSlowCancel
 }
 
-// isSlow reports whether an error says that something did not answer in time. Whoever waits for a row lock is counted
-// elsewhere.
+// isSlow reports whether err is a timeout. A timeout while waiting for a row lock is excluded, because lock conflicts
+// are counted separately.
 func isSlow(err error) bool {
 	var late interface{ Timeout() bool }
 	return (errors.Is(err, context.DeadlineExceeded) || errors.As(err, &late) && late.Timeout()) && !errors.Is(err, ErrLockConflict)
 }
 
-// rollback rolls x back; asked is state.commitSent.
+// rollback sends the rollback request for transaction x, allowing it rollbackWait after ctx has ended. asked is true if
+// a commit request may have been carried out (see state.commitSent).
 func rollback(ctx context.Context, c Coordinator, x string, asked bool) (status protocol.GlobalStatus, conflict, err error) {
 	ctx, cancel := withGracePeriod(ctx)
 	defer cancel()
@@ -109,7 +114,7 @@ func rollback(ctx context.Context, c Coordinator, x string, asked bool) (status 
 
 // withGracePeriod returns a context that ends rollbackWait after ctx, or rollbackWait from now if ctx has ended.
 func withGracePeriod(ctx context.Context) (context.Context, context.CancelFunc) {
-	if ctx.Err() != nil { // the coordinator's client divides a time that it knows
+	if ctx.Err() != nil { // use an explicit deadline, which the client needs to divide up the remaining time
 		return context.WithTimeout(context.WithoutCancel(ctx), rollbackWait)
 	}
 	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))

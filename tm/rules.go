@@ -5,12 +5,12 @@ import "errors"
 // ErrorRule reports whether an error matches. See Options.RollbackFor.
 type ErrorRule func(err error) bool
 
-// Is returns a rule that matches as errors.Is does with target.
+// Is returns a rule that matches an error if errors.Is(err, target) is true.
 func Is(target error) ErrorRule {
 	return func(err error) bool { return errors.Is(err, target) }
 }
 
-// As returns a rule that matches the errors in which errors.As finds an E.
+// As returns a rule that matches an error if errors.As finds an E in it.
 func As[E error]() ErrorRule {
 	return func(err error) bool {
 		var found E
@@ -18,7 +18,7 @@ func As[E error]() ErrorRule {
 	}
 }
 
-// rollsBack reports whether fn's error rolls back.
+// rollsBack reports whether err, returned by Run's function, causes a rollback under RollbackFor and NoRollbackFor.
 func (o Options) rollsBack(err error) bool {
 	return matchesAny(o.RollbackFor, err) || len(o.RollbackFor) == 0 && !matchesAny(o.NoRollbackFor, err)
 }

@@ -15,21 +15,21 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// Propagation says what Run does when ctx already carries a global transaction.
+// Propagation selects how Run behaves, depending on whether ctx already carries a global transaction.
 type Propagation uint8
 
-// The kinds of propagation. A Run that joins a transaction never decides it;
-// that is left to the Run that began it, here or in another process.
+// The kinds of propagation. A Run that joins a transaction never commits it. The decision is left to the Run that began
+// the transaction, in this process or another.
 const (
-	// Required joins the transaction, or begins one. When a joined function
-	// fails, its error goes to its caller, who may go on; what the enclosing
-	// function returns decides. This is Seata's meaning.
+	// Required joins the current transaction, or begins one if there is none. If a joined function fails, its error is
+	// only returned to its caller, which may continue. The result of the enclosing function decides the outcome, as in
+	// Seata.
 	Required Propagation = iota
-	// RequiresNew begins a transaction of its own, which is decided when its
-	// function ends, whatever becomes of the enclosing one.
+	// RequiresNew begins a new transaction even inside another one. The new transaction is decided when its function
+	// returns, independently of the enclosing transaction.
 	RequiresNew
-	// NotSupported works outside of any transaction: one that ctx carries is
-	// suspended while the function runs.
+	// NotSupported runs the function outside of any transaction. A transaction that ctx carries is suspended while the
+	// function runs.
 	NotSupported
 	// Supports joins the transaction, or works without one.
 	Supports
@@ -39,11 +39,12 @@ const (
 	// Mandatory joins the transaction, and refuses to run without one
 	// (ErrPropagation).
 	Mandatory
-	// Nested joins like Required, but as a part that must succeed: when its
-	// function panics, or fails with an error that rolls back, the enclosing
-	// transaction can only be rolled back, even if the caller drops the error. (A part cannot be undone
-	// alone: Seata has no savepoints.) In a process that did not begin the transaction, that takes a
-	// request to roll back. If that fails or is refused, only the returned error prevents the commit.
+	// Nested joins the current transaction like Required, but its function must succeed. If the function panics, or
+	// returns an error that causes a rollback, the enclosing transaction can only roll back, even if the caller ignores
+	// the error. (The nested work cannot be undone alone, because Seata has no savepoints.)
+	//
+	// In a process that did not begin the transaction, Run enforces this by sending a rollback request. If that request
+	// fails or is refused, only the returned error can prevent the commit.
 	Nested
 )
 
@@ -56,28 +57,23 @@ func (p Propagation) String() string {
 	return propagationNames[p]
 }
 
-// Run calls fn as a global transaction: it begins one, commits it when fn
-// returns nil, and rolls it back when fn returns an error or panics. The panic
-// then continues, with its stack. If ctx carries a transaction already,
-// opts.Propagation decides; opts.RollbackFor and NoRollbackFor let some errors
-// commit.
+// Run calls fn as a global transaction. It begins a transaction, commits it if fn returns nil, and rolls it back if fn
+// returns an error or panics. A panic then continues with its original stack. If ctx already carries a transaction,
+// opts.Propagation applies. opts.RollbackFor and NoRollbackFor can let some errors commit.
 //
-// The context given to fn carries the XID; work done with another context is
-// outside of the transaction. It ends when the time-out passes. If ctx ends
-// before the commit request has left, Run rolls back. If it is cancelled later, Run
-// takes up to 10 s more to complete that request.
+// The context given to fn carries the XID, and ends when the timeout passes. Work done with another context is outside
+// of the transaction. If ctx ends before the commit request is sent, Run rolls back. If ctx is cancelled later, Run
+// takes up to 10 s more to complete the request.
 //
-// Before it commits, Run waits for the writes, tries and unary calls that other
-// goroutines have begun in the transaction, but not for reads or streams. If such a
-// write or try fails, Run rolls back and returns its error with ErrRollbackOnly.
-// It cannot know of work that has not begun, so wait for your goroutines in fn,
-// or start them with [Go].
+// Before it commits, Run waits for the database writes, TCC tries and unary calls that other goroutines have begun in
+// the transaction, but not for reads or streams. If such a write or try fails, Run rolls back and returns its error
+// with ErrRollbackOnly. Run cannot know of work that has not begun, so wait for your goroutines in fn, or start them
+// with [Go].
 //
-// Run returns nil only when the coordinator has decided to commit. When fn
-// fails, Run returns fn's error, joined with that of the rollback if it failed
-// too; a failed rollback is repeated by the coordinator. It is joined with
-// ErrLockConflict if that is what a participant met, in whichever service. Other errors are
-// ErrPropagation and those of Manager.Begin and Tx.Commit.
+// Run returns nil only when the coordinator has decided to commit. If fn fails, Run returns fn's error. If the rollback
+// also fails, its error is joined to fn's, and the coordinator retries the rollback. If a participant in any service
+// ran into a lock conflict, the error also matches ErrLockConflict. The other possible errors are ErrPropagation and
+// the errors of Manager.Begin and Tx.Commit.
 func (m *Manager) Run(ctx context.Context, opts Options, fn func(ctx context.Context) error) error {
 	inside := xid.FromContext(ctx)
 	outside := func() error {
@@ -114,11 +110,12 @@ func (m *Manager) Run(ctx context.Context, opts Options, fn func(ctx context.Con
 	return m.launchWithRetries(ctx, opts, fn)
 }
 
-// afterDeadline is how long after the deadline of Run's context the coordinator rolls back by itself. Run has done so by then, unless
-// its process has died, and the rows of the transaction would be locked for the whole time-out.
+// afterDeadline caps a transaction's timeout at this long after the deadline of Run's context. Normally Run has rolled
+// back by then. If its process has died, the cap keeps the rows from staying locked for the whole configured timeout.
 const afterDeadline = 5 * time.Second
 
-// launch runs fn in a new transaction, which it returns unless the begin failed.
+// launch makes one attempt of Run: it begins a transaction, calls fn, and commits or rolls back. It returns the
+// transaction, or nil if the begin failed.
 func (m *Manager) launch(ctx context.Context, opts Options, from origin, fn func(ctx context.Context) error) (_ *Tx, err error) {
 	ctx, span := tracing.Start(ctx, "global transaction "+opts.Name, "")
 	defer func() { tracing.End(span, err) }()
@@ -134,7 +131,7 @@ func (m *Manager) launch(ctx context.Context, opts Options, from origin, fn func
 	tracing.SetBusinessKey(span, opts.BusinessKey)
 	decided := false
 	defer func() {
-		if !decided { // by a panic of the function or of a rule, or by runtime.Goexit, which goes on after this
+		if !decided { // fn or an ErrorRule panicked or called runtime.Goexit; the unwinding continues after this function
 			err = errors.New("the function panicked")
 			_, _ = tx.rollback(ctx, err, false)
 		}
@@ -159,8 +156,9 @@ func (m *Manager) launch(ctx context.Context, opts Options, from origin, fn func
 	return tx, err
 }
 
-// usageTracker records whether anything reads the transaction from the context, as databases, actions and calls do. A
-// function that passes another context on by mistake changes data outside of the transaction, and sees no error.
+// usageTracker is a context that records whether anything has read the transaction's XID from it, as databases, TCC
+// actions and RPC clients do. It lets Run warn about a function that passes on the wrong context by mistake. Such a
+// function changes data outside of the transaction, and gets no error.
 type usageTracker struct {
 	context.Context
 	used atomic.Bool
@@ -174,7 +172,7 @@ func (w *usageTracker) Value(key any) any {
 	return w.Context.Value(key)
 }
 
-// finish decides as fn's error says, and returns what Run does.
+// finish commits or rolls back, depending on err, the result of Run's function. It returns the error for Run to return.
 func (t *Tx) finish(ctx context.Context, opts Options, err error) error {
 	if err == nil {
 		undone := withPointer(t.commit(ctx, t.requestLastCommit))
@@ -186,7 +184,7 @@ func (t *Tx) finish(ctx context.Context, opts Options, err error) error {
 	if t.expired() {
 		err = join(err, fmt.Errorf("%s is rolled back: %w", t.XID(), ErrTimedOut))
 	} else if !opts.rollsBack(err) {
-		spared := matchesAny(opts.NoRollbackFor, err) // so the program knows that it commits
+		spared := matchesAny(opts.NoRollbackFor, err) // if the error is explicitly listed, the program knows that it commits
 		undone := t.commit(ctx, t.requestLastCommit)
 		if mayHaveCommitted(undone) {
 			undone = nonRetryable(undone)
@@ -208,7 +206,8 @@ func (t *Tx) finish(ctx context.Context, opts Options, err error) error {
 	switch {
 	case errors.As(undone, new(*Outcome)):
 		err = nonRetryable(err)
-	case conflict != nil && !errors.Is(err, ErrLockConflict): // another service met it, whose answer does not tell
+	case conflict != nil && !errors.Is(err, ErrLockConflict):
+		// The conflict occurred in another service, whose reply did not mention it.
 		err = join(err, conflict)
 	}
 	if undone != nil {
@@ -222,11 +221,11 @@ func mayHaveCommitted(err error) bool {
 	return err == nil || errors.Is(err, ErrOutcomeUnknown) || errors.Is(err, ErrHeuristic)
 }
 
-// retryableErrors are those after which callers run a transaction again.
+// retryableErrors lists the errors after which callers typically run a transaction again.
 var retryableErrors = []error{ErrUnavailable, ErrLockConflict, ErrDeadlock, ErrMismatch}
 
-// nonRetryable wraps the error of a Run whose changes may persist, so that callers do not retry and do its work
-// twice. (Tx.Commit, which is safe to retry, returns the error itself.)
+// nonRetryable wraps err so that it matches none of the retryableErrors. Run uses it when changes may have persisted,
+// so that callers do not retry and do the work twice. Tx.Commit does not use it, because Tx.Commit is safe to retry.
 func nonRetryable(err error) error {
 	if slices.ContainsFunc(retryableErrors, func(e error) bool { return errors.Is(err, e) }) {
 		return nonRetryableError{err}
@@ -234,7 +233,7 @@ func nonRetryable(err error) error {
 	return err
 }
 
-// nonRetryableError matches what its error matches, except retryableErrors.
+// nonRetryableError wraps an error and hides the retryableErrors in it from errors.Is. All other targets still match.
 type nonRetryableError struct{ error }
 
 func (f nonRetryableError) Is(target error) bool {
@@ -242,8 +241,8 @@ func (f nonRetryableError) Is(target error) bool {
 }
 func (f nonRetryableError) As(target any) bool { return errors.As(f.error, target) }
 
-// nest runs fn inside the transaction of ctx and prevents its commit if fn panics, or returns an error that rolls
-// back.
+// nest implements Nested propagation. It runs fn in the transaction of ctx, and prevents the commit if fn panics or
+// returns an error that causes a rollback.
 func (m *Manager) nest(ctx context.Context, opts Options, fn func(ctx context.Context) error) (err error) {
 	returned := false
 	defer func() {
@@ -265,8 +264,9 @@ func (m *Manager) nest(ctx context.Context, opts Options, fn func(ctx context.Co
 	return err
 }
 
-// preventCommit marks the transaction of ctx rollback-only where it was begun. A mark cannot travel to another
-// process, so such a transaction is rolled back at once.
+// preventCommit makes sure that the transaction of ctx cannot commit. If this process began the transaction, it marks
+// it rollback-only. That mark cannot be sent to another process, so a transaction that began elsewhere is rolled back
+// immediately.
 func (m *Manager) preventCommit(ctx context.Context, cause error) error {
 	if SetRollbackOnly(ctx, cause) {
 		return nil

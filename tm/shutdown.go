@@ -11,18 +11,18 @@ import (
 )
 
 const (
-	// idleTxWait is how long Shutdown waits for a Tx from Begin. Nothing shows whether its owner is still at work, and
-	// an abandoned one must not delay the program's end until it times out.
+	// idleTxWait is how long Shutdown waits for a Tx from Begin. There is no way to know whether its owner is still
+	// using it, and an abandoned Tx must not delay the program's exit until it times out.
 	idleTxWait = 2 * time.Second
-	// abortWait bounds the rollbacks of Shutdown, which may start after its context has ended.
+	// abortWait is the timeout of the rollbacks that Shutdown sends, which may start after its context has ended.
 	abortWait = time.Second
 )
 
-// Shutdown refuses new transactions with cause, and waits for the open ones. It rolls back those that are still open
-// when ctx ends, which takes at most another second, and returns an error if a Run was among them. A Tx from Begin gets
-// two seconds to request its commit.
+// Shutdown makes new transactions fail with cause, and waits for the open transactions to end. When ctx ends, it rolls
+// back those that are still open, which takes at most one more second. It returns an error if that interrupted a Run. A
+// Tx from Begin gets only two seconds to request its commit.
 //
-// client.Client.Close calls Shutdown; only a program that has made a Manager itself needs to.
+// client.Client.Close calls Shutdown. A program only needs to call it for a Manager that it created itself.
 func (m *Manager) Shutdown(ctx context.Context, cause error) error {
 	if cause == nil {
 		cause = ErrUnavailable
@@ -31,7 +31,8 @@ func (m *Manager) Shutdown(ctx context.Context, cause error) error {
 	idle, cancel := context.WithTimeout(ctx, idleTxWait)
 	defer cancel()
 	var interrupted atomic.Bool
-	for open := m.open.list(); len(open) > 0; open = m.open.list() { // a Run may begin others inside it
+	for open := m.open.list(); len(open) > 0; open = m.open.list() {
+		// repeat, because an open Run may begin inner transactions
 		var waits sync.WaitGroup
 		for _, t := range open {
 			waits.Go(func() {
@@ -48,7 +49,9 @@ func (m *Manager) Shutdown(ctx context.Context, cause error) error {
 	return nil
 }
 
-// shutdown awaits the transaction or rolls it back. It returns false if ctx ended while the transaction was running.
+// shutdown waits for the transaction to end, and rolls it back if it does not. The wait lasts until ctx ends if a Run
+// or Commit is in progress, and otherwise until idle ends. It returns false if ctx ended while the transaction was
+// running.
 func (t *Tx) shutdown(ctx, idle context.Context, cause error) bool {
 	defer t.end()
 	if t.awaitEnd(idle) {
@@ -70,7 +73,7 @@ func (t *Tx) shutdown(ctx, idle context.Context, cause error) bool {
 	return !running
 }
 
-// awaitEnd reports whether the transaction ends or times out before ctx does.
+// awaitEnd waits until the transaction ends or times out, and then returns true. It returns false if ctx ends first.
 func (t *Tx) awaitEnd(ctx context.Context) bool {
 	select {
 	case <-t.ended:
@@ -81,7 +84,8 @@ func (t *Tx) awaitEnd(ctx context.Context) bool {
 	return true
 }
 
-// refusal returns why no transaction may begin with ctx, or nil. One that Shutdown waits for may still need others.
+// refusal returns the error for a begin after Shutdown was called, or nil if the begin may proceed. A begin inside a
+// transaction that Shutdown is waiting for is allowed, because the outer transaction may need it to finish.
 func (m *Manager) refusal(ctx context.Context) error {
 	cause := m.shutdown.Load()
 	if cause == nil {
@@ -93,7 +97,7 @@ func (m *Manager) refusal(ctx context.Context) error {
 	return &Unavailable{Op: "begin", SafeToRetry: true, Cause: *cause}
 }
 
-// end notes that the transaction's owner has decided it, or given it up.
+// end records that the transaction's owner has decided it or given it up, and stops tracking it.
 func (t *Tx) end() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -101,14 +105,16 @@ func (t *Tx) end() {
 	t.untrack()
 }
 
-// expire untracks a Tx whose time-out has passed. Its state stays, since its owner may yet come to end it.
+// expire stops tracking a Tx whose timeout has passed. It leaves the state unchanged, because the owner may still call
+// Commit or Rollback.
 func (t *Tx) expire() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.untrack()
 }
 
-// untrack releases what the Manager keeps for an open transaction. The caller holds t.mu.
+// untrack removes the transaction from the Manager's open set, releases its timer and scope, and closes t.ended. It is
+// idempotent. The caller must hold t.mu.
 func (t *Tx) untrack() {
 	if t.hasEnded() {
 		return
@@ -121,6 +127,7 @@ func (t *Tx) untrack() {
 	close(t.ended)
 }
 
+// hasEnded reports whether untrack has run. It does not imply that the coordinator has decided the transaction.
 func (t *Tx) hasEnded() bool {
 	select {
 	case <-t.ended:
@@ -130,7 +137,7 @@ func (t *Tx) hasEnded() bool {
 	}
 }
 
-// txSet has the open transactions of a Manager.
+// txSet holds the open transactions of a Manager, so that Shutdown can wait for them.
 type txSet struct {
 	mu  sync.Mutex
 	txs map[*Tx]struct{}

@@ -2,15 +2,18 @@ package tm
 
 import "github.com/qiao-tx/qiao/protocol"
 
-// state is what this process knows of a transaction's outcome. DESIGN.md has a diagram.
+// state represents this process's knowledge of a transaction's outcome, which may lag behind the coordinator's. All
+// transitions are in state.next. DESIGN.md has a diagram.
 type state uint8
 
 const (
-	// active takes work, hooks and SetRollbackOnly. A commit that waits for work leaves the transaction active.
+	// active is the initial state, in which work, hooks and SetRollbackOnly are accepted. The transaction stays active
+	// while a commit waits for running work.
 	active state = iota
 	// prepared means that nothing can prevent the commit request.
 	prepared
-	// abandoned means that the transaction has ended here without a confirmed rollback. The time-out rolls it back.
+	// abandoned means that this process has ended the transaction without a confirmed rollback. The coordinator rolls
+	// it back at its timeout.
 	abandoned
 	// rolledBack means that the coordinator has decided to roll back, and has carried out no commit request.
 	rolledBack
@@ -18,37 +21,37 @@ const (
 	inDoubt
 	// committed means that the last commit request has succeeded.
 	committed
-	// overruled means that the coordinator has decided to roll back, although it may have had a commit request.
+	// overruled means that the coordinator has decided to roll back, although it may have received a commit request.
 	overruled
 )
 
-// event is something that may change a transaction's state.
+// event is an input to the state machine of a transaction.
 type event uint8
 
 const (
-	// commitCalled: a commit begins, perhaps a repeated one.
+	// commitCalled means that a commit has started. It may be a retry.
 	commitCalled event = iota
-	// workAwaited: the commit has run its hooks, and no work is left.
+	// workAwaited means that the commit has run its hooks, and no work is still running.
 	workAwaited
-	// requestNotSent: the commit request certainly was not carried out, and the transaction goes on.
+	// requestNotSent means that the commit request was certainly not carried out, and the transaction can continue.
 	requestNotSent
-	// requestSent: the commit request may have been carried out, and has not succeeded.
+	// requestSent means that the commit request may have been carried out, but did not return success.
 	requestSent
-	// commitConfirmed: the coordinator has answered that the transaction commits.
+	// commitConfirmed means that the coordinator has replied that the transaction commits.
 	commitConfirmed
-	// rollbackConfirmed: the coordinator has answered that the transaction rolls back.
+	// rollbackConfirmed means that the coordinator has replied that the transaction rolls back.
 	rollbackConfirmed
-	// givenUp: the owner or Shutdown is done with the transaction.
+	// givenUp means that the owner or Shutdown is done with the transaction.
 	givenUp
 )
 
-// next returns the state after e. Commit, Rollback and Shutdown may be repeated and may race, so every event can meet
-// every state; one that says nothing new leaves the state as it is.
+// next returns the state that follows s after e. Commit, Rollback and Shutdown may be repeated and may race, so any
+// event can occur in any state. An event that adds no information leaves the state unchanged.
 func (s state) next(e event) state {
 	switch {
 	case e == commitConfirmed:
 		return committed
-	case e == commitCalled && s == committed: // a repeated Commit goes by its own answer
+	case e == commitCalled && s == committed: // the result of a repeated Commit depends only on the new response
 		return inDoubt
 	case e == workAwaited && s == active:
 		return prepared
@@ -68,14 +71,14 @@ func (s state) next(e event) state {
 	return s
 }
 
-// commitSent reports whether a commit request may have been carried out. A transaction that the coordinator does not
-// know may then have committed.
+// commitSent reports whether a commit request may have been carried out. If so, a transaction that the coordinator does
+// not know may have committed and been forgotten.
 func (s state) commitSent() bool { return s == inDoubt || s == committed || s == overruled }
 
 // rollsBack reports whether the coordinator has confirmed a rollback.
 func (s state) rollsBack() bool { return s == rolledBack || s == overruled }
 
-// apply changes the state as e demands, and returns the new one.
+// apply advances the state by e, and returns the new state.
 func (t *Tx) apply(e event) state {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -83,7 +86,8 @@ func (t *Tx) apply(e event) state {
 	return t.state
 }
 
-// confirm is apply for a decision of the coordinator, whose answer was status.
+// confirm advances the state by e, which is commitConfirmed or rollbackConfirmed. If the new state reflects that
+// decision, it also stores status, the coordinator's response.
 func (t *Tx) confirm(e event, status protocol.GlobalStatus) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -93,7 +97,8 @@ func (t *Tx) confirm(e event, status protocol.GlobalStatus) {
 	}
 }
 
-// current returns the state, and the answer that has confirmed it if it is a decision of the coordinator.
+// current returns the state. If the coordinator has confirmed a commit or rollback, it also returns the status from
+// that response.
 func (t *Tx) current() (state, protocol.GlobalStatus) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -12,31 +12,33 @@ type Suspended struct {
 	xid, branchType string
 	tx              *Tx
 	scope           *inflight.Scope
-	// settles is the transaction for which the work was done outside of any: see xid.Settling.
+	// settles is set if the context had no transaction, but was doing work on behalf of one, such as a TCC confirm. It
+	// holds the XID of that transaction. See xid.Settling.
 	settles string
 }
 
-// Suspend returns a context for work outside of the transaction that ctx
-// carries, and the transaction. Most programs need neither: the context from
-// before Run is outside of the transaction, and the one inside stays usable.
-// outside still ends when ctx does, with the transaction's time-out too.
+// Suspend returns a context for work outside of the transaction that ctx carries, and a handle with which to resume the
+// transaction. The returned context still ends when ctx ends, which includes the transaction's timeout.
+//
+// Most programs do not need Suspend. The context that was passed to Run is already outside of the transaction, and the
+// context inside it stays usable.
 func Suspend(ctx context.Context) (outside context.Context, s Suspended) {
 	if xid.FromContext(ctx) == "" {
-		// Mark the context as outside on purpose, so that a strict data source accepts its writes.
+		// Mark the context as deliberately outside of a transaction, so that a strict data source accepts its writes.
 		owner := xid.Owner(ctx)
 		return xid.Settling(ctx, owner), Suspended{settles: owner}
 	}
 	return xid.NewContext(ctx, ""), Suspended{xid: xid.FromContext(ctx), branchType: xid.BranchType(ctx), tx: launcher(ctx), scope: inflight.ScopeOf(ctx)}
 }
 
-// XID returns the transaction's identity; "" when there was none.
+// XID returns the ID of the suspended transaction, or "" if the context carried none.
 func (s Suspended) XID() string { return s.xid }
 
-// Resume returns a context for work inside the transaction again, on top of any
-// ctx: that of a later request, say. Where this process began the transaction,
-// the context ends with its time-out, as Tx.Bind's does. cancel releases its
-// timer and does not touch the transaction. Resuming nothing hides what ctx
-// carries.
+// Resume returns a context for more work inside the suspended transaction. It can be derived from any ctx, such as the
+// context of a later request. If this process began the transaction, the context ends at the transaction's timeout, as
+// with Tx.Bind. cancel releases the context's timer, and does not affect the transaction.
+//
+// If no transaction was suspended, the returned context carries none, even if ctx does.
 func (s Suspended) Resume(ctx context.Context) (inside context.Context, cancel context.CancelFunc) {
 	switch {
 	case s.xid == "":
@@ -46,7 +48,7 @@ func (s Suspended) Resume(ctx context.Context) (inside context.Context, cancel c
 	default:
 		inside, cancel = xid.NewContext(ctx, s.xid), func() {}
 	}
-	if inflight.ScopeOf(inside) == nil { // a later request in the same transaction has its own
+	if inflight.ScopeOf(inside) == nil { // a later request in the same transaction keeps its own scope
 		inside = s.scope.Bind(inside)
 	}
 	return xid.WithBranchType(inside, s.branchType), cancel

@@ -20,31 +20,32 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// DefaultTimeout is the time-out of a transaction that names none.
+// DefaultTimeout is the timeout of a transaction if neither Options nor Config sets one.
 const DefaultTimeout = 60 * time.Second
 
-// Coordinator is a transaction manager's interface to the transaction coordinator. client implements it over the
-// wire.
+// Coordinator is a transaction manager's interface to the transaction coordinator. Package client implements it over
+// the network.
 //
-// Each method waits for a coordinator as long as ctx allows and retries the request itself where that is safe. Errors
-// are or wrap *Unavailable, ErrRefused, ErrNotFound.
+// Each method waits for a coordinator as long as ctx allows, and retries the request itself where that is safe. Errors
+// are or wrap *Unavailable, ErrRefused or ErrNotFound.
 type Coordinator interface {
 	// Begin starts a transaction that the coordinator rolls back by itself
 	// after timeout, and returns its XID.
 	Begin(ctx context.Context, name string, timeout time.Duration) (string, error)
-	// Commit asks for commit and returns the status that this led to. StatusFinished says that the transaction is unknown and
-	// was not committed. If it may have been, by an earlier request, and forgotten since, the error wraps ErrNotFound.
+	// Commit requests a commit, and returns the resulting status. StatusFinished means that the coordinator does not
+	// know the transaction, and that it was not committed. If an earlier request may have committed it, and the
+	// coordinator has forgotten it since, Commit returns an error that wraps ErrNotFound instead.
 	Commit(ctx context.Context, xid string) (protocol.GlobalStatus, error)
-	// Rollback asks for rollback and returns the status that this led to.
+	// Rollback requests a rollback, and returns the resulting status.
 	Rollback(ctx context.Context, xid string) (protocol.GlobalStatus, error)
-	// Status returns the transaction's status; StatusFinished when it is unknown.
+	// Status returns the transaction's status, or StatusFinished if the coordinator does not know the transaction.
 	Status(ctx context.Context, xid string) (protocol.GlobalStatus, error)
 }
 
 // ConflictTeller is implemented by Coordinators that report the participants' lock conflicts.
 type ConflictTeller interface {
-	// RollbackTelling is Coordinator.Rollback. conflict wraps ErrLockConflict if the last row that a
-	// participant wanted was locked by another transaction.
+	// RollbackTelling rolls back like Coordinator.Rollback, and also returns a participant's lock conflict. conflict
+	// wraps ErrLockConflict if the last row that a participant requested was locked by another transaction.
 	RollbackTelling(ctx context.Context, xid string) (status protocol.GlobalStatus, conflict, err error)
 }
 
@@ -52,21 +53,21 @@ type ConflictTeller interface {
 type Manager struct {
 	coordinator Coordinator
 	cfg         Config
-	safeguards  preset.Safeguard // of the coordinator's client
+	safeguards  preset.Safeguard // the safe defaults that the coordinator's client has enabled
 	log         *slog.Logger
 	degrade     *degrade
-	timeout     atomic.Int64 // of transactions that name none, a time.Duration
-	unused      sync.Once    // the log tells of a transaction in which nothing took part
+	timeout     atomic.Int64 // default transaction timeout, as a time.Duration
+	unused      sync.Once    // warns of a transaction in which nothing took part
 	waited      sync.Once    // warns of a commit that had to wait for a goroutine
-	nestedRules sync.Once    // warns of a Nested part whose rules spared an error
+	nestedRules sync.Once    // warns of a Nested error that the rollback rules let commit
 	open        *txSet
 	shutdown    atomic.Pointer[error] // the cause that Shutdown was given
 }
 
-// New returns a Manager on c with the default Config. Most programs use client.Client.TM instead.
+// New returns a Manager that uses c and the default Config. Most programs use client.Client.TM instead.
 func New(c Coordinator) *Manager { return NewManager(c, Config{}) }
 
-// NewManager returns a Manager on c.
+// NewManager returns a Manager that uses c and cfg.
 func NewManager(c Coordinator, cfg Config) *Manager {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
@@ -91,77 +92,89 @@ type Options struct {
 	// Timeout is the time after which the coordinator rolls the transaction back
 	// by itself. Zero means Config.Timeout; it is rounded up to a millisecond.
 	Timeout time.Duration
-	// Propagation says what Run does inside another transaction.
+	// Propagation selects how Run behaves inside another transaction.
 	Propagation Propagation
-	// RollbackFor, when not empty, names the errors of Run's function that roll back: all others commit.
-	// NoRollbackFor names errors that commit. An error that both match rolls back, and so do panics and time-outs.
-	// Run returns the function's error in any case. (In Java, a transaction that has noRollbackFor alone commits on
-	// every exception; here the others roll back.)
+	// RollbackFor and NoRollbackFor select which errors of Run's function cause a rollback. By default all errors do.
+	// If RollbackFor is not empty, only the errors that match it roll back, and all others commit. Errors that match
+	// NoRollbackFor commit, unless they also match RollbackFor. Panics and timeouts always roll back. Run returns the
+	// function's error in every case.
+	//
+	// In Java, a transaction that sets only noRollbackFor commits on every exception. Here the errors that do not match
+	// roll back.
 	RollbackFor, NoRollbackFor []ErrorRule
-	// Hooks are called for this transaction, after those of the Manager.
+	// Hooks are called for this transaction, after the hooks in Config.Hooks.
 	Hooks []Hook
-	// Retries is how often Run may call its function again, each time in a new transaction with a new Timeout. It does
-	// so only after every branch is rolled back (but see Config.IgnoreUnfinishedRollback) and every function of Go has
-	// returned, for which it waits up to Timeout, and never in a transaction that it joined. Whatever the function does
-	// outside of the transaction is repeated.
+	// Retries is the maximum number of times that Run calls its function again, each time in a new transaction with a
+	// new Timeout. Anything that the function does outside of the transaction is repeated. A Run that joins a
+	// transaction never retries.
+	//
+	// Before a retry, Run waits up to Timeout until every branch is rolled back (but see
+	// Config.IgnoreUnfinishedRollback) and every function started with Go has returned. If they have not, it does not
+	// retry.
 	Retries int
 	// RetryFor names the errors that are retried. Empty means ErrLockConflict and ErrMismatch.
 	RetryFor []ErrorRule
 	// RetryDelay is the mean pause before the first retry; it doubles up to six times. Zero means 20 ms.
 	RetryDelay time.Duration
-	// BusinessKey says what the transaction is about, such as an order number. Operators see it and search by it. It
-	// is UTF-8 of at most 256 bytes and need not be unique. A Run that joins a transaction ignores it.
+	// BusinessKey is the application's name for the transaction, such as an order number. Operators can see it and
+	// search by it. It must be UTF-8 of at most 256 bytes, and need not be unique. A Run that joins a transaction
+	// ignores it.
 	BusinessKey string
 }
 
-// Tx is a global transaction that this process began and decides. Run needs no
-// Tx; it is for programs whose transactions do not fit into a function.
+// Tx is a global transaction that this process began, and must commit or roll back. [Manager.Begin] returns a Tx, for
+// transactions that do not fit into one function. Programs that use Run do not need this type.
 type Tx struct {
 	manager *Manager
 	name    string
+	// key is Options.BusinessKey.
 	key     string
 	xid     string
 	timeout time.Duration
-	// started lies before the coordinator's own start, so that a deadline seen
-	// here is never later than the coordinator's.
+	// started is taken before the begin request is sent, so that the local deadline is never later than the
+	// coordinator's.
 	started time.Time
-	exit    func(error) // the Guard's
-	// work is what this process has under way in the transaction.
+	exit    func(error) // returned by Guard.Enter, or a no-op
+	// work is the transaction's scope. It tracks the goroutines, writes and calls that this process runs in the
+	// transaction.
 	work *inflight.Scope
 	origin
 	// ended is closed by untrack.
 	ended chan struct{}
 	// rollbackOnly is the first reason not to commit.
 	rollbackOnly atomic.Pointer[error]
-	// commitReported is set once the commit has been reported for a mismatch or a hidden error. One report is enough.
+	// commitReported is set once a mismatch or a hidden error has been reported for the commit, so that there is only
+	// one report.
 	commitReported atomic.Bool
-	// running: a Run or a Commit is in progress, which will end the transaction.
+	// running is true while a Run or Commit is in progress. That call will end the transaction, so Shutdown waits
+	// longer for it.
 	running atomic.Bool
-	// notified: the hooks know the decision. completed: they and the Guard know of the end. Either may come first.
+	// notified is set once the AfterCommit or AfterRollback hooks are called. completed is set once the AfterCompletion
+	// hooks and the Guard's exit function are called. Either may happen first.
 	notified, completed atomic.Bool
 
+	// mu guards the fields below. It is never held during a request or a hook.
 	mu    sync.Mutex
 	state state
-	// status is the answer that has confirmed the commit or the rollback.
+	// status is from the coordinator's response that confirmed the commit or the rollback.
 	status protocol.GlobalStatus
 	hooks  []Hook
-	// orphaned is the name of the call for which the coordinator has refused the commit.
+	// orphaned is the name of the call whose unexpected branches made the coordinator refuse the commit, or "".
 	orphaned string
-	// expiry untracks a Tx that its owner abandons.
+	// expiry calls expire at the timeout, in case the owner abandons the Tx. Only Begin sets it.
 	expiry *time.Timer
 }
 
-// origin is what Run knows of the transactions that have led to a new one.
+// origin links a new transaction of Run to its earlier attempts and to its enclosing transaction.
 type origin struct {
-	// earlier are the attempts that Run has made before this one.
+	// earlier summarizes the attempts that Run has made before this one.
 	earlier inflight.Attempts
 	// inside is the XID of a transaction that is suspended until this one ends, or "".
 	inside string
 }
 
-// Begin starts a global transaction, whatever ctx carries. Whoever gets the Tx
-// must Commit or Rollback it. A failed Begin leaves nothing behind that a
-// time-out would not end, so it may be retried.
+// Begin starts a new global transaction, even if ctx already carries one. The caller must call Commit or Rollback on
+// the returned Tx. A failed Begin is safe to retry: at worst it leaves an empty transaction behind, which times out.
 func (m *Manager) Begin(ctx context.Context, opts Options) (*Tx, error) {
 	t, err := m.beginCapped(ctx, opts, math.MaxInt64, false, origin{})
 	if err != nil {
@@ -174,7 +187,9 @@ func (m *Manager) Begin(ctx context.Context, opts Options) (*Tx, error) {
 	return t, nil
 }
 
-// beginCapped is Begin with an upper limit on the time-out, for a transaction that nobody can commit later.
+// beginCapped validates opts and begins a transaction whose timeout is at most longest. Run sets that limit from its
+// context's deadline, after which it could not commit anyway. keepAlive makes the client send keep-alives for the
+// transaction (see Config.RollbackIfGone).
 func (m *Manager) beginCapped(ctx context.Context, opts Options, longest time.Duration, keepAlive bool, from origin) (*Tx, error) {
 	timeout := opts.Timeout
 	if timeout == 0 {
@@ -202,6 +217,8 @@ func (m *Manager) beginCapped(ctx context.Context, opts Options, longest time.Du
 	return t, nil
 }
 
+// begin consults the Guard, sends the begin request between the BeforeBegin and AfterBegin hooks, and adds t to the
+// open transactions.
 func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 	if err := m.refusal(ctx); err != nil {
 		return err
@@ -231,7 +248,7 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 	})
 	t.running.Store(true)
 	m.open.add(t)
-	err = m.refusal(ctx) // Shutdown may have begun meanwhile, and not have seen the transaction
+	err = m.refusal(ctx) // check again: a Shutdown that began meanwhile may have missed this transaction
 	if check.Checked && !check.Compared {
 		err = errCannotCheck
 	}
@@ -239,15 +256,16 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 		defer t.end()
 		grace, cancel := context.WithTimeout(ctx, abortWait)
 		defer cancel()
-		_, _ = m.coordinator.Rollback(m.withCause(grace, err), x) // it is empty, so nothing is lost if it times out instead
+		// the transaction is empty, so it is harmless if this fails and it times out
+		_, _ = m.coordinator.Rollback(m.withCause(grace, err), x)
 		return err
 	}
 	m.notify(t.hooks, "after begin", func(h Hook) func() { return bind(ctx, h.AfterBegin, t.info()) })
 	return nil
 }
 
-// Status returns the coordinator's status of transaction x. StatusFinished means that the coordinator does not know
-// it, or no longer.
+// Status returns the coordinator's status of transaction x. StatusFinished means that the coordinator never knew the
+// transaction, or has forgotten it.
 func (m *Manager) Status(ctx context.Context, x string) (protocol.GlobalStatus, error) {
 	status, err := m.coordinator.Status(ctx, x)
 	if err != nil {
@@ -256,23 +274,23 @@ func (m *Manager) Status(ctx context.Context, x string) (protocol.GlobalStatus, 
 	return status, nil
 }
 
-// XID returns the transaction's identity.
+// XID returns the ID of the global transaction.
 func (t *Tx) XID() string { return t.xid }
 
+// txKey is the context key for the *Tx.
 type txKey struct{}
 
-// Bind returns a context for work inside the transaction. It carries the XID
-// and ends with the transaction's time-out; its cause is then ErrTimedOut.
-// cancel releases its timer and does not touch the transaction.
+// Bind returns a context for work inside the transaction. The context carries the XID, and ends at the transaction's
+// timeout with the cause ErrTimedOut. cancel releases the context's timer, and does not affect the transaction.
 func (t *Tx) Bind(ctx context.Context) (bound context.Context, cancel context.CancelFunc) {
 	ctx, cancel = context.WithDeadlineCause(ctx, t.deadline(), ErrTimedOut)
-	return t.within(ctx), cancel // in this order, or package connwait would not see the calls of Done
+	return t.within(ctx), cancel // within must be the outer context, or package connwait would not see the calls of Done
 }
 
 func (t *Tx) deadline() time.Time { return t.started.Add(t.timeout) }
 
-// launcher returns the Tx that ctx was bound by, or nil when ctx carries no
-// transaction or one that began elsewhere.
+// launcher returns the Tx of the transaction that ctx carries. It returns nil if ctx carries no transaction, or if ctx
+// does not derive from that Tx, as when another process began the transaction.
 func launcher(ctx context.Context) *Tx {
 	t, _ := ctx.Value(txKey{}).(*Tx)
 	if t == nil || t.xid != xid.FromContext(ctx) {
@@ -281,9 +299,9 @@ func launcher(ctx context.Context) *Tx {
 	return t
 }
 
-// SetRollbackOnly prevents the commit of the transaction that ctx carries: its Commit rolls back and returns an error
-// that wraps ErrRollbackOnly and cause. It returns false, and has no effect, when this process did not begin that
-// transaction, when its commit has been requested, and when it has ended.
+// SetRollbackOnly prevents the commit of the transaction that ctx carries. Commit will roll back instead, and return an
+// error that wraps ErrRollbackOnly and cause. SetRollbackOnly returns false and has no effect if this process did not
+// begin the transaction, if the commit has already been requested, or if the transaction has ended.
 func SetRollbackOnly(ctx context.Context, cause error) bool {
 	t := launcher(ctx)
 	return t != nil && t.setRollbackOnly(cause)

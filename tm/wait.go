@@ -9,16 +9,18 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// firstPoll and maxPoll bound the back-off between the status queries of Wait.
+// firstPoll and maxPoll are the initial and the maximum delay between the status queries of Wait.
 const (
 	firstPoll = 20 * time.Millisecond
 	maxPoll   = 2 * time.Second
 )
 
-// Wait polls transaction x until its status is final, and returns that status: Committed, Rollbacked,
-// TimeoutRollbacked, a …Failed one that an operator has to look at, or Finished when the coordinator does not know
-// it, or no longer. It is for callers to whom a commit that is decided is not enough, and after ErrOutcomeUnknown.
-// When ctx ends first, the status is the last one received, with an error that wraps ctx's.
+// Wait polls transaction x until its status is final, and returns that status. Use it after ErrOutcomeUnknown, or when
+// all branches must have finished committing before you continue.
+//
+// The final status is Committed, Rollbacked, TimeoutRollbacked, one of the …Failed statuses that need an operator, or
+// Finished if the coordinator never knew the transaction or has forgotten it. If ctx ends first, Wait returns the last
+// status that it received, and an error that wraps the error of ctx.
 func (m *Manager) Wait(ctx context.Context, x string) (protocol.GlobalStatus, error) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -41,9 +43,9 @@ func (m *Manager) Wait(ctx context.Context, x string) (protocol.GlobalStatus, er
 	}
 }
 
-// Ended reports whether transaction x is over, so that data kept for its phase two may be deleted: it is committed or
-// rolled back on every branch, or the coordinator does not know it, or no longer. A transaction that waits for an
-// operator has not ended.
+// Ended reports whether transaction x is over, so that data kept for its phase two may be deleted. That is the case if
+// every branch has committed or rolled back, or if the coordinator does not know the transaction. A transaction that
+// waits for an operator has not ended.
 func (m *Manager) Ended(ctx context.Context, x string) (bool, error) {
 	switch status, err := m.Status(ctx, x); status {
 	case protocol.StatusCommitted, protocol.StatusRollbacked, protocol.StatusTimeoutRollbacked, protocol.StatusFinished:

@@ -11,19 +11,22 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// Watch tells the coordinator if a caller that takes no receipts gives up, so that the handler's work is an orphan.
-// ctx must be cancelled when the caller hangs up. deadline, unless it is zero, is when the caller times out; that of ctx
-// does not count, since it may be the server's own. The watch ends when the reply begins.
+// Watch notifies the coordinator if the caller gives up on the call. It is meant for callers that do not check
+// receipts, such as Java services. The handler's work then counts as an orphan: work that the transaction's initiator
+// does not know of. The watch ends when the reply begins.
+//
+// ctx must be cancelled when the caller disconnects. deadline is the time at which the caller times out, or zero if
+// that is unknown. The deadline of ctx is ignored, because the server may have set it.
 func (in *Incoming) Watch(ctx context.Context, deadline time.Time) {
 	if in == nil || in.nested || in.scope.Run() == "" {
 		return
 	}
-	// At once, and not when the handler returns: by then the caller may have tried again, and committed.
+	// Notify the coordinator immediately. By the time the handler returns, the caller may have retried and committed.
 	tell := sync.OnceValue(func() error { return in.tell(ctx, ext.Abandoned) })
 	hungUp := func() bool { return errors.Is(ctx.Err(), context.Canceled) }
 	stopWaiting := context.AfterFunc(ctx, func() {
 		if hungUp() {
-			_ = tell() // stop gets the error
+			_ = tell() // stopWatch returns the error.
 		}
 	})
 	stopTimer := func() bool { return false }
@@ -40,14 +43,16 @@ func (in *Incoming) Watch(ctx context.Context, deadline time.Time) {
 	})
 }
 
-// Unwatch ends Watch, because the reply begins. [Incoming.Provisional] does that too.
+// Unwatch stops the watch that Watch has started. Call it when the reply begins. [Incoming.Provisional] calls it too.
 func (in *Incoming) Unwatch() {
 	if in != nil && in.stopWatch != nil {
-		_ = in.stopWatch() // endWatch gets the error
+		_ = in.stopWatch() // endWatch handles the error.
 	}
 }
 
-// endWatch follows the handler. If the coordinator has not heard in time, only the handler knows whether that matters.
+// endWatch stops the watch after the handler has returned. If the caller gave up and notifying the coordinator failed,
+// the transaction may already have committed. That matters only if the handler has registered a branch, which only the
+// handler knows. In that case endWatch sends a second event, and reports a hazard if that fails too.
 func (in *Incoming) endWatch(ctx context.Context) {
 	if in.stopWatch == nil || in.stopWatch() == nil || !in.scope.HasBranches() {
 		return
@@ -58,6 +63,7 @@ func (in *Incoming) endWatch(ctx context.Context) {
 	}
 }
 
+// tell sends the coordinator an event about this run of the handler. It works even if ctx has been cancelled.
 func (in *Incoming) tell(ctx context.Context, kind ext.CallEventKind) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), revokeWait)
 	defer cancel()

@@ -57,15 +57,16 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// Qiao's own headers. They have no underscore, so they pass proxies that drop Seata's.
+// These are Qiao's own headers. Their names have no underscore, so they pass through proxies that drop Seata's headers.
 const (
-	// KeyCall repeats the transaction in a request, and asks for a receipt.
+	// KeyCall is the request header that asks for a receipt. It also repeats the XID.
 	KeyCall = "Qiao-Call"
 	// KeyReceipt holds the receipt, in the headers or trailers of a reply.
 	KeyReceipt = "Qiao-Receipt"
 )
 
-// legacyKey is read as well: dubbo-go's own filter and seata-go write it.
+// legacyKey is another key for the XID. It is accepted in requests, because dubbo-go's own filter and seata-go write
+// it.
 const legacyKey = "SEATA_XID"
 
 // Errors of Policy.Join. Retrying the same call never helps.
@@ -78,35 +79,41 @@ var (
 	ErrForeign = errors.New("a transaction of a foreign coordinator")
 )
 
-// Call is what a call carries.
+// Call holds the transaction information that is sent with a call.
 type Call struct {
-	// XID is the global transaction.
+	// XID identifies the global transaction.
 	XID string
 	// BranchType is the type of branch that the caller's work belongs to.
 	BranchType string
 }
 
-// From returns what a call made with ctx carries; ok is false outside a global
+// From returns the transaction information to send with a call that is made with ctx. ok is false outside of a global
 // transaction.
 func From(ctx context.Context) (c Call, ok bool) {
 	c = Call{XID: xid.FromContext(ctx), BranchType: xid.BranchType(ctx)}
 	return c, c.XID != ""
 }
 
-// settles comes before the XID in the branch type of a call that is in no transaction, but made by a confirm, a cancel or a
-// compensation. The callee may then change rows that the transaction has locked: its rollback would otherwise wait for
-// its own locks. Whoever does not know this ignores a branch type without an XID.
+// settles is a prefix in the branch type header, as in "SETTLES <XID>". It marks a call that is made by a confirm, a
+// cancel or a compensation. Such a call is not part of the transaction, but works on its behalf (see xid.Settling). The
+// called service may change rows that the transaction has locked, because the rollback would otherwise wait for its own
+// locks.
+//
+// Services that do not know the prefix are not affected, because they ignore a branch type that comes without an XID
+// header.
 const settles = settlesType + " "
 
-// settlesType is the branch type of such a call in KeyCall.
+// settlesType is the branch type in KeyCall for a call that is made by a confirm, a cancel or a compensation.
 const settlesType = "SETTLES"
 
-// Pairs are the keys and values that a call made with ctx carries, nil if it carries none.
+// Pairs returns the header keys and values that pass the transaction of ctx to another service, or nil if there is
+// nothing to pass. The pairs do not ask for a receipt. For calls that have a reply, use [Send].
 func Pairs(ctx context.Context) [][2]string {
 	inflight.ScopeOf(ctx).HandOn()
 	return pairsOf(ctx)
 }
 
+// pairsOf is like Pairs, but does not record in the scope that the transaction was passed on.
 func pairsOf(ctx context.Context) [][2]string {
 	if c, ok := From(ctx); ok {
 		return [][2]string{{xid.Key, c.XID}, {xid.KeyBranchType, c.BranchType}}
@@ -117,14 +124,18 @@ func pairsOf(ctx context.Context) [][2]string {
 	return nil
 }
 
-// Replace removes from the headers of an outgoing call what would compete with the [Pairs] of ctx, and returns the pairs
-// to add. An XID that a confirm, a cancel or a compensation has set by hand stays: the coordinator's request has no
-// headers that could have been forwarded by mistake.
+// Replace prepares the headers of an outgoing message. It deletes existing transaction headers, which would conflict
+// with the [Pairs] of ctx, and returns the pairs for the caller to add.
+//
+// There is one exception. If a confirm, a cancel or a compensation has set an XID header by hand, that header stays,
+// and Replace returns nil. The header must be intentional there, because a phase-two request from the coordinator has
+// no headers that could have been forwarded by mistake.
 func Replace(ctx context.Context, header map[string][]string) [][2]string {
 	inflight.ScopeOf(ctx).HandOn()
 	return replace(ctx, header)
 }
 
+// replace is like Replace, but does not record in the scope that the transaction was passed on.
 func replace(ctx context.Context, header map[string][]string) [][2]string {
 	pairs := pairsOf(ctx)
 	if pairs == nil {
@@ -141,7 +152,7 @@ func replace(ctx context.Context, header map[string][]string) [][2]string {
 	return pairs
 }
 
-// IsKey reports whether a value under key, in any letter case, belongs to what a call carries.
+// IsKey reports whether key, in any letter case, is one of the request headers that carry a transaction.
 func IsKey(key string) bool {
 	return isXIDKey(key) || strings.EqualFold(key, xid.KeyBranchType) || isCallKey(key)
 }
@@ -152,18 +163,20 @@ func isXIDKey(key string) bool {
 	return strings.EqualFold(key, xid.Key) || strings.EqualFold(key, legacyKey)
 }
 
-// Policy selects the received transactions that a service joins. The zero value joins those of every coordinator, and
-// refuses a call that cannot join. An XID is trusted: admit only callers who may take part in transactions.
+// Policy selects the received transactions that a service joins. The zero value joins the transactions of every
+// coordinator, and refuses a call that cannot join its transaction.
+//
+// A received XID is trusted, so admit only callers that are allowed to take part in transactions.
 type Policy struct {
-	// Coordinators are the addresses, host:port, as the coordinators advertise
-	// them, whose transactions may be joined. Those of others are foreign. Empty
-	// means any.
+	// Coordinators lists the coordinators whose transactions may be joined, each as the host:port that it advertises.
+	// The transactions of all other coordinators are foreign. An empty list allows any coordinator.
 	Coordinators []string
-	// IgnoreMalformed handles a call whose XID is malformed, ambiguous or foreign outside of any transaction.
-	// Otherwise it is refused, because the caller believes that its work is part of one.
+	// IgnoreMalformed runs the handler outside of any transaction if the call's XID is malformed, ambiguous or foreign.
+	// By default such a call is refused, because the caller believes that the work belongs to its transaction.
 	IgnoreMalformed bool
-	// JoinWithoutXID joins a call by [KeyCall] if a proxy has dropped TX_XID. Set it only if every gateway strips KeyCall
-	// from strangers' requests. Otherwise such a call is reported, and refused if its transaction is checked.
+	// JoinWithoutXID joins the transaction named in [KeyCall] if a proxy has dropped TX_XID. Set it only if every
+	// gateway removes KeyCall from untrusted requests. By default, a call that has lost TX_XID is reported as a hazard,
+	// and is refused if its transaction is checked (see tm.Config.Checked).
 	JoinWithoutXID bool
 }
 
@@ -173,24 +186,25 @@ type Received struct {
 	types     []string
 	calls     []receivedCall
 	sender    sender
-	malformed error // the first value that is no string, or too long
+	malformed error // the error for the first value that is too long or not a string
 }
 
-// Headers collects all headers of a call.
+// Headers collects the transaction information from all headers of an incoming call.
 func Headers(header map[string][]string) *Received {
 	r := new(Received)
 	for key, values := range header {
-		if IsKey(key) || isSenderKey(key) { // Add would have each call copy all others to the heap
+		if IsKey(key) || isSenderKey(key) { // Filter first, because passing a value to Add allocates.
 			r.Add(key, values)
 		}
 	}
 	return r
 }
 
-// Add notes a key, in any letter case, and its value; keys that say nothing
-// about the transaction are ignored. Dubbo's attachments may be of any type: a string or
-// several of them, []string or []any, are taken, anything else is malformed.
-// Values that a proxy joined with commas count as several.
+// Add records one header of the call. The key may be in any letter case, and keys that are unrelated to the transaction
+// are ignored.
+//
+// The value has type any because Dubbo's attachments may have any type. Add accepts a string, a []string, or a []any of
+// strings, and treats other types as malformed. Values that a proxy has joined with commas count as separate values.
 func (r *Received) Add(key string, value any) {
 	r.sender.add(key, value)
 	if !IsKey(key) {
@@ -217,7 +231,7 @@ func (r *Received) Add(key string, value any) {
 	}
 }
 
-// maxValue caps a value under one key, in bytes: some XIDs that a proxy joined.
+// maxValue limits the length of one header value, in bytes. It leaves room for several XIDs that a proxy has joined.
 const maxValue = 1024
 
 func (r *Received) add(key, value string) {
@@ -240,7 +254,8 @@ func (r *Received) add(key, value string) {
 	}
 }
 
-// callOf returns what KeyCall says of transaction x. A service that does not know the header may have forwarded another's.
+// callOf returns the value of KeyCall that belongs to transaction x. Values for other transactions are ignored, because
+// a service that does not know the header may have forwarded them.
 func (r *Received) callOf(x string) (_ receivedCall, found bool) {
 	for _, c := range r.calls {
 		if c.XID == x {
@@ -254,16 +269,17 @@ func (r *Received) reject(key string, value any) {
 	r.refuse(key, fmt.Sprintf("a value of type %T", value))
 }
 
+// refuse records the first malformed value, which makes Join fail. A malformed KeyCall is ignored.
 func (r *Received) refuse(key, what string) {
 	if r.malformed == nil && !isCallKey(key) {
 		r.malformed = fmt.Errorf("%s: %w: %s; send one string", strings.ToUpper(key), ErrMalformed, what)
 	}
 }
 
-// Join returns the context for a call's handler: in the transaction that was
-// received, or in none if none was. An error means that the call must be refused;
-// it wraps ErrMalformed, ErrAmbiguous, ErrForeign or ErrLostXID, and names key, value and
-// remedy.
+// Join returns the context for a call's handler. The context carries the received transaction, if there is one.
+//
+// If Join returns an error, the call must be refused. The error wraps ErrMalformed, ErrAmbiguous, ErrForeign or
+// ErrLostXID, and its text names the key, the value and a remedy.
 func (p Policy) Join(ctx context.Context, r *Received) (context.Context, error) {
 	if r.lostXID() {
 		return p.joinLost(ctx, r.ownCalls())
@@ -288,8 +304,8 @@ func (p Policy) Join(ctx context.Context, r *Received) (context.Context, error) 
 	return nil, err
 }
 
-// call returns the one transaction that was received, if any. The same XID twice,
-// as two interceptors or a gateway may send it, is one transaction.
+// call validates the received headers, and returns their transaction, or a zero Call if there is none. Duplicates of
+// the same XID are accepted, because two interceptors or a gateway may each send it.
 func (r *Received) call() (Call, error) {
 	if r.malformed != nil {
 		return Call{}, r.malformed
@@ -312,7 +328,7 @@ func (r *Received) call() (Call, error) {
 		}
 	}
 	c := Call{XID: x, BranchType: xid.TypeAT}
-	if len(r.types) > 0 { // Java's filters take notice of TCC only
+	if len(r.types) > 0 { // Java's filters only distinguish TCC from other types.
 		switch r.types[0] {
 		case xid.TypeTCC, xid.TypeSaga, xid.TypeSagaAnnotation:
 			c.BranchType = r.types[0]
@@ -321,8 +337,7 @@ func (r *Received) call() (Call, error) {
 	return c, nil
 }
 
-// check reports what is no XID, or none that every framework can carry on: headers
-// take printable ASCII only.
+// check returns an error unless x is a valid XID that every framework can pass on. Headers allow only printable ASCII.
 func check(x string) error {
 	if _, _, err := xid.Parse(x); err != nil {
 		return err
@@ -333,6 +348,7 @@ func check(x string) error {
 	return nil
 }
 
+// admit returns an error that wraps ErrForeign if the policy does not allow the coordinator of transaction x.
 func (p Policy) admit(x string) error {
 	if len(p.Coordinators) == 0 {
 		return nil

@@ -8,10 +8,13 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// Dubbo Java forwards the attachments of a request to each call that its provider makes, and those of the last reply to
-// its own. It does replace the name of the calling application, by which a forwarded KeyCall is recognized.
+// This file detects a KeyCall that a Java service has forwarded. A Dubbo Java provider copies the attachments of its
+// request to every call that it makes, and the attachments of the last reply to its own reply. But it does replace the
+// name of the calling application. So the Go caller repeats that name inside KeyCall (see Via), and a provider that
+// receives a different name knows that the value was forwarded.
 
-// sender has that name as the protocols dubbo and triple carry it. dubbo-go sets neither, but forwards both.
+// sender holds the name of the calling application, from the attachments of the protocols dubbo and triple. dubbo-go
+// sets neither attachment, but forwards both.
 type sender struct{ dubbo, triple string }
 
 const (
@@ -41,7 +44,8 @@ func firstText(value any) string {
 	return text
 }
 
-// String prefers the name for dubbo: Java sets that one over dubbo, and drops it over triple.
+// String returns the escaped name. It prefers the dubbo attachment, because Java sets that attachment in calls over
+// dubbo, and removes it in calls over triple.
 func (s sender) String() string { return url.PathEscape(cmp.Or(s.dubbo, s.triple)) }
 
 // Via returns the parameter to append to [KeyCall] in a Dubbo request with these attachments. It lets a provider
@@ -54,13 +58,14 @@ func Via(attachments map[string]any) string {
 	return viaParameter + s.String()
 }
 
-// receivedCall is one value of KeyCall.
+// receivedCall holds one value of KeyCall, both parsed and as text.
 type receivedCall struct {
 	ext.Call
 	text string
 }
 
-// forwardedBy reports whether the value was meant for the sender of the request.
+// forwardedBy reports whether the value was originally addressed to s, the sender of this request, which has only
+// forwarded it.
 func (c receivedCall) forwardedBy(s sender) bool {
 	if s == (sender{}) {
 		return false
@@ -69,11 +74,13 @@ func (c receivedCall) forwardedBy(s sender) bool {
 		via, _, _ := strings.Cut(rest, ";")
 		return via != s.String()
 	}
-	// Only callers over Dubbo name their target, and only those can be senders themselves.
+	// Without a via parameter, look for a target. Only Dubbo callers name their target in the value, and only Dubbo
+	// callers have a sender name. So a value without a target cannot have been written by s.
 	return !strings.Contains(c.text, ";to=")
 }
 
-// ownCalls leaves out the forwarded values, which also come out of a suspended transaction.
+// ownCalls returns the values of KeyCall that were not forwarded. A forwarded value does not prove that the call is in
+// a transaction, because Java forwards it even while the transaction is suspended.
 func (r *Received) ownCalls() (own []ext.Call) {
 	for _, c := range r.calls {
 		if !c.forwardedBy(r.sender) {

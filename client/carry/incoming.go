@@ -11,17 +11,21 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// Incoming is a call in a transaction that this service handles. A nil *Incoming is a call outside of any.
+// Incoming represents a call in a global transaction that this service is handling. It tracks the handler's work, and
+// produces the receipt: the list of that work, which the reply carries back to the caller. [Policy.Serve] creates it. A
+// nil *Incoming is valid, and represents a call outside of any transaction.
 type Incoming struct {
-	call  ext.Call
+	call ext.Call
+	// scope tracks the branches, calls and tasks of this run of the handler.
 	scope *inflight.Scope
-	// asked says that the reply needs a receipt from this filter.
+	// asked is true if the caller has asked for a receipt, and this filter must send it.
 	asked bool
-	// nested says that an outer filter ends the scope.
+	// nested is true if an outer filter handles the same call. The outer filter then ends the scope.
 	nested bool
-	relay  func() *Outgoing
-	// stopWatch is nil unless Watch has taken effect. If the caller has given up, it returns when the coordinator has been
-	// told, with the error of that request.
+	// relay returns the Outgoing that Relayed uses, and creates it on first use.
+	relay func() *Outgoing
+	// stopWatch stops the watch, and is nil unless Watch has started one. If the caller has given up, stopWatch waits
+	// until the coordinator has been notified, and returns the error of that request.
 	stopWatch func() error
 }
 
@@ -36,7 +40,7 @@ func (p Policy) Serve(ctx context.Context, r *Received) (context.Context, *Incom
 		return joined, &Incoming{call: outer.call, scope: outer.scope, nested: true, relay: outer.relay}, nil
 	}
 	call, asked := r.callOf(x)
-	if !asked && len(r.xids) == 0 { // a handler that is called directly, with its caller's context
+	if !asked && len(r.xids) == 0 { // The handler was called in-process, with its caller's context.
 		return joined, nil, nil
 	}
 	enter := inflight.Enter
@@ -44,7 +48,7 @@ func (p Policy) Serve(ctx context.Context, r *Received) (context.Context, *Incom
 		enter = inflight.EnterForwarded
 	}
 	inside, scope := enter(joined, call.Call)
-	if !asked { // a caller that takes no receipt may not wait for the reply
+	if !asked { // A caller that wants no receipt might not wait for the reply.
 		scope.MarkUnawaited()
 	}
 	in := &Incoming{call: call.Call, scope: scope, asked: asked}
@@ -60,8 +64,11 @@ func (p Policy) Serve(ctx context.Context, r *Received) (context.Context, *Incom
 
 var errPanicked = errors.New("the handler panicked")
 
-// Run calls handle, and waits for what it has started with tm.Go. After an error, which is handle's if that has one,
-// the reply must fail. Either way, send the receipt under [KeyReceipt], unless it is empty.
+// Run calls handle, and then waits for the functions that handle has started with tm.Go. It returns handle's error, or
+// else any failure that it finds in the handler's work.
+//
+// If err is not nil, the reply must report a failure. Whether or not it is, send the receipt under [KeyReceipt], unless
+// the receipt is empty.
 func (in *Incoming) Run(ctx context.Context, handle func() error) (receipt string, err error) {
 	if in == nil {
 		return "", handle()
@@ -94,13 +101,13 @@ func (in *Incoming) Run(ctx context.Context, handle func() error) (receipt strin
 	return "", err
 }
 
-// Provisional returns the receipt for headers that leave while the handler runs, or "" if none is needed.
-// The receipt of Run then belongs in the trailers.
+// Provisional returns the receipt for reply headers that are sent while the handler is still running, or "" if none is
+// needed. Send the final receipt, which Run returns, in the trailers.
 func (in *Incoming) Provisional() string {
 	if in == nil {
 		return ""
 	}
-	in.Unwatch() // a caller may stop reading when it has all that it wants
+	in.Unwatch() // From now on, the caller may stop reading without having given up.
 	in.scope.MarkUnawaited()
 	if !in.asked {
 		return ""
@@ -108,8 +115,9 @@ func (in *Incoming) Provisional() string {
 	return in.scope.Reply(in.scope.Provisional())
 }
 
-// Relayed declares that the handler has passed the call on with its [KeyCall] unchanged, as a proxy does. It takes
-// over the receipt in the headers of that reply. If there is none, the call counts as one that gave no receipt.
+// Relayed records that the handler has passed the call on with its [KeyCall] unchanged, as a proxy does. headers are
+// the headers of the reply that the handler got. Their receipt becomes part of the handler's receipt. If they have
+// none, the relayed call counts as a success without a receipt.
 func (in *Incoming) Relayed(headers ...map[string][]string) {
 	if in != nil {
 		in.scope.Fail(in.relay().Done(nil, headers...))

@@ -12,17 +12,18 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// ErrLostXID is the error of Policy.Join for a call in a checked transaction that has lost TX_XID on its way.
+// ErrLostXID means that a call in a checked transaction arrived with KeyCall but without TX_XID, probably because a
+// proxy dropped that header. Policy.Join returns it.
 var ErrLostXID = errors.New("a call has " + KeyCall + ", but has lost " + xid.Key)
 
-// lostXID reports whether the call names its transaction by KeyCall alone.
+// lostXID reports whether the call has a KeyCall, but no XID header.
 func (r *Received) lostXID() bool {
-	// An older SDK replaces a forwarded XID in phase two, and leaves KeyCall.
+	// This is not a loss in phase two, where an older SDK removes a forwarded XID but leaves KeyCall in place.
 	settling := slices.ContainsFunc(r.types, func(t string) bool { return strings.HasPrefix(t, settles) })
 	return len(r.xids) == 0 && len(r.ownCalls()) > 0 && r.malformed == nil && !settling
 }
 
-// joinLost is Join for a call of which only calls has arrived.
+// joinLost implements Join for a call that has lost its XID header. calls are its values of KeyCall.
 func (p Policy) joinLost(ctx context.Context, calls []ext.Call) (context.Context, error) {
 	if p.JoinWithoutXID {
 		var restored Received

@@ -23,33 +23,42 @@ var errCalleeFailed = errors.New("the service failed after it had begun its repl
 
 type requireKey struct{}
 
-// RequireReceipt returns a context whose calls in a transaction must bring a receipt. A success without one fails with
-// [ErrNoReceipt], and the transaction's function or handler fails too, even if it ignores that error.
+// RequireReceipt returns a context in which every call in a transaction must return a receipt. A call that succeeds
+// without a receipt fails with [ErrNoReceipt]. The transaction's function or handler then fails too, even if it ignores
+// that error.
 func RequireReceipt(ctx context.Context) context.Context {
 	return context.WithValue(ctx, requireKey{}, true)
 }
 
-// filterKey holds the nearest *Outgoing or *Incoming. If several filters see one call, the outermost handles its receipt.
+// filterKey is the context key of the innermost *Outgoing or *Incoming. It lets a filter detect that an outer filter
+// has already seen the same call. Only the outermost filter handles the receipt.
 type filterKey struct{}
 
-// Outgoing is a call that this service makes. Its methods may be called concurrently.
+// Outgoing represents a call that this service makes. It provides the call's transaction headers, and takes the receipt
+// from the reply. The receipt lists the called service's work, which the commit later compares with the transaction's
+// branches. [Send] creates an Outgoing. Its methods may be called concurrently.
 type Outgoing struct {
 	context func() context.Context
 	name    string
-	value   string // of KeyCall
-	// call is nil outside of a transaction, and inside of another filter.
+	value   string // the value of KeyCall
+	// call tracks the call in its scope. It is nil outside of a transaction, and if an outer filter handles the same
+	// call.
 	call *inflight.Call
 
-	mu       sync.Mutex
+	mu sync.Mutex
+	// required is true if the reply must have a receipt. See RequireReceipt.
 	required bool
-	reads    bool
+	// reads is true if the call only reads. See MayBeCached.
+	reads bool
+	// answered is true once Done or Pending has been called.
 	answered bool
 	// quiet suppresses the warning about a missing receipt, because it was already given or does not apply.
 	quiet bool
-	// stored means that the reply has the receipt of another transaction.
+	// stored is true if the reply has the receipt of another transaction, which suggests that it comes from a cache.
 	stored  bool
 	receipt *ext.Receipt
-	// hidden is the hidden error that came with receipt.
+	// hidden is the hidden error that came with receipt: an exception that a Java handler threw although its reply
+	// reports success.
 	hidden ext.HiddenError
 }
 
@@ -72,7 +81,8 @@ func Send(ctx context.Context, name string, header map[string][]string) (context
 	return context.WithValue(ctx, filterKey{}, o), o
 }
 
-// covers reports whether inner is the same call, and if so takes over its demand for a receipt.
+// covers reports whether inner is the same call as o, seen by an inner filter. If so, and inner requires a receipt, o
+// requires a receipt too.
 func (o *Outgoing) covers(inner *Outgoing, header map[string][]string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -104,38 +114,44 @@ func idempotencyKey(header map[string][]string) string {
 	return ""
 }
 
-// Done records the call's outcome, and returns the error for the application: err, or why a success cannot count.
-// headers are those of the reply, and then its trailers. Done removes the receipt from them, so that it is not passed on.
-// A success without a receipt is logged once for each call name, because the service may lack the middleware.
+// Done records the call's outcome, and returns the error for the application. That is normally err. If err is nil but
+// the reply cannot be accepted, for example because a required receipt is missing, Done returns a new error.
 //
-// For a streamed reply, call Done when it begins, and again when it ends or breaks.
+// headers are the reply's headers, followed by its trailers. Done removes the receipt from them, so that the
+// application does not forward it. A success without a receipt is logged once for each call name, because the called
+// service may lack the middleware.
+//
+// For a streamed reply, call Done when the reply begins, and again when it ends or breaks.
 func (o *Outgoing) Done(err error, headers ...map[string][]string) error {
 	return o.done(err, true, headers)
 }
 
-// Pending is Done for a reply that has begun well, but whose receipt may come only in its trailers.
+// Pending is like Done, for a reply that has begun successfully but whose receipt may come only in the trailers. A
+// missing receipt causes neither an error nor a warning.
 func (o *Outgoing) Pending(header map[string][]string) {
 	_ = o.done(nil, false, []map[string][]string{header})
 }
 
-// MayBeCached precedes Replace for a call that only reads. If the reply has the receipt of another transaction, a cache has
-// given it, and the service has not run. Then [RequireReceipt] does not apply.
+// MayBeCached declares that the call only reads, so a cache may serve it. Call it before Replace. If the reply then has
+// the receipt of another transaction, it came from a cache and the service has not run, so [RequireReceipt] does not
+// apply.
 func (o *Outgoing) MayBeCached() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.reads = true
 }
 
-// MayOutlast declares that the service may go on working after the last Done, as with a stream or a one-way call.
-// Work without marks is then not blamed on another call that fails.
+// MayOutlast declares that the called service may keep working after the last Done, as with a stream or a one-way call.
+// Branches that cannot be traced to a call, such as those of Java services, may then be this call's work. So they are
+// not blamed on another call that fails.
 func (o *Outgoing) MayOutlast() {
 	if o.call != nil {
 		o.call.MayOutlast()
 	}
 }
 
-// ExpectNoReceipt precedes Done if the framework cannot deliver the reply's headers, as with a one-way call. A success
-// without a receipt then causes no warning. [RequireReceipt] still applies.
+// ExpectNoReceipt declares that the framework cannot deliver the reply's headers, as with a one-way call. Call it
+// before Done. A success without a receipt then causes no warning. [RequireReceipt] still applies.
 func (o *Outgoing) ExpectNoReceipt() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -148,6 +164,7 @@ func (o *Outgoing) onlyReads() bool {
 	return o.reads
 }
 
+// done implements Done and Pending. due is true if the receipt should have arrived by now.
 func (o *Outgoing) done(err error, due bool, headers []map[string][]string) error {
 	if o.call == nil {
 		return err
@@ -197,7 +214,8 @@ func (o *Outgoing) unacceptedError(ctx context.Context) ext.HiddenError {
 	return ext.HiddenError{Exception: o.hidden.Exception, Call: cmp.Or(o.hidden.Call, o.name)}
 }
 
-// warnOfNoReceipt handles a success that may come from a handler without the middleware. The caller holds o.mu.
+// warnOfNoReceipt warns about a success without a receipt, which may come from a handler that lacks the middleware. The
+// caller holds o.mu.
 func (o *Outgoing) warnOfNoReceipt(ctx context.Context) {
 	// A TCC try or a saga step is undone by its own cancel or compensation, so the called service need not join.
 	if o.quiet || o.call.BranchType != "" {
@@ -208,12 +226,16 @@ func (o *Outgoing) warnOfNoReceipt(ctx context.Context) {
 	callfault.NoReceipt(ctx, o.name)
 }
 
-// fail records a failure whose marked work does not count. receipt is that of the reply, or nil.
+// fail records that the call has failed, so that its work is left out of this service's receipt. receipt is the reply's
+// receipt, or nil. Go services mark their branches with the call's path, but Java services do not. So without a
+// complete receipt, fail also records that the call may have left unmarked branches.
 func (o *Outgoing) fail(ctx context.Context, receipt *ext.Receipt) {
 	switch {
 	case receipt != nil && len(receipt.Unverified) == 0:
 		o.call.Withdraw()
-	case inflight.AcceptsErrors(ctx) && ctx.Err() == nil: // without a receipt, a service's error looks like a lost reply
+	case inflight.AcceptsErrors(ctx) && ctx.Err() == nil:
+		// Without a receipt, an error of the service, which the application accepts, cannot be distinguished from a
+		// lost reply. So do not blame unmarked branches on this call.
 		o.call.Withdraw()
 		inflight.ScopeOf(ctx).HandOn()
 	default:
@@ -221,20 +243,20 @@ func (o *Outgoing) fail(ctx context.Context, receipt *ext.Receipt) {
 	}
 }
 
-// receiptKind says what a reply has under KeyReceipt.
+// receiptKind classifies the value of KeyReceipt in a reply.
 type receiptKind uint8
 
 const (
 	absent receiptKind = iota
-	// foreign is a receipt of another transaction.
+	// foreign means that the receipt belongs to another transaction.
 	foreign
 	valid
-	// revoked is failedReceipt.
+	// revoked means that the value is failedReceipt.
 	revoked
 )
 
-// takeReceipt removes all receipts from headers. The last that concerns transaction x counts, with the hidden
-// error that follows it.
+// takeReceipt removes all receipts from headers. It returns the last receipt that belongs to transaction x, and the
+// hidden error that follows that receipt.
 func takeReceipt(x string, headers []map[string][]string) (receipt *ext.Receipt, hidden ext.HiddenError, kind receiptKind) {
 	for _, header := range headers {
 		for key, values := range header {
@@ -261,5 +283,6 @@ func takeReceipt(x string, headers []map[string][]string) (receipt *ext.Receipt,
 	return receipt, hidden, kind
 }
 
-// failedReceipt revokes a provisional receipt. Aborting the reply is not enough, since frameworks recover from that.
+// failedReceipt returns the value of KeyReceipt that cancels a provisional receipt after the handler has failed.
+// Aborting the reply would not be enough, because frameworks recover from an abort.
 func failedReceipt(x string) string { return fmt.Sprint(xid.ID(x), " failed") }

@@ -12,10 +12,15 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// eventWait bounds a request that delays a call or a reply, and that only leads to a report.
+// eventWait is the timeout for sending a call event to the coordinator. It is short, because the request delays a call
+// or a reply, and can only lead to a report. Under the safeguard SuccessfulCalls, an event can prevent a commit, so
+// revokeWait applies instead.
 const eventWait = time.Second
 
-// checkpoint separates the branches without marks of the initiator's next call from those of its earlier ones.
+// checkpoint sends a checkpoint to the coordinator before the initiator's next call, if the scope needs one. Branches
+// of Java services do not say which call created them. A checkpoint divides the branches into periods by their order of
+// registration, and so separates the next call's branches from those of earlier calls. See "Failed calls" in
+// tm/DESIGN.md.
 func checkpoint(ctx context.Context) {
 	scope := inflight.ScopeOf(ctx)
 	scope.Checkpoint(func(period int) error {
@@ -23,15 +28,19 @@ func checkpoint(ctx context.Context) {
 	})
 }
 
-// reportLostCall tells the coordinator of a failed call, for which the handler's receipt has no place.
+// reportLostCall notifies the coordinator if a call that the handler made has failed, and may have left branches
+// without marks. The handler's receipt cannot express that.
 func (in *Incoming) reportLostCall(ctx context.Context) {
 	path := in.scope.LostCall()
-	if path == "" || errors.Is(ctx.Err(), context.Canceled) { // the caller has then lost a call itself
+	if path == "" || errors.Is(ctx.Err(), context.Canceled) {
+		// If ctx was cancelled, the caller records a failed call itself.
 		return
 	}
-	_ = storeEvent(context.WithoutCancel(ctx), in.scope, ext.CallEvent{Kind: ext.CallFailed, Path: path}) // nothing says that the call has written
+	// Ignore the error, because there is no evidence that the failed call wrote anything.
+	_ = storeEvent(context.WithoutCancel(ctx), in.scope, ext.CallEvent{Kind: ext.CallFailed, Path: path})
 }
 
+// storeEvent sends a call event to the coordinator, which evaluates it at the commit.
 func storeEvent(ctx context.Context, scope *inflight.Scope, e ext.CallEvent) error {
 	wait := eventWait
 	if scope.Has(preset.SuccessfulCalls) {

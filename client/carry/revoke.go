@@ -11,14 +11,20 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// revokeWait bounds the requests of revoke, which delay the end of a reply.
+// revokeWait is the timeout for sending revocations, which delay the end of a reply. It also applies to other events
+// that can prevent a commit.
 const revokeWait = 5 * time.Second
 
-// revoke tells the coordinator which parts of the handler's provisional receipt are void, because a proxy may drop the
-// final receipt and turn a broken reply into a complete one. The reply ends only afterwards, so a caller that reads all
-// of it cannot commit first.
+// revoke sends the coordinator revocations, which cancel the parts of the handler's provisional receipt that are no
+// longer valid. failed says whether the handler has failed.
+//
+// The final receipt in the trailers is not enough, because a proxy may drop trailers, and may make a broken reply look
+// complete. The reply ends only after revoke has returned, so a caller that reads the whole reply cannot commit before
+// the revocations are stored.
 func (in *Incoming) revoke(ctx context.Context, failed bool) {
-	if errors.Is(ctx.Err(), context.Canceled) { // the caller has stopped reading, as it may, and that is what fails a handler
+	if errors.Is(ctx.Err(), context.Canceled) {
+		// The caller has stopped reading, which it is allowed to do. A failure of the handler is then only a
+		// consequence of that.
 		return
 	}
 	revocations := in.scope.Revocations(failed)
@@ -36,13 +42,15 @@ func (in *Incoming) revoke(ctx context.Context, failed bool) {
 	}
 }
 
-// store has the coordinator keep c among the branches of transaction x.
+// store saves c at the coordinator as a claim of transaction x. Revocations and call events are both stored as claims,
+// which are ordered with the transaction's branches and its commit.
 func store(ctx context.Context, x, service string, c ext.Claim) error {
 	_, err := claim.FirstAs(ctx, claim.Request{XID: x, Service: service, ID: c.RequestKey}, c.Delivery)
 	return err
 }
 
-// unheard reports whether an error of store means that a coordinator which takes claims may know nothing of this one.
+// unheard reports whether err, an error of store, means that the claim may have been lost. It is false if the
+// transaction is already decided, or if the coordinator does not support claims.
 func unheard(err error) bool {
 	return err != nil && !errors.Is(err, claim.ErrDecided) && !errors.Is(err, errors.ErrUnsupported)
 }

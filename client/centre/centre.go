@@ -20,22 +20,23 @@ import (
 
 // Source is a configuration centre. It is safe for concurrent use.
 type Source interface {
-	// Read returns the current settings by key: those of the document (seata.properties), and for other keys the
-	// value stored under the key itself. An empty result is not an error.
+	// Read returns the current settings by key. They come from the settings document, such as seata.properties. For
+	// keys that the document lacks, Read uses the value that is stored under the key itself. An empty result is not an
+	// error.
 	Read(ctx context.Context) (map[string]string, error)
-	// Watch calls changed whenever Read may have a new answer, until ctx ends, and only then returns. It survives
-	// outages of the centre, and calls changed after each, as changes may have been missed.
+	// Watch calls changed whenever the result of Read may have changed. It blocks until ctx ends. It keeps running
+	// through outages of the centre, and calls changed after each outage, because changes may have been missed.
 	Watch(ctx context.Context, changed func())
 	// String names the centre in logs and errors, without credentials.
 	String() string
 }
 
-// Document is a text in a configuration centre that does not have to hold Seata's settings, such as the rules of
-// Sentinel. What Registry.Centre returns for a document is a Document, too. It is safe for concurrent use.
+// Document is a text in a configuration centre. It need not hold Seata's settings, and may for example hold Sentinel's
+// rules. The result of a registry's Centre method is also a Document. It is safe for concurrent use.
 type Document interface {
-	// Text returns the document as it is now. It is empty if there is none.
+	// Text returns the document's current text, or "" if the document does not exist.
 	Text(ctx context.Context) (string, error)
-	// Watch and String are those of Source.
+	// Watch and String work as in Source.
 	Watch(ctx context.Context, changed func())
 	String() string
 }
@@ -46,9 +47,10 @@ type Complete interface {
 	Document
 }
 
-// ErrEmpty means that a centre has lost all its settings, which is treated as an accident.
+// ErrEmpty means that a centre that had settings has none left. This is treated as accidental data loss, so the
+// previous settings stay in effect.
 var ErrEmpty = errors.New("the configuration centre has no settings left")
 
-// Prefixes begin the keys that a centre is read for, where it keeps other things beside them. Those with "qiao."
-// are settings of our server under its own names.
+// Prefixes lists the prefixes of the keys to read from a centre that also stores unrelated data. Keys that start with
+// "qiao." hold settings of Qiao's server under Qiao's own names.
 var Prefixes = []string{"client.", "service.", "server.", "transport.", "qiao."}

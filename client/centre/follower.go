@@ -20,32 +20,37 @@ import (
 )
 
 const (
-	// checkEvery is how often a centre is polled without a notification, so that an outage is logged.
+	// checkEvery is the interval at which the centre is read even without a change notification, so that an outage gets
+	// logged.
 	checkEvery = time.Minute
-	// maxCacheSize caps the size of the file, in bytes.
+	// maxCacheSize limits the size of the cache file, in bytes.
 	maxCacheSize = 1 << 20
 )
 
-// Follower applies the settings of a centre as they change. Call Start, then Run.
+// Follower reads the settings of a centre, and applies them again whenever they change. Set its exported fields, call
+// Start to load the initial settings, and then call Run.
 type Follower struct {
 	Source Source
-	// Wanted reports whether the setting with this key is needed. The others, which may be secrets of other programs,
-	// are not kept.
+	// Wanted reports whether the setting with this key is needed. Other settings are discarded, because they may be
+	// secrets of other programs.
 	Wanted func(key string) bool
-	// Take applies settings, replacing all earlier ones. If it returns an error, the earlier ones stay.
+	// Take applies a complete set of settings, which replaces the previous set. If it returns an error, the previous
+	// settings stay in effect.
 	Take func(settings map[string]string) error
-	// Memory is the path of a cache file for the last applied settings, used to start while the centre is
-	// unreachable. Empty means none. Only Run writes it, so that Start leaves nothing behind.
+	// Memory is the path of a cache file for the last applied settings, which lets the program start while the centre
+	// is unreachable. Empty means no cache. Only Run writes the file, so a program that only calls Start leaves nothing
+	// behind.
 	Memory string
 	Logger *slog.Logger
 
-	last      map[string]string // in force
-	lastError string            // that was told
-	stored    map[string]string // is in the file
-	failed    bool              // the file could not be written, which was told
+	last      map[string]string // the settings in effect
+	lastError string            // the error that was logged last, until recovery
+	stored    map[string]string // the settings in the cache file
+	failed    bool              // the last write of the cache file failed, and was logged
 }
 
-// Start applies the settings of the centre, or else those of the cache file. It fails if neither has any.
+// Start applies the centre's settings. If that fails, it applies the settings from the cache file instead. It returns
+// an error if there are no usable cached settings either.
 func (f *Follower) Start(ctx context.Context) error {
 	old, at, unreadable := f.loadCache()
 	err := f.refresh(ctx, len(old) > 0)
@@ -72,7 +77,7 @@ func (f *Follower) Run(ctx context.Context) {
 		f.Source.Watch(ctx, func() {
 			select {
 			case changed <- struct{}{}:
-			default: // it will be read anyway
+			default: // A read is already pending.
 			}
 		})
 	})
@@ -100,7 +105,7 @@ func (f *Follower) Run(ctx context.Context) {
 	}
 }
 
-// logError logs an error once, and the recovery from it.
+// logError logs err unless it repeats the previous error. If err is nil after an error, it logs the recovery.
 func (f *Follower) logError(err error) {
 	switch {
 	case err == nil && f.lastError != "":
@@ -112,7 +117,8 @@ func (f *Follower) logError(err error) {
 	}
 }
 
-// refresh reads the centre and applies changes. A centre that had settings must not be empty.
+// refresh reads the centre, and applies the settings if they have changed. had is true if the centre had settings
+// before. An empty centre then causes ErrEmpty.
 func (f *Follower) refresh(ctx context.Context, had bool) error {
 	all, err := f.Source.Read(ctx)
 	if err != nil {
@@ -120,7 +126,7 @@ func (f *Follower) refresh(ctx context.Context, had bool) error {
 	}
 	settings := make(map[string]string, len(all))
 	for key, value := range all {
-		if value = strings.TrimSpace(value); value != "" && f.Wanted(key) { // Java takes an empty value for none
+		if value = strings.TrimSpace(value); value != "" && f.Wanted(key) { // Java treats an empty value as unset.
 			settings[key] = value
 		}
 	}
@@ -137,8 +143,8 @@ func (f *Follower) refresh(ctx context.Context, had bool) error {
 	return nil
 }
 
-// MemoryFile returns a path in the user's cache directory that is derived from the names, or "" if there is no such
-// directory.
+// MemoryFile returns a path for Follower.Memory in the user's cache directory. The file name is a hash of names. It
+// returns "" if the directory does not exist and cannot be created.
 func MemoryFile(names ...string) string {
 	directory, err := os.UserCacheDir()
 	if err != nil {
@@ -152,7 +158,7 @@ func MemoryFile(names ...string) string {
 	return filepath.Join(directory, "centre-"+hex.EncodeToString(sum[:8])+".json")
 }
 
-// saveCache writes the current settings to the cache file, if they differ.
+// saveCache writes the current settings to the cache file, unless the file already has them.
 func (f *Follower) saveCache() {
 	if f.Memory == "" || f.stored != nil && maps.Equal(f.stored, f.last) {
 		return
@@ -169,6 +175,8 @@ func (f *Follower) saveCache() {
 	f.failed = err != nil
 }
 
+// loadCache returns the settings in the cache file, and the time at which they were written. A missing file is not an
+// error.
 func (f *Follower) loadCache() (settings map[string]string, at time.Time, err error) {
 	if f.Memory == "" {
 		return nil, at, nil

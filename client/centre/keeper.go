@@ -9,28 +9,29 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/file"
 )
 
-// Keeper is a key-value store. Each registry whose system is one shares its connection with a configuration centre
-// (see In). It is safe for concurrent use.
+// Keeper is a key-value store that can serve as a configuration centre (see In). Registries that are built on such a
+// store implement it, so that the registry and the centre share a connection. It is safe for concurrent use.
 type Keeper interface {
-	// Text returns the text under a name. It is empty if there is none.
+	// Text returns the text stored under name, or "" if there is none.
 	Text(ctx context.Context, name string) (string, error)
-	// Settings returns the values of Seata's own keys (Prefixes); none where the system has only documents. The error
-	// wraps ErrForbidden if the user may not read them.
+	// Settings returns the settings that are stored under individual keys that start with one of the Prefixes. It
+	// returns none if the store has only documents. The error wraps ErrForbidden if the user may not read those keys.
 	Settings(ctx context.Context) (map[string]string, error)
-	// Follow is Source.Watch for the text under a name and for what Settings returns.
+	// Follow works like Source.Watch. It watches both the text stored under name and the result of Settings.
 	Follow(ctx context.Context, name string, changed func())
-	// Place names the system and the text under a name in logs and errors, without credentials.
+	// Place describes the store and the given name for logs and errors, without credentials.
 	Place(name string) string
 }
 
-// ErrForbidden means that a Keeper denies access to single settings. That is harmless if they are in the document.
+// ErrForbidden means that a Keeper denies access to settings under individual keys. Centre ignores this error if the
+// document is not empty.
 var ErrForbidden = errors.New("no access to the settings beside the document")
 
-// In returns the configuration centre in a Keeper: a document with settings, and a text under each key that the document
-// lacks.
+// In returns a configuration centre that is stored in keeper. Its settings come from the named document. Settings that
+// the document lacks come from individual keys.
 func In(keeper Keeper, document string) *Centre { return &Centre{keeper, document} }
 
-// Centre is the configuration centre in a Keeper. It works as long as the Keeper does.
+// Centre is a configuration centre that is stored in a Keeper. It can be used until the Keeper is closed.
 type Centre struct {
 	keeper   Keeper
 	document string
@@ -38,7 +39,7 @@ type Centre struct {
 
 var _ Complete = (*Centre)(nil)
 
-// String names the system and the document.
+// String describes the store and the document.
 func (k *Centre) String() string { return k.keeper.Place(k.document) }
 
 // Text implements Document.
@@ -73,17 +74,19 @@ func (k *Centre) Watch(ctx context.Context, changed func()) {
 	k.keeper.Follow(ctx, k.document, changed)
 }
 
-// Searched is a Keeper that does not list its settings (Settings returns none), but has them under their names.
+// Searched is a Keeper that stores settings under individual keys but cannot list them, such as Nacos. Its Settings
+// method returns nothing, so each key must be looked up by name. See Asking.
 type Searched interface {
 	Keeper
-	// Setting returns the value of a key of Seata. It is empty if there is none.
+	// Setting returns the value of one of Seata's keys, or "" if it is not set.
 	Setting(ctx context.Context, key string) (string, error)
-	// FollowAll is Follow for all names that names returns. It asks for them again after each change.
+	// FollowAll is like Follow, but watches every name that names returns. It calls names again after each change.
 	FollowAll(ctx context.Context, names func() []string, changed func())
 }
 
-// Asking returns source so that Read also finds settings outside of the document in a system that has to be asked for each of
-// them. keys returns those that matter, given the settings that are known already.
+// Asking wraps a source whose Keeper cannot list its keys (see Searched), so that Read also looks up the keys that the
+// document lacks. Other sources are returned unchanged. keys returns the keys to look up, given the settings that have
+// been read so far.
 func Asking(source Source, keys func(known map[string]string) []string) Source {
 	if k, ok := source.(*Centre); ok {
 		if system, ok := k.keeper.(Searched); ok {
@@ -93,6 +96,7 @@ func Asking(source Source, keys func(known map[string]string) []string) Source {
 	return source
 }
 
+// searched is the Source that Asking returns for a Searched keeper.
 type searched struct {
 	*Centre
 	system Searched
@@ -109,7 +113,9 @@ func (s *searched) Read(ctx context.Context) (map[string]string, error) {
 	for key := range settings {
 		settled[Plain(key)] = true
 	}
-	for more := true; more; { // one setting may name another, as a group's cluster does its nodes
+	for more := true; more; {
+		// Repeat until no new key appears, because one setting can determine the key of another. For example, a group's
+		// cluster determines the key of the node list.
 		more = false
 		for _, key := range s.keys(settings) {
 			if settled[Plain(key)] {
@@ -131,7 +137,7 @@ func (s *searched) Read(ctx context.Context) (map[string]string, error) {
 // Watch implements Source.
 func (s *searched) Watch(ctx context.Context, changed func()) {
 	s.system.FollowAll(ctx, func() []string {
-		settings, _ := s.Read(ctx) // whoever follows the centre reads it, too, and hears the error
+		settings, _ := s.Read(ctx) // Ignore the error. The Follower calls Read too, and reports it.
 		return append(s.keys(settings), s.document)
 	}, changed)
 }

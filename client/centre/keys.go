@@ -5,19 +5,22 @@ import (
 	"strings"
 )
 
-// Key is one of the keys that Java Seata reads from a configuration centre. A name in angle brackets is what
-// somebody has chosen; a key that ends in a dot stands for all that begin with it.
+// Key describes one of the keys that Java Seata reads from a configuration centre, and its effect in Qiao.
 type Key struct {
+	// Name is the key. A part in angle brackets, such as <group>, is a placeholder for a name that the user chooses. A
+	// Name that ends in a dot stands for all keys with that prefix.
 	Name string
-	// Client is what the key sets in a Go client, and Server the setting of our server; empty is nothing.
+	// Client describes the setting that the key controls in a Go client, and Server names the setting of Qiao's server.
+	// Each is empty if the key has no effect there.
 	Client, Server string
-	// AtOnce: a change takes effect in a client that runs. (Package server/config knows this of servers.)
+	// AtOnce is true if a change takes effect in a running client. For servers, package server/config has this
+	// information.
 	AtOnce bool
-	// Why says why the key sets nothing.
+	// Why explains why Qiao ignores the key, if it does.
 	Why string
 }
 
-// Reasons that several keys share.
+// These values of Key.Why are shared by several keys.
 const (
 	ofJava     = "the Go client has no such part"
 	ofStore    = "each server's own file says where it keeps transactions, with passwords in files of their own"
@@ -26,7 +29,7 @@ const (
 	ofRetries  = "requests are repeated until transport.rpcTmRequestTimeout or rpcRmRequestTimeout is over"
 )
 
-// Keys is the table of Seata's keys, in the order of its own list (script/config-center/config.txt).
+// Keys returns the table of Seata's keys, in the order of Seata's own list (script/config-center/config.txt).
 //
 //tidy:long a table
 func Keys() []Key {
@@ -84,7 +87,8 @@ func Keys() []Key {
 	}
 }
 
-// Find returns the row of a key, in any spelling.
+// Find returns the entry of Keys whose Name equals key in any spelling (see Plain). It returns a zero Key if there is
+// none.
 func Find(key string) Key {
 	all := Keys()
 	if i := slices.IndexFunc(all, func(k Key) bool { return Plain(k.Name) == Plain(key) }); i >= 0 {
@@ -93,12 +97,13 @@ func Find(key string) Key {
 	return Key{}
 }
 
-// ForClient reports whether a key may set something in a Go client.
+// ForClient reports whether key may control a setting of a Go client.
 func ForClient(key string) bool {
 	return strings.HasPrefix(Plain(key), "service.") || Find(key).Client != ""
 }
 
-// Plain normalizes the spelling of a key: seata.service.vgroup-mapping is service.vgroupMapping.
+// Plain normalizes the spelling of a key, so that keys can be compared. For example, both seata.service.vgroup-mapping
+// and service.vgroupMapping become service.vgroupmapping.
 func Plain(key string) string {
 	return strings.NewReplacer("-", "", "_", "").Replace(strings.TrimPrefix(strings.ToLower(key), "seata."))
 }

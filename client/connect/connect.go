@@ -29,10 +29,13 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// Interceptor works on both sides. A caller's other headers stay, and a call
-// outside of a transaction is sent as it is. A handler's call that cannot be joined
-// fails with CodeInvalidArgument and the reason, or is handled outside of any
-// transaction, as p says; p is of no matter to a client.
+// Interceptor returns an interceptor for both clients and handlers.
+//
+// In a client, it adds the transaction of the call's context to the request. Other headers are kept, and a call outside
+// of a transaction is sent unchanged. Clients ignore p.
+//
+// In a handler, it puts the received transaction into the context. If the call cannot join its transaction, it fails
+// with CodeInvalidArgument and the reason, unless p says to handle it outside of any transaction.
 func Interceptor(p carry.Policy) goconnect.Interceptor { return interceptor{p} }
 
 type interceptor struct{ policy carry.Policy }
@@ -51,10 +54,11 @@ func (i interceptor) WrapUnary(next goconnect.UnaryFunc) goconnect.UnaryFunc {
 			response, err = next(ctx, request)
 			return err
 		})
-		// Handlers may share their responses and errors between calls, so these must not hold the receipt.
+		// Put the receipt into the call's metadata, not into the response or the error, because a handler may reuse
+		// those in other calls.
 		if info, ok := goconnect.CallInfoForHandlerContext(ctx); ok && receipt != "" {
 			place := info.ResponseHeader()
-			if err != nil && request.Peer().Protocol != goconnect.ProtocolConnect { // an error of gRPC has only trailers
+			if err != nil && request.Peer().Protocol != goconnect.ProtocolConnect { // A gRPC error has only trailers.
 				place = info.ResponseTrailer()
 			}
 			var own nethttp.Header
@@ -97,7 +101,7 @@ func send(ctx context.Context, next goconnect.UnaryFunc, request goconnect.AnyRe
 	return response, nil
 }
 
-// metadata returns the headers and trailers of an error that the service has sent.
+// metadata returns the headers and trailers of err if the called service sent that error, and otherwise nil.
 func metadata(err error) nethttp.Header {
 	if e, ok := errors.AsType[*goconnect.Error](err); ok && goconnect.IsWireError(err) {
 		return e.Meta()
@@ -114,7 +118,7 @@ func (interceptor) WrapStreamingClient(next goconnect.StreamingClientFunc) gocon
 		call.MayOutlast()
 		conn := next(ctx, spec)
 		again := func() { write(call, conn.RequestHeader()) }
-		again() // for later interceptors
+		again() // Write the headers now too, so that later interceptors see them.
 		return &clientStream{StreamingClientConn: conn, write: sync.OnceFunc(again), call: call, callerErr: ctx.Err}
 	}
 }
@@ -137,7 +141,8 @@ func (i interceptor) WrapStreamingHandler(next goconnect.StreamingHandlerFunc) g
 		})}
 		receipt, err := in.Run(ctx, func() error { return next(ctx, joined) })
 		if receipt == "" && begun.Load() && conn.Peer().Protocol != goconnect.ProtocolGRPC {
-			// Outer middleware puts the final receipt into an HTTP trailer, which these protocols ignore.
+			// An outer middleware handles this call's receipt, and puts the final receipt into an HTTP trailer. Connect
+			// and gRPC-Web ignore HTTP trailers, so repeat the receipt in the protocol's own trailers.
 			scope := inflight.ScopeOf(ctx)
 			receipt = scope.Reply(scope.Receipt())
 		}
@@ -145,15 +150,18 @@ func (i interceptor) WrapStreamingHandler(next goconnect.StreamingHandlerFunc) g
 			conn.ResponseTrailer().Set(carry.KeyReceipt, receipt)
 		}
 		if err == nil {
-			joined.begin() // a caller that has only client/http sees no trailers in the body
+			// Make sure that the headers have a receipt, because a caller that uses only client/http cannot see
+			// trailers inside the body.
+			joined.begin()
 		}
 		return err
 	}
 }
 
+// write adds the call's transaction headers to header, replacing any existing ones.
 func write(call *carry.Outgoing, header nethttp.Header) {
 	for _, pair := range call.Replace(header) {
-		header[pair[0]] = []string{pair[1]} // in the case that Seata writes
+		header[pair[0]] = []string{pair[1]} // Set would change Seata's letter case.
 	}
 }
 
@@ -163,13 +171,14 @@ func (i interceptor) serve(ctx context.Context, header nethttp.Header) (context.
 		return nil, nil, goconnect.NewError(goconnect.CodeInvalidArgument, err)
 	}
 	if in != nil {
-		header.Del(carry.KeyCall) // a handler that forwards it would not return the receipt
+		header.Del(carry.KeyCall) // A handler that forwards this header would not return the receipt.
 		in.Watch(ctx, callersDeadline(ctx, header))
 	}
 	return ctx, in, nil
 }
 
-// callersDeadline returns the deadline of ctx if the request has a time-out. Any other is the server's own.
+// callersDeadline returns the deadline of ctx if the request has a timeout header. Otherwise it returns the zero time,
+// because any deadline was then set by the server.
 func callersDeadline(ctx context.Context, header nethttp.Header) (deadline time.Time) {
 	if header.Get("Connect-Timeout-Ms") != "" || header.Get("Grpc-Timeout") != "" {
 		deadline, _ = ctx.Deadline()

@@ -18,9 +18,13 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// callWithHeaders adds the transaction to the request's headers for one call. The caller may send the request again
-// outside of the transaction, so it must not keep them. A copy would be simpler, but Connect cannot clone a request,
-// and later interceptors may assert its type.
+// callWithHeaders calls next with the transaction's headers added to request, and restores the original headers
+// afterwards. Restoring is necessary because the application may send the same request again outside of the
+// transaction. Sending a copy would be simpler, but Connect cannot clone a request, and later interceptors may assert
+// its type.
+//
+// If the transport may still be reading the headers, restoring them would be a data race. The original headers are then
+// saved in unrestored, and restoreLate restores them when the request is next used.
 func callWithHeaders(ctx context.Context, call *carry.Outgoing, next goconnect.UnaryFunc, request goconnect.AnyRequest) (goconnect.AnyResponse, error) {
 	header := request.Header()
 	original := header.Clone()
@@ -40,7 +44,8 @@ func callWithHeaders(ctx context.Context, call *carry.Outgoing, next goconnect.U
 		GotConn:      func(httptrace.GotConnInfo) { attempts.Add(1) },
 		WroteHeaders: func() { sent.Add(1) },
 	}), request)
-	// After a call that was cut short, the transport may still be reading the headers.
+	// After an interrupted call, the transport may still be reading the headers. Restore them only if every attempt has
+	// finished writing them, or if nothing was sent.
 	answered, unsent := err == nil || goconnect.IsWireError(err), cancelled || dialFailed(err) || !interrupted(ctx, err)
 	if n := sent.Load(); n == attempts.Load() && (n > 0 || answered || unsent) {
 		clear(header)
@@ -50,7 +55,8 @@ func callWithHeaders(ctx context.Context, call *carry.Outgoing, next goconnect.U
 	return response, err
 }
 
-// branchType takes a plain map, since the key is written in Seata's letter case, not the canonical one.
+// branchType returns the values of the branch type header. It indexes a plain map, because the key is in Seata's letter
+// case, not in the canonical form that http.Header expects.
 func branchType(header map[string][]string) []string { return header[xid.KeyBranchType] }
 
 // interrupted reports whether a call may have returned before its transport did.
@@ -65,11 +71,13 @@ func dialFailed(err error) bool {
 	return ok && op.Op == "dial"
 }
 
-// unrestored has the original headers of the requests that still carry a transaction. A key is a weak pointer to a value
-// that was written, which tells it from an equal one that a proxy forwards.
+// unrestored holds the original headers of the requests that callWithHeaders could not restore. The key is a weak
+// pointer to the branch type value that was written to the request. Comparing pointers distinguishes that value from an
+// equal value that a proxy is forwarding. An entry is deleted when the value is garbage collected.
 var unrestored sync.Map
 
-// restoreLate removes the transaction that an earlier call had to leave in the headers.
+// restoreLate removes the transaction headers that an earlier call with the same request had to leave in place, and
+// restores their original values.
 func restoreLate(header nethttp.Header) {
 	written := branchType(header)
 	if len(written) == 0 {

@@ -11,10 +11,13 @@ import (
 	"github.com/qiao-tx/qiao/client/carry"
 )
 
-// clientStream takes the provisional receipt with the first message, and the final one at the end.
+// clientStream wraps a client's stream to collect the receipt, which lists the called service's work. It takes a
+// provisional receipt from the headers when the first message arrives, and the final receipt from the trailers when the
+// stream ends.
 type clientStream struct {
 	goconnect.StreamingClientConn
-	// write writes the transaction again before the headers leave: the caller's are added after the interceptors have run.
+	// write sets the transaction headers once more, just before the headers are sent. This is needed because the
+	// application adds its own headers after the interceptors have run.
 	write func()
 	call  *carry.Outgoing
 	// callerErr is the Err method of the caller's context.
@@ -40,7 +43,8 @@ func (s *clientStream) Receive(message any) error {
 	begun := s.begun
 	s.begun, s.ended = true, err != nil
 	if err != nil && !errors.Is(err, io.EOF) {
-		if begun && errors.Is(s.callerErr(), context.Canceled) { // the caller has all that it wants
+		if begun && errors.Is(s.callerErr(), context.Canceled) {
+			// The caller has cancelled because it needs no more messages. That does not fail the call.
 			return err
 		}
 		return s.call.Done(err, metadata(err))
@@ -49,7 +53,7 @@ func (s *clientStream) Receive(message any) error {
 	if s.ended {
 		trailer = s.ResponseTrailer()
 	}
-	// The application may be reading the headers.
+	// Clone the headers, because Done modifies them while the application may be reading them.
 	if refused := s.call.Done(nil, s.ResponseHeader().Clone(), trailer); refused != nil {
 		s.ended = true
 		return refused
@@ -57,7 +61,8 @@ func (s *clientStream) Receive(message any) error {
 	return err
 }
 
-// handlerStream adds a provisional receipt to the headers before they leave.
+// handlerStream wraps a handler's stream, and adds a provisional receipt to the response headers before the first
+// message is sent.
 type handlerStream struct {
 	goconnect.StreamingHandlerConn
 	begin func()

@@ -13,39 +13,40 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc"
 )
 
-// Java's names of the class.
+// These are the Java class names of BusinessActionContext, from Seata 2.1 on and up to Seata 2.0.
 const (
 	classActionContext       = "org.apache.seata.rm.tcc.api.BusinessActionContext"
 	classLegacyActionContext = "io.seata.rm.tcc.api.BusinessActionContext"
 )
 
-// BusinessActionContext is Java Seata's class of that name (from 2.1 on), for the
-// parameter of that type that the try method of a Java TCC interface has. Fields
-// are nil where Java has null; what Java has more is not read.
+// BusinessActionContext corresponds to the Java class of that name in Seata 2.1 and later. The try method of a Java TCC
+// interface has a parameter of that class. A nil field corresponds to Java's null. The Java class has further fields,
+// which are ignored.
 //
-// A consumer passes an empty one, or, over the branch it has registered, what
-// NewActionContext returns. A provider hands what it got to Try.
+// A consumer passes an empty value, or the result of NewActionContext if it has registered the branch itself. A
+// provider passes the value that it received to Try.
 type BusinessActionContext struct {
 	XID        *string `hessian:"xid"`
 	BranchID   *string `hessian:"branchId"`
 	ActionName *string `hessian:"actionName"`
-	// ActionContext are the action's parameters by name.
+	// ActionContext holds the action's parameters by name.
 	ActionContext map[string]any `hessian:"actionContext"`
 }
 
 // JavaClassName implements hessian's POJO.
 func (*BusinessActionContext) JavaClassName() string { return classActionContext }
 
-// LegacyBusinessActionContext is BusinessActionContext for interfaces that are
-// compiled with a Seata up to 2.0, whose packages are called io.seata.
+// LegacyBusinessActionContext is BusinessActionContext for interfaces that were compiled with Seata 2.0 or earlier,
+// whose packages are named io.seata.
 type LegacyBusinessActionContext BusinessActionContext
 
 // JavaClassName implements hessian's POJO.
 func (*LegacyBusinessActionContext) JavaClassName() string { return classLegacyActionContext }
 
-// ActionContext is what an action's provider receives: either class, or nil.
+// ActionContext is the action context that a provider passes to Try: a *BusinessActionContext, a
+// *LegacyBusinessActionContext, or nil.
 type ActionContext interface {
-	// branch is the branch that the caller has registered, if it has.
+	// branch returns the branch that the caller has registered. registered is false if the context names no branch.
 	branch() (b rm.Branch, registered bool, err error)
 }
 
@@ -71,13 +72,13 @@ func text(s *string) string {
 	return *s
 }
 
-// ErrActionContext means that the action context that came with a call of a try does not fit the call. Repeating it
-// does not help.
+// ErrActionContext means that the action context of a try is invalid or does not match the call, for example because it
+// belongs to another transaction. Retrying the call does not help.
 var ErrActionContext = errors.New("the call's BusinessActionContext does not fit the call")
 
-// NewActionContext returns the context that a Java provider expects with each of
-// the three phases: that of the branch for which a function of a tcc.Action was
-// called. Outside of one it is empty.
+// NewActionContext returns the action context that a Java provider expects in its try, confirm and cancel methods. Call
+// it in a function of a tcc.Action, with that function's context. The result then describes the action's branch. With
+// any other context, the result is empty.
 func NewActionContext(ctx context.Context) *BusinessActionContext {
 	b, ok := tcc.BranchFrom(ctx)
 	if !ok {
@@ -87,18 +88,18 @@ func NewActionContext(ctx context.Context) *BusinessActionContext {
 	return &BusinessActionContext{XID: &b.XID, BranchID: &id, ActionName: &b.ResourceID, ActionContext: map[string]any{}}
 }
 
-// Try is the try of an action whose consumers call it over Dubbo: call it in the
-// method that they call, with the method's context and its BusinessActionContext,
-// if it has one (else nil). If the consumer has registered the branch, as Java
-// Seata's do up to 2.0, it is run in that branch. Otherwise it is registered here,
-// as Java's providers do from 2.1 on, so a consumer needs the filter only.
+// Try runs the try phase of a TCC action that consumers call over Dubbo. Call it in the provider's method. Pass the
+// method's context, and its BusinessActionContext, or nil if the method has none.
 //
-// A call made inside another action's try that brings no branch is refused: if an
-// old Java consumer whose interface has no BusinessActionContext has registered
-// one, a second one would confirm twice. If all consumers are Go's or Java's from
-// 2.1 on, call h.Try instead.
+// If the consumer has already registered the branch, as Java Seata's consumers do up to version 2.0, the try runs in
+// that branch. Otherwise Try registers a branch, as Java's providers do from version 2.1 on, so the consumer needs only
+// the filter.
 //
-// Errors are ErrActionContext and those of tcc.Handle.Try.
+// Try refuses a call that is made inside another action's try and names no branch. The caller could be an old Java
+// consumer that has registered a branch, but whose interface has no BusinessActionContext. Registering a second branch
+// would then confirm the action twice. If all consumers use Go, or Java Seata 2.1 or later, call h.Try instead.
+//
+// Try returns ErrActionContext, or an error of tcc.Handle.Try.
 func Try[T any](ctx context.Context, h *tcc.Handle[T], c ActionContext, arg T) error {
 	id, err := branchOf(ctx, h.Name(), c)
 	switch {
@@ -110,7 +111,8 @@ func Try[T any](ctx context.Context, h *tcc.Handle[T], c ActionContext, arg T) e
 	return h.TryIn(ctx, id, arg)
 }
 
-// branchOf is the branch that the caller has registered for the action, or 0.
+// branchOf returns the id of the branch that the caller has registered for the action, or 0 if there is none. It fails
+// if c does not match the call.
 func branchOf(ctx context.Context, action string, c ActionContext) (int64, error) {
 	var b rm.Branch
 	registered := false
@@ -133,8 +135,8 @@ func branchOf(ctx context.Context, action string, c ActionContext) (int64, error
 	return b.ID, nil
 }
 
-// registerActionContexts makes both classes known to dubbo-go's Hessian codec, which
-// has one list for the process.
+// registerActionContexts registers both action context classes with dubbo-go's Hessian codec, whose registry is global
+// to the process.
 func registerActionContexts() {
 	hessian.RegisterPOJO(&BusinessActionContext{})
 	hessian.RegisterPOJO(&LegacyBusinessActionContext{})

@@ -19,15 +19,17 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// keyHeaderConvert is the header in which Dubbo Java tells the letter case of
-// attachments, which triple's HTTP/2 headers do not keep.
+// keyHeaderConvert is the header in which Dubbo Java records the original letter case of attachment keys. It is needed
+// because triple sends attachments as HTTP/2 headers, which are in lower case.
 const keyHeaderConvert = "tri-header-convert"
 
-// consumerFilter has no state of its own: dubbo-go shares it between calls.
+// consumerFilter adds the global transaction to outgoing calls. It must hold no state of a call, because dubbo-go
+// shares it between calls.
 type consumerFilter struct{ cfg Config }
 
-// Invoke sends the transaction of ctx along, and no other one: dubbo-go forwards
-// what a handler's context received, whatever transaction its calls are made in.
+// Invoke sends the call with the transaction of ctx. It first removes any existing transaction attachments, because
+// dubbo-go forwards the attachments that a handler received to all the handler's calls, even to calls in another
+// transaction.
 func (f consumerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
 	removeTransaction(inv.Attachments())
 	ctx = withoutHeaders(ctx)
@@ -51,11 +53,13 @@ func (f consumerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 	return once(ctx, next, inv)
 }
 
-// invoke sends a call. Java's exceptions come as results of generic calls over triple; without an error the transaction would
-// commit what the provider did not do.
+// invoke sends a call in a transaction, and records its outcome and receipt.
+//
+// In a generic call over triple, a Java exception arrives as the result. invoke converts it to an error, because the
+// transaction would otherwise commit although the provider has failed.
 func invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
-	op := inflight.StartCall(ctx, inv.MethodName()) // of a stream, only its opening
-	defer op.Done(nil)                              // after a panic
+	op := inflight.StartCall(ctx, inv.MethodName()) // For a stream, this tracks only the opening.
+	defer op.Done(nil)                              // This takes effect only after a panic.
 	ctx, call := send(ctx, next, inv)
 	if err := injectFault(ctx, next, inv); err != nil {
 		op.Done(err)
@@ -80,7 +84,8 @@ func invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.
 	return answer
 }
 
-// injectFault applies what server/txtest has planned for a call that waits for one reply.
+// injectFault applies the fault that a test has planned with server/txtest, if any. Faults apply only to synchronous
+// unary calls.
 func injectFault(ctx context.Context, next base.Invoker, inv base.Invocation) error {
 	if !waitsForOneReply(inv) {
 		return nil
@@ -88,7 +93,7 @@ func injectFault(ctx context.Context, next base.Invoker, inv base.Invocation) er
 	return callfault.Inject(ctx, callfault.RPC, inv.MethodName(), func() { next.Invoke(ctx, inv) })
 }
 
-// awaitReply lets server/txtest delay the reply of such a call.
+// awaitReply lets server/txtest delay the reply of a synchronous unary call.
 func awaitReply(ctx context.Context, inv base.Invocation) error {
 	if !waitsForOneReply(inv) {
 		return nil
@@ -96,6 +101,7 @@ func awaitReply(ctx context.Context, inv base.Invocation) error {
 	return callfault.AwaitReply(ctx, inv.MethodName())
 }
 
+// waitsForOneReply reports whether inv is a synchronous unary call.
 func waitsForOneReply(inv base.Invocation) bool {
 	return inv.GetAttributeWithDefaultValue(constant.CallTypeKey, constant.CallUnary) == constant.CallUnary &&
 		inv.GetAttachmentWithDefaultValue(constant.AsyncKey, "") != "true"
@@ -106,7 +112,8 @@ func (consumerFilter) OnResponse(_ context.Context, r result.Result, _ base.Invo
 	return r
 }
 
-// send begins a call, and sets its attachments as plain strings: Java casts them to String.
+// send begins tracking a call, and adds the transaction to its attachments. The values are plain strings, because Java
+// casts them to String.
 func send(ctx context.Context, next base.Invoker, inv base.Invocation) (context.Context, *carry.Outgoing) {
 	to := target(next, inv)
 	ctx, call := carry.Send(ctx, to, nil)
@@ -119,9 +126,9 @@ func send(ctx context.Context, next base.Invoker, inv base.Invocation) (context.
 	return ctx, call
 }
 
-// headerConvert tells Dubbo Java the case of our keys, which arrive in lower case,
-// and keeps what the caller says there of others. The filters of older Seata
-// versions read upper case only.
+// headerConvert returns the value of keyHeaderConvert for inv. It adds the upper-case spelling of the transaction's
+// keys to any entries that the application has set. The keys would otherwise reach Java in lower case, and the filters
+// of older Seata versions read only upper case.
 func headerConvert(inv base.Invocation) (string, error) {
 	var convert map[string]string
 	if raw, ok := inv.GetAttachment(keyHeaderConvert); ok && raw != "" {
@@ -143,8 +150,7 @@ func headerConvert(inv base.Invocation) (string, error) {
 	return url.QueryEscape(string(text)), err
 }
 
-// removeTransaction takes what belongs to the transaction out of attachments or
-// headers.
+// removeTransaction deletes the keys that carry a transaction from a map of attachments or headers.
 func removeTransaction[V any, M ~map[string]V](attachments M) {
 	for key := range attachments {
 		if carry.IsKey(key) {
@@ -153,12 +159,12 @@ func removeTransaction[V any, M ~map[string]V](attachments M) {
 	}
 }
 
-// withoutHeaders takes our keys out of the headers that triple would send.
+// withoutHeaders returns a context whose outgoing triple headers carry no transaction.
 func withoutHeaders(ctx context.Context) context.Context {
 	headers := triple_protocol.ExtractFromOutgoingContext(ctx)
 	for key := range headers {
 		if carry.IsKey(key) {
-			headers = headers.Clone() // the context's may be read at the same time
+			headers = headers.Clone() // Other goroutines may be reading the original.
 			removeTransaction(headers)
 			return triple_protocol.NewOutgoingContext(ctx, headers)
 		}

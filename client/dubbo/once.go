@@ -8,27 +8,33 @@ import (
 	"dubbo.apache.org/dubbo-go/v3/protocol/result"
 )
 
-// keyAttempt is the invocation's attribute that holds its first attempt. After an error an attachment of that name has it, too:
-// dubbo-go makes a new invocation for each attempt of a generic call, and its attachments are all that these share. It is never sent.
+// keyAttempt is the key of the invocation attribute that holds a call's first attempt.
+//
+// After an error, the attempt is also stored in an attachment with this key. That is needed for generic calls, for
+// which dubbo-go creates a new invocation for each attempt, and shares only the attachments. The attachment is never
+// sent.
 const keyAttempt = "qiao.attempt"
 
-// attempt is the first sending of a call. dubbo-go's clusters send one invocation
-// again, with the same attributes.
+// attempt records the first attempt of a call. dubbo-go's clusters retry by sending the same invocation again, with the
+// same attributes, so a retry can find this record.
 type attempt struct {
-	// result is nil until there is one.
+	// result is nil while the attempt is running.
 	result result.Result
 }
 
+// attemptKey is the context key of the *attempt that is being sent.
 type attemptKey struct{}
 
-// once sends a call, and answers what a cluster would send again with what the
-// first attempt brought.
+// once sends a call at most once, because a retry could do the work twice in one transaction. If dubbo-go's cluster
+// retries the call, once returns the result of the first attempt without sending anything. A call that certainly was
+// not sent may be retried.
 func once(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
 	before, again := inv.GetAttribute(keyAttempt)
 	if !again {
 		before, again = inv.GetAttachmentInterface(keyAttempt).(*attempt)
 	}
-	if again && ctx.Value(attemptKey{}) != before { // not this filter named twice in one chain
+	if again && ctx.Value(attemptKey{}) != before {
+		// If ctx already has this attempt, it is not a retry: the filter is listed twice in the chain.
 		return before.(*attempt).final()
 	}
 	a := &attempt{}
@@ -43,15 +49,16 @@ func once(ctx context.Context, next base.Invoker, inv base.Invocation) result.Re
 	return a.result
 }
 
+// final returns the result to give to a repeated attempt.
 func (a *attempt) final() result.Result {
-	if a.result == nil { // a cluster that calls several providers at once
+	if a.result == nil { // The cluster is calling several providers concurrently.
 		return &result.RPCResult{Err: errors.New("a call in a global transaction goes to one provider; " +
 			"use the cluster failover or failfast, or set Config.AllowRetries if the call is idempotent")}
 	}
 	return a.result
 }
 
-// neverSent is true for errors that dubbo-go gives before it sends anything.
+// neverSent reports whether err is an error that dubbo-go returns before it has sent anything.
 func neverSent(err error) bool {
 	return errors.Is(err, base.ErrClientClosed) || errors.Is(err, base.ErrDestroyedInvoker)
 }

@@ -18,24 +18,25 @@ import (
 	"github.com/qiao-tx/qiao/internal/errdoc"
 )
 
-// providerFilter has no state of its own: dubbo-go shares it between calls.
+// providerFilter joins incoming calls to their caller's global transaction. It must hold no state of a call, because
+// dubbo-go shares it between calls.
 type providerFilter struct{ policy carry.Policy }
 
-// Invoke binds the transaction to the context, and only to it, so nothing is left
-// behind on the goroutine.
+// Invoke calls the handler with a context that carries the received transaction, and adds the receipt to the reply. The
+// transaction is stored only in that context, so it cannot leak into later calls on the same goroutine.
 func (f providerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
 	var received carry.Received
 	for key, value := range inv.Attachments() {
 		if value == "" && next.GetURL().Protocol == constant.DubboProtocol {
-			continue // dubbo-go makes it of Java's null
+			continue // dubbo-go decodes Java's null as an empty string.
 		}
 		if !forwarded(key, next, inv) {
 			received.Add(key, value)
 		}
 	}
 	asynchronous := isAsynchronous(inv)
-	// The map is also the one that the handler's own calls forward, and that
-	// dubbo-go sends back with the answer.
+	// Remove the transaction from the attachments, because dubbo-go forwards this map to the handler's own calls, and
+	// sends it back with the reply.
 	removeTransaction(inv.Attachments())
 	delete(inv.Attachments(), keyHeaderConvert)
 	ctx, in, err := f.policy.Serve(ctx, &received)
@@ -65,8 +66,10 @@ func (f providerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 	return answer
 }
 
-// watch notices a consumer that gives up. Over dubbo it sends nothing then, so only its time-out tells. The reply of a
-// stream begins unseen, and its consumer may stop reading it.
+// watch arranges for the coordinator to be notified if the consumer gives up on the call (see carry.Incoming.Watch).
+//
+// Over the protocol dubbo, a consumer sends nothing when it gives up, so its timeout is the only evidence. Streams are
+// not watched, because a filter cannot see when their reply begins, and their consumer is allowed to stop reading.
 func watch(ctx context.Context, in *carry.Incoming, deadline time.Time, next base.Invoker, inv base.Invocation) {
 	cancellable := next.GetURL().Protocol == constant.TriProtocol && !isStream(inv)
 	if cancellable || !deadline.IsZero() {
@@ -83,13 +86,15 @@ func isStream(inv base.Invocation) bool {
 	})
 }
 
-// tellJava keeps a handler's error from being lost on its way to Dubbo Java, which
-// does not take it as dubbo-go sends it: over dubbo as a java.lang.Throwable, a
-// class that Java 3.3 refuses to read; over triple with the request's own headers
-// as trailers, at which Java breaks the stream off.
+// tellJava rewrites a failed result so that a Dubbo Java consumer receives the handler's error. sent lists the keys of
+// the request's attachments. Java cannot read errors in the form in which dubbo-go sends them:
+//   - Over dubbo, the error is sent as a java.lang.Throwable, a class that Dubbo Java 3.3 refuses to deserialize.
+//     tellJava converts it to a RuntimeException.
+//   - Over triple, the request's headers are sent back as trailers, which makes Java abort the stream. tellJava removes
+//     them.
 func tellJava(next base.Invoker, answer result.Result, sent []string) {
 	if next.GetURL().Protocol == constant.TriProtocol {
-		own := maps.Clone(answer.Attachments()) // others may read the request's
+		own := maps.Clone(answer.Attachments()) // The map may be the request's, which other code may be reading.
 		for _, key := range sent {
 			delete(own, key)
 		}
@@ -99,6 +104,7 @@ func tellJava(next base.Invoker, answer result.Result, sent []string) {
 	answer.SetError(javaException(answer.Error()))
 }
 
+// javaException converts err to a java.lang.RuntimeException, unless it already is a Java exception.
 func javaException(err error) error {
 	switch err.(type) {
 	case java_exception.Throwabler, *hessian2.GenericException, hessian2.GenericException:
@@ -112,7 +118,7 @@ func (providerFilter) OnResponse(_ context.Context, r result.Result, _ base.Invo
 	return r
 }
 
-// refusal is the error that the caller sees.
+// refusal returns the error for a call that cannot join its transaction, in the form that suits the call's protocol.
 func refusal(next base.Invoker, inv base.Invocation, err error) error {
 	err = fmt.Errorf("call of %s refused: %w", inv.MethodName(), err)
 	if next.GetURL().Protocol == constant.TriProtocol {

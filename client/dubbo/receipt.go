@@ -22,11 +22,13 @@ import (
 	"github.com/qiao-tx/qiao/internal/inflight"
 )
 
-// targetParameter ends the value of carry.KeyCall. Java and dubbo-go forward attachments unasked, even out of a
-// suspended transaction, so a provider heeds the value only if it is the target.
+// targetParameter introduces the last parameter of carry.KeyCall, which names the called method. Java and dubbo-go
+// forward attachments automatically, even while the transaction is suspended. So a provider uses the value only if it
+// serves the named method.
 const targetParameter = ";to="
 
-// target names the called method alike on both sides. dubbo-go serves a method under either case of its first letter.
+// target returns the name of the called method, in a form that is equal in the consumer and the provider. The name is
+// in lower case, because dubbo-go accepts either case for a method's first letter.
 func target(next base.Invoker, inv base.Invocation) string {
 	method := inv.MethodName()
 	if inv.IsGenericInvocation() {
@@ -44,22 +46,26 @@ func forwarded(key string, next base.Invoker, inv base.Invocation) bool {
 	if _, to, ok := strings.Cut(value, targetParameter); ok {
 		return to != url.PathEscape(target(next, inv))
 	}
-	return next.GetURL().Protocol != constant.TriProtocol // which gRPC and HTTP clients call directly
+	// A value without a target is not from a Dubbo consumer. It can still be meant for a triple provider, which gRPC
+	// and HTTP clients call directly.
+	return next.GetURL().Protocol != constant.TriProtocol
 }
 
-// attachReceipt adds a receipt to a provider's answer.
+// attachReceipt adds a receipt to the attachments of a provider's reply.
 func attachReceipt(answer result.Result, inv base.Invocation, receipt string) {
 	attachments := map[string]any{}
-	// Without the caller's version, the protocol dubbo sends no attachments.
+	// The protocol dubbo sends a reply's attachments only if they include the caller's Dubbo version.
 	if version, ok := inv.Attachments()[constant.Dubbo].(string); ok {
 		attachments[constant.Dubbo] = version
 	}
-	maps.Copy(attachments, answer.Attachments()) // others may read the request's
+	// Copy the map, since it may be the request's, which other code may be reading.
+	maps.Copy(attachments, answer.Attachments())
 	attachments[carry.KeyReceipt] = receipt
 	answer.SetAttachments(attachments)
 }
 
-// expectReceipt prepares inv, and returns the function that takes the receipt of its answer and returns the call's error.
+// expectReceipt prepares inv so that the reply's receipt can be read. It returns a function to call with the result.
+// That function passes the receipt to call, and returns the error for the application.
 func expectReceipt(ctx context.Context, call *carry.Outgoing, next base.Invoker, inv base.Invocation) func(result.Result) error {
 	protocol := next.GetURL().Protocol
 	if protocol == constant.DubboProtocol && expectCallback(call, inv) {
@@ -68,7 +74,8 @@ func expectReceipt(ctx context.Context, call *carry.Outgoing, next base.Invoker,
 	if !waitsForOneReply(inv) {
 		call.ExpectNoReceipt()
 	}
-	if protocol == constant.TriProtocol { // a filter cannot see the reply of a stream, so these stay empty
+	if protocol == constant.TriProtocol {
+		// For a stream, header and trailer stay empty, because a filter cannot see its reply.
 		header, trailer := capture(inv, constant.ResponseHeaderKey), capture(inv, constant.ResponseTrailerKey)
 		return func(answer result.Result) error { return call.Done(answer.Error(), *header, *trailer) }
 	}
@@ -82,7 +89,8 @@ func expectReceipt(ctx context.Context, call *carry.Outgoing, next base.Invoker,
 	}
 }
 
-// capture returns where triple will store the reply's headers or trailers.
+// capture returns the map in which triple will store the reply's headers or trailers. It adds the map to inv if the
+// application has not supplied one.
 func capture(inv base.Invocation, attribute string) *http.Header {
 	header, _ := inv.GetAttributeWithDefaultValue(attribute, nil).(*http.Header)
 	if header == nil {
@@ -92,7 +100,8 @@ func capture(inv base.Invocation, attribute string) *http.Header {
 	return header
 }
 
-// expectCallback reports whether inv is asynchronous with a callback, and if so takes the receipt before that runs.
+// expectCallback reports whether inv is an asynchronous call with a callback. If so, it wraps the callback, so that the
+// receipt is recorded before the callback runs.
 func expectCallback(call *carry.Outgoing, inv base.Invocation) bool {
 	rpc, ok := inv.(*invocation.RPCInvocation)
 	if async, _ := strconv.ParseBool(inv.GetAttachmentWithDefaultValue(constant.AsyncKey, "false")); !ok || !async {
@@ -119,7 +128,7 @@ func receiptOf(answer result.Result) http.Header {
 	return http.Header{carry.KeyReceipt: {receipt}}
 }
 
-// thrown reports whether err is a provider's answer, as opposed to a failure of the transport.
+// thrown reports whether err is an exception from the provider, as opposed to a failure of the transport.
 func thrown(err error) bool {
 	_, java := errors.AsType[java_exception.Throwabler](err)
 	_, generic := errors.AsType[*hessian2.GenericException](err)

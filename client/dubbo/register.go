@@ -10,35 +10,35 @@ import (
 
 // Names of the filters, for dubbo-go's configuration.
 const (
-	// ConsumerFilter sends the transaction of a call's context along.
+	// ConsumerFilter adds the transaction of a call's context to the call.
 	ConsumerFilter = "qiao-consumer"
-	// ProviderFilter binds the transaction that came along to the handler's context.
+	// ProviderFilter puts the received transaction into the handler's context.
 	ProviderFilter = "qiao-provider"
-	// ProviderFilters is ProviderFilter after dubbo-go's own: server.WithFilter
-	// replaces what it finds.
+	// ProviderFilters lists dubbo-go's default filters, followed by ProviderFilter. Use it with server.WithFilter,
+	// which replaces the default filters.
 	ProviderFilters = constant.DefaultServiceFilters + "," + ProviderFilter
 )
 
-// Config configures the filters. The zero value is the safe one.
+// Config configures the filters. The zero value has safe defaults.
 type Config struct {
-	// Policy checks the attachments of calls that a provider receives. A call that is refused fails with the reason;
-	// over triple with INVALID_ARGUMENT.
+	// Policy selects the transactions that a provider joins. A refused call fails with an error that gives the reason.
+	// Over triple, its code is INVALID_ARGUMENT.
 	carry.Policy
-	// AllowRetries lets dubbo-go's clusters repeat a call inside a transaction.
-	// Otherwise such a call is sent once and its error is final: dubbo-go's
-	// default cluster (failover) repeats a call twice after a time-out, and over
-	// the protocol dubbo after any error, also one of the business. The first
-	// attempt may have done its work, which would then be done twice in one
-	// transaction. Set it when all that is called is idempotent.
+	// AllowRetries lets dubbo-go's clusters retry a call inside a transaction. Set it only if all called methods are
+	// idempotent.
+	//
+	// By default, a call in a transaction is sent once, and its error is final. The first attempt may have done its
+	// work, so a retry could do that work twice in one transaction. dubbo-go's default cluster, failover, retries twice
+	// after a timeout. Over the protocol dubbo, it retries after any error, including business errors.
 	AllowRetries bool
 }
 
-// Register makes the filters known to dubbo-go under their names, and the types
-// of action contexts to its Hessian codec. Call it when the process starts,
-// before a client or server that names the filters is made: dubbo-go panics when
-// it meets a name it does not know. What is registered is the whole process's,
-// as dubbo-go has no other way; a later Register replaces an earlier one for
-// clients and servers made after it.
+// Register registers the filters with dubbo-go under their names, and the action context types with its Hessian codec.
+// Call it when the process starts, before you create a client or server that uses the filters. dubbo-go panics on a
+// filter name that it does not know.
+//
+// The registration applies to the whole process, because dubbo-go offers no other way. A later call of Register
+// replaces the Config for clients and servers that are created afterwards.
 func Register(cfg Config) {
 	extension.SetFilter(ConsumerFilter, func() filter.Filter { return consumerFilter{cfg} })
 	extension.SetFilter(ProviderFilter, func() filter.Filter { return providerFilter{cfg.Policy} })

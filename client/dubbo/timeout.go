@@ -34,10 +34,11 @@ func consumerDeadline(ctx context.Context, next base.Invoker, inv base.Invocatio
 	return deadline
 }
 
-// limitLockWaits makes the handler's waits for row locks end before the consumer's deadline. Call end after the handler.
+// limitLockWaits returns a context in which the handler's waits for row locks end before the consumer's deadline. The
+// call then fails in time, instead of timing out and being retried. Call end after the handler has returned.
 //
-// A call without a transaction may start a long job whose consumer ignores its time-out. It looks like any other call,
-// so its waits are limited only under the safeguard TimelyConflicts.
+// A call without a transaction may start a long job whose consumer ignores the timeout. Such a call looks like any
+// other, so the waits of calls without a transaction are limited only under the safeguard TimelyConflicts.
 func limitLockWaits(ctx context.Context, deadline time.Time) (_ context.Context, end func()) {
 	applies := xid.FromContext(ctx) != "" || xid.Owner(ctx) == "" && preset.OfProcess().Has(preset.TimelyConflicts)
 	if deadline.IsZero() || !applies {
@@ -46,11 +47,11 @@ func limitLockWaits(ctx context.Context, deadline time.Time) (_ context.Context,
 	return inflight.WithCallerTimeout(ctx, deadline)
 }
 
-// isAsynchronous reports whether the consumer says that it does not wait for the reply. dubbo-go hides the protocol's
-// own flag for one-way calls from filters, so only attachments tell.
+// isAsynchronous reports whether the consumer has declared that it does not wait for the reply. It relies on
+// attachments, because dubbo-go does not show filters the protocol's flag for one-way calls.
 func isAsynchronous(inv base.Invocation) bool {
 	call := inv.GetAttachmentWithDefaultValue(carry.KeyCall, "")
 	return inv.GetAttachmentWithDefaultValue(constant.AsyncKey, "") == "true" ||
 		inv.GetAttachmentWithDefaultValue("return", "") == "false" ||
-		strings.Contains(call, ext.WithCallTimeout("", ext.MaxCallTimeout)) // from Java with the starter
+		strings.Contains(call, ext.WithCallTimeout("", ext.MaxCallTimeout)) // as sent by Qiao's Java starter
 }

@@ -16,30 +16,35 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
-// rewind covers the messages that were sent while their receiver started.
+// rewind is how far back a new subscription starts reading, so that it gets the messages that were sent while the
+// receiver was starting.
 const rewind = time.Minute
 
-// broker is what one provider or reference needs of RocketMQ.
+// broker is the interface through which one provider or one reference uses RocketMQ.
 type broker interface {
 	// check returns an error if the service's topics have no route.
 	check(ctx context.Context) error
-	// send makes one attempt. A reply to Java goes via the broker that stored its request.
+	// send makes one attempt to send m. via is used only for a reply to a Java consumer, and is the address of the
+	// broker that stored the request.
 	send(ctx context.Context, m *primitive.Message, via string) error
-	// receiveRequests and receiveReplies return when ctx has ended and handle is not called any more.
+	// receiveRequests and receiveReplies call handle for each message. They return once ctx has ended and handle will
+	// not be called again.
 	receiveRequests(ctx context.Context, group string, handle handler)
 	receiveReplies(ctx context.Context, tag string, handle handler)
 }
 
-// handler takes a message. It may block until ctx ends.
+// handler processes one received message. It may block until ctx ends.
 type handler func(ctx context.Context, m *primitive.MessageExt)
 
+// rocketMQ implements broker for one service, which has a topic for requests and a topic for replies.
 type rocketMQ struct {
 	client            *remoting.Client
 	topic             string
 	requests, replies *remoting.Topic
 }
 
-// validTopic leaves space for replySuffix in RocketMQ's limit of 127.
+// validTopic matches valid names of request topics. The length leaves room for replySuffix within RocketMQ's limit of
+// 127 characters.
 var validTopic = regexp.MustCompile(`^[\w%|-]{1,119}$`)
 
 // connect returns the broker that a service's URL names. Its connections last until ctx ends.
@@ -87,16 +92,17 @@ func (r *rocketMQ) receiveReplies(ctx context.Context, tag string, handle handle
 	r.replies.Follow(ctx, remoting.Subscription{Group: replyGroup, Tags: tag, Rewind: rewind, Deliver: handle.each})
 }
 
+// each decodes a batch of messages from the broker at address, and calls h for every message that is not a placeholder.
 func (h handler) each(ctx context.Context, address string, messages []byte) {
 	for _, m := range primitive.DecodeMessage(messages) {
-		m.StoreHost = address // as it is reached from here
+		m.StoreHost = address // Use the address at which this process reaches the broker.
 		if string(m.Body) != remoting.Placeholder {
 			h(ctx, m)
 		}
 	}
 }
 
-// retry calls f until it succeeds or ctx ends.
+// retry calls f, with backoff, until it succeeds or ctx ends.
 func retry(ctx context.Context, f func() error) error {
 	for attempt := 0; ; attempt++ {
 		err := f()

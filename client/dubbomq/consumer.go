@@ -24,21 +24,23 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// invoker is the calling side of one service.
+// invoker is the consumer's side of one service. It sends each call as a message to the service's request topic, and
+// waits for the reply with the same correlation id on the reply topic.
 type invoker struct {
 	*base.BaseInvoker
 	p   *mqProtocol
 	url *common.URL // BaseInvoker forgets it when it is destroyed
 
 	broker     broker
-	invalid    error    // why there is no broker
-	tag        string   // of the replies to this invoker
+	invalid    error    // the configuration error, if there is no broker
+	tag        string   // the message tag that selects this invoker's replies
 	pending    sync.Map // correlation id → chan *primitive.MessageExt
 	destroyed  <-chan struct{}
 	disconnect context.CancelFunc
 }
 
-// Refer cannot return an error. After a wrong setting, each call fails with it.
+// Refer creates the invoker for a service. dubbo-go's interface does not let it return an error, so if a setting is
+// invalid, every call fails with that error instead.
 func (p *mqProtocol) Refer(url *common.URL) base.Invoker {
 	ctx, cancel := context.WithCancel(context.Background())
 	i := &invoker{
@@ -53,7 +55,8 @@ func (p *mqProtocol) Refer(url *common.URL) base.Invoker {
 	return i
 }
 
-// SetAvailable does nothing: no error of one provider says that the others are gone.
+// SetAvailable does nothing. One invoker stands for all providers of the service, and an error of one provider does not
+// mean that the others are unavailable.
 func (i *invoker) SetAvailable(bool) {}
 
 func (i *invoker) Destroy() {
@@ -79,13 +82,13 @@ func (i *invoker) Invoke(ctx context.Context, inv base.Invocation) result.Result
 	r, err := i.exchange(ctx, m, inv.Reply())
 	if err != nil {
 		err = fmt.Errorf("dubbomq: no answer to %s on topic %s, which may have run: %w", inv.MethodName(), m.Topic, err)
-		tm.SetRollbackOnly(ctx, err) // the provider may have died half-way
+		tm.SetRollbackOnly(ctx, err) // The provider may have died halfway through its work.
 		return &result.RPCResult{Err: err}
 	}
 	return r
 }
 
-// timeout returns that of the call, else of the method, else of the reference.
+// timeout returns the call's own timeout if it has one, or else the method's, or else the reference's.
 func (i *invoker) timeout(inv base.Invocation) time.Duration {
 	ofCall, _ := inv.GetAttachment(constant.TimeoutKey)
 	for _, text := range []string{ofCall, i.url.GetMethodParam(inv.ActualMethodName(), constant.TimeoutKey, "")} {
@@ -96,6 +99,7 @@ func (i *invoker) timeout(inv base.Invocation) time.Duration {
 	return i.url.GetParamDuration(constant.TimeoutKey, "3s")
 }
 
+// request encodes a call as a RocketMQ message.
 func (i *invoker) request(ctx context.Context, inv base.Invocation) (*primitive.Message, error) {
 	kind, _ := inv.GetAttribute(constant.CallTypeKey)
 	if kind != nil && kind != constant.CallUnary || i.url.GetParamBool(constant.AsyncKey, false) {
@@ -110,7 +114,7 @@ func (i *invoker) request(ctx context.Context, inv base.Invocation) (*primitive.
 	}
 	attachments := map[string]any{}
 	maps.Copy(attachments, inv.Attachments())
-	// Not those forwarded from the caller's own request.
+	// Overwrite any group and version that were forwarded from the caller's own request.
 	attachments[constant.GroupKey], attachments[constant.VersionKey] = i.url.Group(), i.url.Version()
 	if token := i.url.GetParam(constant.TokenKey, ""); token != "" {
 		attachments[constant.TokenKey] = token
@@ -137,6 +141,7 @@ func (i *invoker) request(ctx context.Context, inv base.Invocation) (*primitive.
 	return m, nil
 }
 
+// exchange sends the request m, waits for its reply, and decodes the reply's value into the given pointer.
 func (i *invoker) exchange(ctx context.Context, m *primitive.Message, into any) (result.Result, error) {
 	id, replies := m.GetProperty(primitive.PropertyCorrelationID), make(chan *primitive.MessageExt, 1)
 	i.pending.Store(id, replies)
@@ -158,6 +163,7 @@ func (i *invoker) exchange(ctx context.Context, m *primitive.Message, into any) 
 	}
 }
 
+// handleReply passes a reply to the call that is waiting for it. Late and duplicate replies are dropped.
 func (i *invoker) handleReply(_ context.Context, m *primitive.MessageExt) {
 	if replies, ok := i.pending.LoadAndDelete(m.GetProperty(primitive.PropertyCorrelationID)); ok {
 		replies.(chan *primitive.MessageExt) <- m

@@ -16,10 +16,12 @@ import (
 	"github.com/qiao-tx/qiao/client/carry"
 )
 
-// maxFrame leaves space for properties in RocketMQ's default limit of 4 MiB.
+// maxFrame limits the size of a Dubbo frame, in bytes. It leaves room for the message's properties within RocketMQ's
+// default limit of 4 MiB.
 const maxFrame = 4_000_000
 
-// recoverAsError turns a panic into an error. dubbo-go's codec panics at values of unexpected types.
+// recoverAsError turns a panic into an error, and must be deferred. It is needed because dubbo-go's codec panics on
+// values of unexpected types.
 func recoverAsError(err *error) {
 	if r := recover(); r != nil {
 		*err = fmt.Errorf("malformed call or reply: %v", r)
@@ -36,7 +38,8 @@ func encode(p impl.DubboPackage) (frame []byte, err error) {
 	return frame, err
 }
 
-// decode reads a frame into p, always as Hessian 2: a message does not choose its deserializer.
+// decode decodes a Dubbo frame into p. It accepts only Hessian 2, so that the sender of a message cannot choose the
+// deserializer.
 func decode(frame []byte, p *impl.DubboPackage) (err error) {
 	defer recoverAsError(&err)
 	if len(frame) < impl.HEADER_LENGTH || frame[0] != impl.MAGIC_HIGH || frame[1] != impl.MAGIC_LOW {
@@ -52,10 +55,11 @@ func decode(frame []byte, p *impl.DubboPackage) (err error) {
 	case p.IsRequest() != (frame[2]&impl.FLAG_REQUEST != 0), p.IsResponse() && frame[3] != impl.Response_OK:
 		return fmt.Errorf("unexpected frame with flags %#x and status %d", frame[2], frame[3])
 	}
-	return impl.HessianSerializer{}.Unmarshal(body[:size], p) // Java pads the frame
+	return impl.HessianSerializer{}.Unmarshal(body[:size], p) // Java adds padding after the body.
 }
 
-// decodeRequest returns the frame's id even with an error.
+// decodeRequest decodes a request frame, and returns its invocation and its id. It returns the id even if the body is
+// invalid, so that the error can be sent as a reply.
 func decodeRequest(frame []byte) (*invocation.RPCInvocation, int64, error) {
 	p := impl.DubboPackage{Header: impl.DubboHeader{Type: impl.PackageRequest}}
 	if err := decode(frame, &p); err != nil {
@@ -64,7 +68,7 @@ func decodeRequest(frame []byte) (*invocation.RPCInvocation, int64, error) {
 	body := p.Body.(map[string]any)
 	attachments := body[impl.AttachmentsKey].(map[string]any)
 	for key, value := range attachments {
-		if value == "" && carry.IsKey(key) { // Java's null, outside a transaction
+		if value == "" && carry.IsKey(key) { // Outside of a transaction, Java sends null, which is decoded as "".
 			delete(attachments, key)
 		}
 	}
@@ -78,9 +82,10 @@ func encodeReply(id int64, r result.Result) ([]byte, error) {
 		return nil, err
 	}
 	if encoded, ok := value.([]byte); ok && len(encoded) == 0 {
-		value = nil // Hessian writes it as null, which dubbo-go refuses as a value
+		value = nil // Hessian encodes empty bytes as null, which dubbo-go rejects as a value.
 	}
-	// A consumer has one invoker for all providers, and would stop using it.
+	// Do not announce this provider's shutdown. A consumer has one invoker for all providers, and would stop using that
+	// invoker.
 	attachments := maps.Clone(r.Attachments())
 	delete(attachments, constant.GracefulShutdownClosingKey)
 	return encode(impl.DubboPackage{
@@ -106,7 +111,8 @@ func decodeReply(frame []byte, into any) (result.Result, error) {
 	return &result.RPCResult{Rest: into, Err: payload.Exception, Attrs: payload.Attachments}, err
 }
 
-// failure is a result that Java can read, too.
+// failure returns a failed result whose error is a java.lang.RuntimeException, so that Java consumers can decode it
+// too.
 func failure(err error) result.Result {
 	return &result.RPCResult{Err: java_exception.NewRuntimeException("dubbomq: " + err.Error())}
 }

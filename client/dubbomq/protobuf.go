@@ -9,7 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// marshalProtobuf returns the bytes of a Protobuf message, which travel as a Hessian value, and other values unchanged.
+// marshalProtobuf encodes value if it is a Protobuf message, and returns other values unchanged. The encoded bytes are
+// then sent as a Hessian value.
 func marshalProtobuf(value any) (any, error) {
 	if m, ok := value.(proto.Message); ok {
 		return proto.Marshal(m)
@@ -17,11 +18,12 @@ func marshalProtobuf(value any) (any, error) {
 	return value, nil
 }
 
-// unmarshalArguments restores the arguments that the called method declares as Protobuf messages.
+// unmarshalArguments decodes the arguments that the called method declares as Protobuf messages, and replaces them in
+// inv.
 func unmarshalArguments(url *common.URL, inv base.Invocation) error {
 	service := common.ServiceMap.GetServiceByServiceKey(Name, url.ServiceKey())
 	if service == nil || service.Method()[inv.MethodName()] == nil {
-		return nil // a generic call, or an error that dubbo-go reports
+		return nil // This is a generic call, or an unknown method that dubbo-go will report.
 	}
 	arguments := inv.Arguments()
 	for i, declared := range service.Method()[inv.MethodName()].ArgsType() {

@@ -26,13 +26,14 @@ import (
 // Name is the protocol's name in dubbo-go's settings and URLs.
 const Name = "rocketmq"
 
-// Message properties. The first three are those of Java's dubbo-rpc-rocketmq.
+// These are the names of message properties. The first three are the same as in Java's dubbo-rpc-rocketmq.
 const (
 	propertyDeadline = "timeout" // milliseconds since 1970
 	propertyGroup    = "generic"
 	propertyVersion  = "version"
 	propertyReplyTag = "qiao_reply_tag"
-	// propertyInDoubt marks an error of the transport, in spite of which the request may have run.
+	// propertyInDoubt marks a reply whose error comes from this protocol rather than from the handler. The request may
+	// have run in spite of the error.
 	propertyInDoubt = "qiao_in_doubt"
 )
 
@@ -48,7 +49,8 @@ func init() {
 	extension.RegisterGracefulShutdownCallback(Name, p.drain)
 }
 
-// Topic returns the topic of an interface's requests, as Java names it. That of the replies has "_replies" appended.
+// Topic returns the name of the topic for an interface's requests, which is the same as in Java. The topic for replies
+// has the same name with "_replies" appended.
 func Topic(interfaceName string) string {
 	name := "providers_" + interfaceName
 	return fmt.Sprintf("%s_%d", strings.ReplaceAll(name, ".", "-"), crc32.ChecksumIEEE([]byte(name)))
@@ -63,7 +65,8 @@ type mqProtocol struct {
 	invokers  sync.Map // set of *invoker
 }
 
-// drain leaves new requests to other processes when dubbo-go begins to shut down.
+// drain is called when dubbo-go begins to shut down. It stops all providers from receiving, so that other processes get
+// the new requests, and waits for running requests until ctx ends.
 func (p *mqProtocol) drain(ctx context.Context) error {
 	var all sync.WaitGroup
 	for s := range p.providers.Range {
@@ -73,7 +76,7 @@ func (p *mqProtocol) drain(ctx context.Context) error {
 	return nil
 }
 
-// Destroy stops the providers first: their handlers may still make calls.
+// Destroy stops all providers and invokers. The providers come first, because their handlers may still make calls.
 func (p *mqProtocol) Destroy() {
 	for s := range p.providers.Range {
 		s.(*provider).UnExport()

@@ -26,13 +26,14 @@ import (
 )
 
 const (
-	// maxHandlers is the number of running requests at which a provider stops pulling.
+	// maxHandlers limits the requests that one provider handles concurrently. At the limit, it stops pulling messages.
 	maxHandlers = 200
-	// startTimeout is how long a provider waits for a route.
+	// startTimeout is how long a starting provider waits for the name server to know its topics.
 	startTimeout = 15 * time.Second
 )
 
-// provider serves one service. It implements base.Exporter.
+// provider serves one service: it reads the service's request topic, runs each request on its own goroutine, and sends
+// the reply. It implements base.Exporter.
 type provider struct {
 	p       *mqProtocol
 	invoker base.Invoker
@@ -40,17 +41,20 @@ type provider struct {
 	broker  broker
 
 	stopReceiving, disconnect context.CancelFunc
-	slots                     chan struct{}
-	handlers                  sync.WaitGroup
-	drained                   chan struct{} // closed when receiving has stopped and all handlers have returned
-	closing                   atomic.Bool
+	// slots is a semaphore with the capacity maxHandlers.
+	slots    chan struct{}
+	handlers sync.WaitGroup
+	drained  chan struct{} // closed when receiving has stopped and all handlers have returned
+	closing  atomic.Bool
 }
 
-// Export returns nil if it fails, which dubbo-go turns into an error of Serve.
+// Export starts a provider for a service. If that fails, it logs the error and returns nil, which makes dubbo-go's
+// Serve return an error.
 func (p *mqProtocol) Export(invoker base.Invoker) base.Exporter {
 	url := invoker.GetURL()
 	if name := url.Service(); name == constant.HealthCheckServiceInterface || name == constant.ReflectionServiceInterface {
-		// dubbo-go adds these to every server. They describe one process, and a topic has many.
+		// dubbo-go adds these services to every server. Do not serve them, because they describe a single process,
+		// whereas many processes share a topic.
 		return base.NewBaseExporter(name, invoker, new(sync.Map))
 	}
 	s := &provider{p: p, invoker: invoker, url: url, slots: make(chan struct{}, maxHandlers), drained: make(chan struct{})}
@@ -74,7 +78,8 @@ func (s *provider) start() (err error) {
 	if err := retry(starting, func() error { return s.broker.check(starting) }); err != nil {
 		return err
 	}
-	// Groups and versions of an interface share a topic. Each reads all of it, and picks its own requests.
+	// All Dubbo groups and versions of an interface share one topic. Each has its own RocketMQ consumer group, reads
+	// the whole topic, and handles only its own requests.
 	group := fmt.Sprintf("%.100s_%.8x", topicOf(s.url), sha256.Sum256([]byte(s.url.ServiceKey())))
 	slog.Info("serving through RocketMQ", "service", s.url.ServiceKey(), "topic", topicOf(s.url), "group", group)
 	ctx, s.stopReceiving = context.WithCancel(ctx)
@@ -88,7 +93,7 @@ func (s *provider) start() (err error) {
 
 func (s *provider) GetInvoker() base.Invoker { return s.invoker }
 
-// drain stops receiving, and waits for the received requests until ctx ends.
+// drain stops receiving, and waits until the requests that were already received have finished, or ctx ends.
 func (s *provider) drain(ctx context.Context) {
 	s.stopReceiving()
 	select {
@@ -104,16 +109,18 @@ func (s *provider) UnExport() {
 	}
 	s.drain(context.Background())
 	s.disconnect()
-	_ = common.ServiceMap.UnRegister(s.url.Service(), Name, s.url.ServiceKey()) // fails only if it is gone
+	// This fails only if the service is already unregistered.
+	_ = common.ServiceMap.UnRegister(s.url.Service(), Name, s.url.ServiceKey())
 	s.invoker.Destroy()
 }
 
+// dispatch waits for a free slot, and then serves m on a new goroutine.
 func (s *provider) dispatch(ctx context.Context, m *primitive.MessageExt) {
 	release := func() {}
 	select {
 	case s.slots <- struct{}{}:
 		release = func() { <-s.slots }
-	case <-ctx.Done(): // the queue's next reader starts after this message
+	case <-ctx.Done(): // Serve m even without a slot, because the queue's next reader will start after this message.
 	}
 	s.handlers.Go(func() {
 		defer release()
@@ -123,6 +130,8 @@ func (s *provider) dispatch(ctx context.Context, m *primitive.MessageExt) {
 	})
 }
 
+// serve runs one request and sends its reply. It ignores duplicates, and requests for other services. An error means
+// that the request got no reply.
 func (s *provider) serve(m *primitive.MessageExt) (err error) {
 	defer recoverAsError(&err)
 	id := m.GetProperty(primitive.PropertyCorrelationID)
@@ -150,13 +159,15 @@ func (s *provider) serve(m *primitive.MessageExt) (err error) {
 	case ctx.Err() != nil:
 		return cmp.Or(err, ctx.Err())
 	case err != nil:
-		reply.WithProperty(propertyInDoubt, "true") // also if this delivery did not run: another one may have
+		// Set this even if this delivery did not run, because another delivery may have.
+		reply.WithProperty(propertyInDoubt, "true")
 		if frame, err = encodeReply(frameID, failure(err)); err != nil {
 			return err
 		}
 	}
 	reply.Body = frame
-	// No duplicate will answer in its place. And a broker refuses replies to Java until it has the caller's heartbeat.
+	// Retry the send, because no duplicate delivery will reply in place of this one. Also, a broker refuses replies to
+	// a Java caller until it has received that caller's heartbeat.
 	return retry(ctx, func() error { return s.broker.send(ctx, reply, m.StoreHost) })
 }
 
@@ -168,7 +179,7 @@ func (s *provider) run(ctx context.Context, id string, frameID int64, inv base.I
 	if err := cmp.Or(s.claim(ctx, id, inv), ctx.Err()); err != nil {
 		return nil, err
 	}
-	if s.closing.Load() { // dubbo-go's filter would skip the call, and report success
+	if s.closing.Load() { // During shutdown, dubbo-go's filter would skip the call but report success.
 		return nil, errors.New("the provider is shutting down")
 	}
 	ctx = context.WithValue(ctx, constant.AttachmentKey, inv.Attachments())
@@ -181,23 +192,28 @@ func (s *provider) run(ctx context.Context, id string, frameID int64, inv base.I
 
 var errDuplicate = errors.New("another delivery runs the request, and answers")
 
-// claim returns nil if this delivery may run. A claim is never released: a handler may commit several branches, so no
-// second run can complete what the first one left.
+// claim asks the coordinator whether this delivery is the first of its request, because RocketMQ may deliver a message
+// more than once. It returns nil if the delivery may run, and errDuplicate if another delivery came first. Requests
+// outside of a transaction always run.
+//
+// A claim is never released. A handler may commit several branches one by one, so a second run could not safely
+// complete the work of an interrupted first run.
 func (s *provider) claim(ctx context.Context, id string, inv base.Invocation) error {
 	var received carry.Received
 	headers := propagation.MapCarrier{}
 	for key, value := range inv.Attachments() {
-		if !strings.EqualFold(key, carry.KeyCall) { // only the filter can tell whether it was forwarded
+		if !strings.EqualFold(key, carry.KeyCall) { // Only the provider's filter can check whether KeyCall was forwarded.
 			received.Add(key, value)
 		}
 		headers[key], _ = inv.GetAttachment(key)
 	}
-	// The provider's filter decides about a malformed XID. Such a call joins no transaction.
+	// Leave a malformed XID to the provider's filter. Such a call joins no transaction, so it needs no claim.
 	ctx, err := carry.Policy{IgnoreMalformed: true}.Join(ctx, &received)
 	if err != nil || xid.FromContext(ctx) == "" {
 		return err
 	}
-	ctx = otel.GetTextMapPropagator().Extract(ctx, headers) // the filter that does so runs later
+	// Extract the trace context here, because the tracing filter runs only later.
+	ctx = otel.GetTextMapPropagator().Extract(ctx, headers)
 	first, err := claim.First(ctx, claim.Request{XID: xid.FromContext(ctx), Service: s.url.Service(), ID: id})
 	if err == nil && !first {
 		return errDuplicate
@@ -205,7 +221,9 @@ func (s *provider) claim(ctx context.Context, id string, inv base.Invocation) er
 	return err
 }
 
-// serviceKey returns the service that a request is for. Java omits the properties with groupModel=topic.
+// serviceKey returns the key of the service that a request is addressed to. It falls back to the attachments for the
+// group and version, because Java omits those message properties with groupModel=topic. decoded says whether inv is
+// valid.
 func (s *provider) serviceKey(m *primitive.MessageExt, inv base.Invocation, decoded bool) string {
 	name, group, version := s.url.Service(), m.GetProperty(propertyGroup), m.GetProperty(propertyVersion)
 	if decoded {
@@ -216,13 +234,13 @@ func (s *provider) serviceKey(m *primitive.MessageExt, inv base.Invocation, deco
 	return common.ServiceKey(name, group, version)
 }
 
-// replyTo returns a reply without its body.
+// replyTo returns the reply message for request, without a body.
 func (s *provider) replyTo(request *primitive.MessageExt) *primitive.Message {
 	m := primitive.NewMessage(topicOf(s.url)+replySuffix, nil)
 	copied := []string{primitive.PropertyCorrelationID, primitive.PropertyKeys}
 	if tag := request.GetProperty(propertyReplyTag); tag != "" {
 		m.WithTag(tag)
-	} else { // Java waits for RocketMQ's own kind of reply
+	} else { // A Java consumer uses RocketMQ's built-in request-reply mechanism.
 		m.Topic = request.GetProperty(primitive.PropertyCluster) + "_REPLY_TOPIC"
 		m.WithProperty(primitive.PropertyMsgType, "reply")
 		copied = append(copied, primitive.PropertyMessageReplyToClient, primitive.PropertyMessageTTL,

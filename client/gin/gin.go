@@ -27,10 +27,11 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// Middleware is client/http's for gin: a request without a transaction is handled
-// as it is; one whose transaction cannot be joined is answered with status 400 and
-// the reason as text, and later handlers do not run, or it is handled outside of
-// any transaction, as p says.
+// Middleware returns a gin middleware that puts the caller's global transaction into the request's context. It works
+// like the Middleware of client/http. A request without a transaction is handled unchanged.
+//
+// If a request cannot join its transaction, the response has status 400 and the reason as text, and later handlers do
+// not run. With p.IgnoreMalformed, a request with a bad XID is handled outside of any transaction instead.
 func Middleware(p carry.Policy) gogin.HandlerFunc {
 	return func(c *gogin.Context) {
 		ctx, in, err := p.Serve(c.Request.Context(), carry.Headers(c.Request.Header))
@@ -39,9 +40,10 @@ func Middleware(p carry.Policy) gogin.HandlerFunc {
 			c.String(nethttp.StatusBadRequest, "%s", err.Error())
 			return
 		}
-		if reflect.ValueOf(ctx).Comparable() && ctx != c.Request.Context() { // the request's own context may be of a type on which != panics
+		if reflect.ValueOf(ctx).Comparable() && ctx != c.Request.Context() {
+			// The request's context may have a type on which != panics.
 			c.Request = c.Request.WithContext(ctx)
-			c.Set(xid.ContextKey, ctx.Value(xid.ContextKey)) // for handlers that pass c on as their context
+			c.Set(xid.ContextKey, ctx.Value(xid.ContextKey)) // This serves handlers that pass c itself as their context.
 		}
 		if in == nil {
 			c.Next()

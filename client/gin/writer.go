@@ -11,7 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/inflight"
 )
 
-// writer is gin's ResponseWriter on top of one that holds the reply back. The embedded one keeps the status.
+// writer is the gin.ResponseWriter that handlers get in a transaction. It writes to held, which buffers the reply so
+// that the receipt can be added to its headers. The embedded original writer only stores the status until then.
 type writer struct {
 	gogin.ResponseWriter
 	held  nethttp.ResponseWriter
@@ -57,8 +58,8 @@ func (w *writer) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return nethttp.NewResponseController(w.held).Hijack()
 }
 
-// sink receives the held reply. It writes the header at once only if the handler has, since outer middleware may
-// otherwise still change it.
+// sink is the destination of the buffered reply, and passes it on to gin's original writer. It sends the header
+// immediately only if the handler has written its header. Otherwise, outer middleware may still change the header.
 type sink struct {
 	gogin.ResponseWriter
 	handler *writer

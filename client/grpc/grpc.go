@@ -39,7 +39,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// DialOptions are UnaryClient and StreamClient, added to a client's interceptors.
+// DialOptions returns the options that add UnaryClient and StreamClient to a client's interceptors.
 func DialOptions() []gogrpc.DialOption {
 	return []gogrpc.DialOption{
 		gogrpc.WithChainUnaryInterceptor(UnaryClient),
@@ -47,7 +47,7 @@ func DialOptions() []gogrpc.DialOption {
 	}
 }
 
-// ServerOptions are UnaryServer and StreamServer, added to a server's interceptors.
+// ServerOptions returns the options that add UnaryServer and StreamServer to a server's interceptors.
 func ServerOptions(p carry.Policy) []gogrpc.ServerOption {
 	return []gogrpc.ServerOption{
 		gogrpc.ChainUnaryInterceptor(UnaryServer(p)),
@@ -55,9 +55,8 @@ func ServerOptions(p carry.Policy) []gogrpc.ServerOption {
 	}
 }
 
-// UnaryClient is a grpc.UnaryClientInterceptor: it joins the callee to the global
-// transaction of ctx. A call without one, and all other metadata, are passed on as
-// they are.
+// UnaryClient is a grpc.UnaryClientInterceptor that passes the global transaction of ctx to the called service. It
+// leaves other metadata unchanged, and does not change calls outside of a transaction.
 func UnaryClient(ctx context.Context, method string, request, reply any, conn *gogrpc.ClientConn, invoke gogrpc.UnaryInvoker, opts ...gogrpc.CallOption) (err error) {
 	if xid.Owner(ctx) == "" {
 		return invoke(ctx, method, request, reply, conn, opts...)
@@ -76,7 +75,7 @@ func UnaryClient(ctx context.Context, method string, request, reply any, conn *g
 	return call.Done(err, header, trailer)
 }
 
-// StreamClient is a grpc.StreamClientInterceptor: UnaryClient for streams.
+// StreamClient is a grpc.StreamClientInterceptor that does the same as UnaryClient for streams.
 func StreamClient(ctx context.Context, desc *gogrpc.StreamDesc, conn *gogrpc.ClientConn, method string, open gogrpc.Streamer, opts ...gogrpc.CallOption) (gogrpc.ClientStream, error) {
 	if xid.Owner(ctx) == "" {
 		return open(ctx, desc, conn, method, opts...)
@@ -90,11 +89,11 @@ func StreamClient(ctx context.Context, desc *gogrpc.StreamDesc, conn *gogrpc.Cli
 	return &clientStream{ClientStream: stream, call: call, callerErr: ctx.Err, single: !desc.ServerStreams}, nil
 }
 
-// UnaryServer returns an interceptor that calls the handler with a context in the
-// transaction of the call's metadata, in any letter case. A call without one
-// reaches the handler as it is. One that cannot be joined fails with
-// INVALID_ARGUMENT and the reason, or reaches the handler outside of any
-// transaction, as p says.
+// UnaryServer returns an interceptor that puts the caller's global transaction into the handler's context. It accepts
+// the metadata keys in any letter case. A call without a transaction reaches the handler unchanged.
+//
+// If a call cannot join its transaction, it fails with INVALID_ARGUMENT and the reason, unless p says to handle it
+// outside of any transaction.
 func UnaryServer(p carry.Policy) gogrpc.UnaryServerInterceptor {
 	return func(ctx context.Context, request any, _ *gogrpc.UnaryServerInfo, handle gogrpc.UnaryHandler) (any, error) {
 		ctx, in, err := incoming(ctx, p)
@@ -107,13 +106,14 @@ func UnaryServer(p carry.Policy) gogrpc.UnaryServerInterceptor {
 			return err
 		})
 		if receipt != "" {
-			_ = gogrpc.SetTrailer(ctx, metadata.Pairs(carry.KeyReceipt, receipt)) // fails if the caller has gone
+			// This fails if the caller has disconnected.
+			_ = gogrpc.SetTrailer(ctx, metadata.Pairs(carry.KeyReceipt, receipt))
 		}
 		return reply, err
 	}
 }
 
-// StreamServer returns an interceptor that is UnaryServer for streams.
+// StreamServer returns an interceptor that does the same as UnaryServer for streams.
 func StreamServer(p carry.Policy) gogrpc.StreamServerInterceptor {
 	return func(service any, stream gogrpc.ServerStream, _ *gogrpc.StreamServerInfo, handle gogrpc.StreamHandler) error {
 		ctx, in, err := incoming(stream.Context(), p)
@@ -122,7 +122,8 @@ func StreamServer(p carry.Policy) gogrpc.StreamServerInterceptor {
 		}
 		joined := serverStream{stream, func() context.Context { return ctx }, sync.OnceFunc(func() {
 			if receipt := in.Provisional(); receipt != "" {
-				_ = stream.SetHeader(metadata.Pairs(carry.KeyReceipt, receipt)) // fails if they have left
+				// This fails if the headers were already sent.
+				_ = stream.SetHeader(metadata.Pairs(carry.KeyReceipt, receipt))
 			}
 		})}
 		receipt, err := in.Run(ctx, func() error { return handle(service, joined) })
@@ -133,7 +134,7 @@ func StreamServer(p carry.Policy) gogrpc.StreamServerInterceptor {
 	}
 }
 
-// outgoing begins a call, and returns ctx with its metadata.
+// outgoing begins tracking a call, and returns a context whose outgoing metadata carries the transaction.
 func outgoing(ctx context.Context, method string) (context.Context, *carry.Outgoing) {
 	ctx, call := carry.Send(ctx, method, nil)
 	md, _ := metadata.FromOutgoingContext(ctx) // a copy
@@ -146,7 +147,7 @@ func outgoing(ctx context.Context, method string) (context.Context, *carry.Outgo
 	return metadata.NewOutgoingContext(ctx, md), call
 }
 
-// incoming returns the context for the handler of a call. The error is a status.
+// incoming joins the transaction in the call's metadata, and returns the handler's context. Its error is a gRPC status.
 func incoming(ctx context.Context, p carry.Policy) (context.Context, *carry.Incoming, error) {
 	md, _ := metadata.FromIncomingContext(ctx) // a copy
 	ctx, in, err := p.Serve(ctx, carry.Headers(md))
@@ -154,14 +155,15 @@ func incoming(ctx context.Context, p carry.Policy) (context.Context, *carry.Inco
 		return nil, nil, status.Error(codes.InvalidArgument, err.Error())
 	}
 	if in != nil {
-		md.Delete(carry.KeyCall) // a handler that forwards it would not return the receipt
+		md.Delete(carry.KeyCall) // A handler that forwards this key would not return the receipt.
 		ctx = metadata.NewIncomingContext(ctx, md)
 		watch(ctx, in)
 	}
 	return ctx, in, nil
 }
 
-// watch goes by the context of the transport. Outer interceptors may add a deadline of which the caller knows nothing.
+// watch arranges for the coordinator to be notified if the caller gives up (see carry.Incoming.Watch). It uses the
+// transport's context, because outer interceptors may have added a deadline that is not the caller's.
 func watch(ctx context.Context, in *carry.Incoming) {
 	var deadline time.Time
 	if stream, ok := gogrpc.ServerTransportStreamFromContext(ctx).(interface{ Context() context.Context }); ok {

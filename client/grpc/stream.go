@@ -11,13 +11,15 @@ import (
 	"github.com/qiao-tx/qiao/client/carry"
 )
 
-// clientStream takes the provisional receipt with the first message, and the final one at the end.
+// clientStream wraps a client's stream to collect the receipt, which lists the called service's work. It takes a
+// provisional receipt from the headers when the first message arrives, and the final receipt from the trailers when the
+// stream ends.
 type clientStream struct {
 	gogrpc.ClientStream
 	call *carry.Outgoing
 	// callerErr is the Err method of the caller's context.
 	callerErr func() error
-	// single says that the reply is one message.
+	// single is true if the server sends only one message.
 	single       bool
 	begun, ended bool
 }
@@ -30,7 +32,8 @@ func (s *clientStream) RecvMsg(m any) error {
 	begun := s.begun
 	s.begun, s.ended = true, err != nil || s.single
 	if err != nil && !errors.Is(err, io.EOF) {
-		if begun && errors.Is(s.callerErr(), context.Canceled) { // the caller has all that it wants
+		if begun && errors.Is(s.callerErr(), context.Canceled) {
+			// The caller has cancelled because it needs no more messages. That does not fail the call.
 			return err
 		}
 		return s.call.Done(err, s.Trailer())
@@ -47,8 +50,9 @@ func (s *clientStream) RecvMsg(m any) error {
 	return err
 }
 
-// serverStream has the handler's context, and adds a provisional receipt to headers that leave anyway. Headers that
-// were sent only for the receipt would keep gRPC from retrying the call.
+// serverStream wraps a server's stream, so that its context carries the transaction. It adds a provisional receipt to
+// the headers when the handler sends them or its first message. It never sends headers only for the receipt, because
+// that would keep gRPC from retrying the call.
 type serverStream struct {
 	gogrpc.ServerStream
 	context func() context.Context

@@ -11,7 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/callfault"
 )
 
-// send passes a request to Base, with the fault that server/txtest may have planned for it. It may replace r's body.
+// send passes a request to Base, and applies the fault that a test has planned with server/txtest, if any. It may
+// replace r's body.
 func (t *Transport) send(r *nethttp.Request, name string) (*nethttp.Response, error) {
 	if isStream(r) {
 		return t.base().RoundTrip(r)
@@ -34,7 +35,8 @@ func (t *Transport) send(r *nethttp.Request, name string) (*nethttp.Response, er
 	return response, nil
 }
 
-// sendAndDiscard sends a copy of r. It fails only if r's body does.
+// sendAndDiscard sends a copy of r and discards the response, which simulates a duplicate request or a lost reply. It
+// returns an error only if r's body cannot be read or closed.
 func (t *Transport) sendAndDiscard(r *nethttp.Request) error {
 	first := r.Clone(r.Context())
 	if r.Body != nil && r.Body != nethttp.NoBody {
@@ -46,7 +48,7 @@ func (t *Transport) sendAndDiscard(r *nethttp.Request) error {
 	}
 	if response, _ := t.base().RoundTrip(first); response != nil && response.Body != nil {
 		if awaited(r) && !strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream") {
-			_, _ = io.Copy(io.Discard, response.Body) // lets the handler finish
+			_, _ = io.Copy(io.Discard, response.Body) // Drain the body, so that the handler can finish.
 		}
 		_ = response.Body.Close()
 	}

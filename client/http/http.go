@@ -28,13 +28,15 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// Transport is a RoundTripper that joins the services it calls to the global
-// transaction of the request's context. A request without one is passed on as
-// it is, and so is every other header. The work of a response counts if its status is below 400
-// and its body does not break. A redirect that
-// http.Client follows takes the transaction along, to whichever host it names: set
-// CheckRedirect where that may be one that must not take part. The zero value uses
+// Transport is an http.RoundTripper that passes the global transaction of a request's context to the called service. It
+// leaves other headers unchanged, and does not change requests outside of a transaction. The zero value uses
 // http.DefaultTransport.
+//
+// The called service's work is accepted as part of the transaction if the response's status is below 400, and reading
+// its body does not fail.
+//
+// When an http.Client follows a redirect, the transaction is sent to the new host too. Set CheckRedirect if a redirect
+// could lead to a host that must not take part.
 type Transport struct {
 	// Base sends the requests. Nil means http.DefaultTransport.
 	Base nethttp.RoundTripper
@@ -59,7 +61,7 @@ func (t *Transport) RoundTrip(r *nethttp.Request) (response *nethttp.Response, e
 	if httpreply.IsSafe(r.Method) {
 		call.MayBeCached()
 	}
-	r = r.Clone(sending) // a RoundTripper must not change its request
+	r = r.Clone(sending) // A RoundTripper must not modify its request.
 	if r.Header == nil {
 		r.Header = make(nethttp.Header, 3)
 	}
@@ -67,7 +69,7 @@ func (t *Transport) RoundTrip(r *nethttp.Request) (response *nethttp.Response, e
 		if pair[0] == carry.KeyCall {
 			pair[1] = t.withTimeout(ctx, pair[1])
 		}
-		r.Header[pair[0]] = []string{pair[1]} // in the case that Seata writes
+		r.Header[pair[0]] = []string{pair[1]} // Set would change Seata's letter case.
 	}
 	if isStream(r) {
 		call.MayOutlast()
@@ -89,7 +91,8 @@ func (t *Transport) RoundTrip(r *nethttp.Request) (response *nethttp.Response, e
 	return response, nil
 }
 
-// awaited reports whether a commit has to wait for the response to r. Reads and streams may stay open without end.
+// awaited reports whether a commit must wait for the response to r. It does not wait for read-only requests and
+// streams, because they may stay open indefinitely.
 func awaited(r *nethttp.Request) bool {
 	return !httpreply.IsSafe(r.Method) && r.Method != nethttp.MethodConnect && r.URL != nil && !isStream(r)
 }
@@ -100,6 +103,7 @@ func isStream(r *nethttp.Request) bool {
 		strings.HasPrefix(content, "application/grpc") && r.ContentLength <= 0
 }
 
+// failure returns err, or an error for a response whose status is 400 or above.
 func failure(response *nethttp.Response, err error) error {
 	if err == nil && response != nil && response.StatusCode >= nethttp.StatusBadRequest {
 		return fmt.Errorf("status %d", response.StatusCode)
@@ -133,13 +137,16 @@ func (t *Transport) base() nethttp.RoundTripper {
 //     Qiao-Call from outside requests.
 type Config = carry.Policy
 
-// Middleware returns a handler that calls next with a context in the transaction of the request's headers, which it
-// reads in any letter case. A request without one reaches next as it is. One that cannot be joined is answered with
-// status 400 and the reason, or reaches next outside of any transaction, as cfg says. The XID is trusted: let only
-// callers reach next who may take part in transactions.
+// Middleware returns a handler that puts the caller's global transaction into the request's context, and then calls
+// next. It accepts the headers in any letter case. A request without a transaction reaches next unchanged.
 //
-// In a transaction, the reply carries a receipt and waits for tm.Go. For that, next gets a wrapped ResponseWriter, which
-// holds a small reply back until next returns or flushes. Another middleware's writer is wrapped only in a checked transaction.
+// If a request cannot join its transaction, the response has status 400 and the reason, unless cfg says to handle the
+// request outside of any transaction. The XID is trusted, so admit only callers that are allowed to take part in
+// transactions.
+//
+// In a transaction, the reply waits for the functions started with tm.Go, and carries a receipt that lists the
+// handler's work. For that purpose, next gets a wrapped ResponseWriter, which buffers a small reply until next returns
+// or flushes. If another middleware has already wrapped the writer, it is wrapped again only in a checked transaction.
 func Middleware(next nethttp.Handler, cfg Config) nethttp.Handler {
 	return nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) {
 		ctx, in, err := cfg.Serve(r.Context(), carry.Headers(r.Header))
@@ -147,7 +154,8 @@ func Middleware(next nethttp.Handler, cfg Config) nethttp.Handler {
 			nethttp.Error(w, err.Error(), nethttp.StatusBadRequest)
 			return
 		}
-		if reflect.ValueOf(ctx).Comparable() && ctx != r.Context() { // the request's own context may be of a type on which != panics
+		if reflect.ValueOf(ctx).Comparable() && ctx != r.Context() {
+			// The request's context may have a type on which != panics.
 			r = r.WithContext(ctx)
 		}
 		switch {
@@ -161,9 +169,10 @@ func Middleware(next nethttp.Handler, cfg Config) nethttp.Handler {
 	})
 }
 
-// Join returns the context for the handler of a request, for routers that have a
-// form of middleware of their own. The request must be refused on an error, which
-// is one of Policy.Join's. The reply has no receipt: see [carry.Policy.Serve].
+// Join returns a context for the request's handler that carries the caller's global transaction. Use it with routers
+// that have their own form of middleware. If Join returns an error, which comes from Policy.Join, refuse the request.
+//
+// With Join, the reply has no receipt. To send a receipt, use [carry.Policy.Serve].
 func Join(r *nethttp.Request, cfg Config) (ctx context.Context, err error) {
 	return cfg.Join(r.Context(), carry.Headers(r.Header))
 }

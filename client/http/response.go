@@ -12,7 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/client/carry"
 )
 
-// receive takes the receipt of a response, and watches its body.
+// receive records a response's outcome and receipt in call. It wraps the body of a successful response, so that the
+// final receipt or a read error is recorded too.
 func receive(r *nethttp.Request, call *carry.Outgoing, response *nethttp.Response) error {
 	status, failed := response.StatusCode, failure(response, grpcFailure(response.Header))
 	if goesOn(response) {
@@ -23,7 +24,8 @@ func receive(r *nethttp.Request, call *carry.Outgoing, response *nethttp.Respons
 		_ = call.Done(failed, response.Header)
 	case status == nethttp.StatusMovedPermanently, status == nethttp.StatusTemporaryRedirect,
 		status == nethttp.StatusPermanentRedirect, status == nethttp.StatusSwitchingProtocols:
-		// Routers redirect before any middleware runs, and a hijacked connection has no place for a receipt.
+		// Do not expect a receipt. Routers redirect before any middleware runs, and a hijacked connection has no place
+		// for a receipt.
 		call.Pending(response.Header)
 		return nil
 	case strings.HasPrefix(response.Header.Get("Content-Type"), "application/grpc"):
@@ -39,13 +41,14 @@ func receive(r *nethttp.Request, call *carry.Outgoing, response *nethttp.Respons
 	return nil
 }
 
-// goesOn reports whether a response says that the service has not finished.
+// goesOn reports whether the response indicates that the service is still working.
 func goesOn(response *nethttp.Response) bool {
 	return response.StatusCode == nethttp.StatusAccepted || response.StatusCode == nethttp.StatusSwitchingProtocols ||
 		strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream")
 }
 
-// acceptRedirects takes the receipts of the redirects that Base has followed by itself, as one that wraps a client does.
+// acceptRedirects records the receipts of redirect responses that Base has followed by itself. That happens if Base
+// wraps an http.Client.
 func acceptRedirects(ctx context.Context, name string, response *nethttp.Response) {
 	for r := response.Request; r != nil && r.Response != nil; r = r.Response.Request {
 		if header := r.Response.Header; header[carry.KeyReceipt] != nil {
@@ -62,7 +65,8 @@ func grpcFailure(header nethttp.Header) error {
 	return nil
 }
 
-// body takes the final receipt from the trailers, and withdraws the receipt of a response that breaks.
+// body wraps a response body. At the end of the body, it takes the final receipt from the trailers. If a read fails, it
+// withdraws the response's receipt, so that the called service's work does not count as successful.
 type body struct {
 	io.ReadCloser
 	request  *nethttp.Request
@@ -72,7 +76,9 @@ type body struct {
 }
 
 func (b *body) Read(p []byte) (int, error) {
-	// A caller that has all it wants cancels an endless response at any time, and another one before it drains it.
+	// A caller may cancel once it has the data that it needs, and that does not fail the call. For a response of
+	// unknown length, the cancellation may come at any time. For other responses, it must come before this read, as
+	// when a caller cancels and then drains the body.
 	ctx := b.request.Context()
 	mayCancel := b.response.ContentLength < 0 || ctx.Err() != nil
 	n, err := b.ReadCloser.Read(p)

@@ -10,14 +10,15 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// withTimeout adds the call's time-out to a value of Qiao-Call, if it is known. HTTP has no header for it, and a Java
-// service with the starter needs it to stop waiting for rows before its caller gives up.
+// withTimeout appends the call's timeout, if it is known, to a value of Qiao-Call. HTTP has no standard header for a
+// timeout. A Java service with Qiao's starter uses the value to stop waiting for row locks before its caller gives up.
 func (t *Transport) withTimeout(ctx context.Context, call string) string {
 	if xid.FromContext(ctx) == "" {
 		return call
 	}
 	timeout := ext.MaxCallTimeout
-	// A handler without a time-out of its own may still be cancelled by its caller at any time.
+	// Without a deadline, the initiator is known to wait indefinitely. A handler is not, because its own caller may
+	// cancel it at any time.
 	known := inflight.ScopeOf(ctx).IsInitiator()
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(deadline))

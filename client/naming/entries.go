@@ -7,14 +7,16 @@ import (
 	"sync"
 )
 
-// Entries parses a registry's entries, each one host:port. It is safe for concurrent use.
+// Entries converts the entries that a registry lists into coordinator addresses, and warns about entries that are not
+// host:port. It is safe for concurrent use.
 type Entries struct {
-	// Logger logs each invalid entry once. Of names the registry and the path in it.
+	// Logger receives one warning for each invalid entry.
 	Logger *slog.Logger
-	Of     string
+	// Of names the registry and the path within it, for the warnings.
+	Of string
 
 	mu      sync.Mutex
-	invalid []string // those of the last time
+	invalid []string // invalid holds the invalid entries of the previous call, which are not logged again.
 }
 
 // Addresses returns the valid addresses in the entries, sorted and without duplicates.

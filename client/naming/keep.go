@@ -9,19 +9,24 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
-// RequestWait bounds one request to a registry or a configuration centre, with the connection if there is none.
+// RequestWait is the timeout of one request to a registry or a configuration centre. It includes the time to connect.
 const RequestWait = 3 * time.Second
 
+// The initial and the maximum backoff of Pause, before jitter.
 const (
 	firstPause = 100 * time.Millisecond
 	lastPause  = 5 * time.Second
 )
 
-// Keep is the retry loop of an Announcer. It calls list until ctx ends, and backs off after failures. list registers
-// the node, calls listed, and returns the reason when the registration is lost. state is called for each change, as
-// Announce specifies.
+// Keep is the retry loop with which an Announcer keeps a node registered. It calls list repeatedly until ctx ends, with
+// backoff after each failure.
+//
+// list must register the node, call listed, and then maintain the registration. It returns an error when the
+// registration fails or is lost. Keep calls state whenever the result changes, as [Announcer] specifies.
 func Keep(ctx context.Context, state func(error), list func(ctx context.Context, listed func()) error) {
-	told := "never" // what state heard last
+	// told is the text of the last error passed to state, or "" after nil. The initial value ensures that the first
+	// result is reported.
+	told := "never"
 	tell := func(err error) {
 		text := ""
 		if err != nil {
@@ -44,8 +49,9 @@ func Keep(ctx context.Context, state func(error), list func(ctx context.Context,
 	}
 }
 
-// Pause backs off before attempt n (from 0) to reach a registry, or waits until ctx ends. The delay doubles, with
-// jitter so that nodes and clients do not retry in step.
+// Pause sleeps before the next attempt to reach a registry, and returns early if ctx ends. n counts the attempts from
+// 0. The delay doubles with each attempt, from about 100 ms to about 5 s. It has jitter so that nodes and clients do
+// not all retry at the same moment.
 func Pause(ctx context.Context, n int) {
 	d := backoff.Delay(n, firstPause, lastPause)
 	_ = sleep.For(ctx, d/2+rand.N(d))

@@ -26,58 +26,61 @@ import (
 
 // Resolver finds the nodes of the coordinator. It is safe for concurrent use.
 type Resolver interface {
-	// Resolve returns the addresses (host:port) of all current nodes, at least one. The caller keeps using the last
-	// answer when it fails. An error that comes together with addresses says that they are stale: they are for a
-	// caller that has none.
+	// Resolve returns the addresses (host:port) of all current nodes. On success there is at least one. When Resolve
+	// fails, the caller keeps using the previous result.
+	//
+	// Resolve may return addresses together with an error. The addresses are then stale, and only a caller that has no
+	// previous result should use them.
 	Resolve(ctx context.Context) ([]string, error)
 }
 
-// Watcher is a Resolver that notices by itself when its answer changes.
+// Watcher is a Resolver that can notify its caller when the list of nodes changes.
 type Watcher interface {
 	Resolver
-	// Watch calls changed whenever Resolve may have a new answer, until ctx ends, and only then returns. It survives
-	// outages of the registry, and calls changed after each, as changes may have been missed. Callers should still
-	// poll Resolve.
+	// Watch calls changed whenever Resolve may have a new result. It blocks until ctx ends. Watch survives outages of
+	// the registry, and calls changed after each outage because it may have missed changes. Callers should still poll
+	// Resolve.
 	Watch(ctx context.Context, changed func())
 }
 
-// Clustered is a Resolver on a registry that lists several clusters of coordinators.
+// Clustered is a Resolver whose registry can hold several clusters of coordinators.
 type Clustered interface {
 	Resolver
-	// OfCluster returns a Resolver for another cluster of the same registry, with a
-	// connection of its own. The caller closes it if it is an io.Closer.
+	// OfCluster returns a Resolver for another cluster in the same registry. The new Resolver has a separate
+	// connection. The caller must close it if it is an io.Closer.
 	OfCluster(name string) (Resolver, error)
 }
 
-// Announcer keeps a coordinator node listed where the Resolver of the same
-// registry finds it.
+// Announcer registers a coordinator node in a registry, so that clients can find it with that registry's Resolver. The
+// coordinator uses it; applications do not need it.
 type Announcer interface {
-	// Announce lists address (host:port) until ctx ends, and lists it again
-	// whenever the registry has lost it. It calls state with nil when the node is
-	// listed, and with the reason when it could not be, each time that changes; it
-	// then tries again. When ctx has ended it takes the node off the list within a
-	// few seconds, or returns why that failed: the registry then forgets the node
-	// by itself later.
+	// Announce registers address (host:port), and blocks until ctx ends. It retries after failures, and registers the
+	// node again whenever the registry has lost it.
+	//
+	// Announce calls state each time the state of the registration changes: with nil when the node is registered, and
+	// with an error when it is not.
+	//
+	// When ctx ends, Announce deregisters the node within a few seconds. If that fails, it returns the error, and the
+	// registry expires the entry later.
 	Announce(ctx context.Context, address string, state func(error)) error
 }
 
-// Grouped is an Announcer on a registry in which clients look for their transaction service group: it also lists which
-// groups a node serves.
+// Grouped is an Announcer for a registry in which clients look up nodes by transaction service group instead of by
+// cluster. It also registers the groups that the node serves.
 type Grouped interface {
 	Announcer
-	// ServeGroups sets the function that returns the groups that the node currently serves. It is called before
-	// Announce.
+	// ServeGroups sets the callback that returns the groups that the node currently serves. Call it before Announce.
 	ServeGroups(groups func(context.Context) ([]string, error))
 }
 
 // ErrAddress reports an address that is not host:port.
 var ErrAddress = errors.New("bad address")
 
-// Static is a Resolver whose answer never changes.
+// Static is a Resolver for a fixed list of addresses.
 type Static struct{ addresses []string }
 
-// NewStatic returns a Resolver for addresses, each host:port or [ipv6]:port,
-// without the repeated ones. The error wraps ErrAddress.
+// NewStatic returns a Resolver for the given addresses, each host:port or [ipv6]:port. It removes duplicates. If an
+// address is invalid or none is given, the error wraps ErrAddress.
 func NewStatic(addresses ...string) (*Static, error) {
 	if len(addresses) == 0 {
 		return nil, fmt.Errorf("%w: none is given; name one such as 127.0.0.1:8091", ErrAddress)
@@ -97,8 +100,7 @@ func NewStatic(addresses ...string) (*Static, error) {
 // Resolve returns the addresses given to NewStatic.
 func (s *Static) Resolve(context.Context) ([]string, error) { return slices.Clone(s.addresses), nil }
 
-// Check reports an address that is not host:port with both parts present. The
-// error wraps ErrAddress.
+// Check returns an error unless address is host:port with a valid host and port. The error wraps ErrAddress.
 func Check(address string) error {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
@@ -117,8 +119,8 @@ func Check(address string) error {
 	return nil
 }
 
-// FromSeata returns the host:port of an address as Java Seata writes it, which
-// puts no brackets around an IPv6 address. The error wraps ErrAddress.
+// FromSeata converts an address from Java Seata's format to host:port. Seata puts no brackets around an IPv6 address,
+// so "2001:db8::7:8091" becomes "[2001:db8::7]:8091". The error wraps ErrAddress.
 func FromSeata(text string) (string, error) {
 	address := strings.TrimSpace(text)
 	if i := strings.LastIndexByte(address, ':'); i > 0 && !strings.HasPrefix(address, "[") {
@@ -129,7 +131,8 @@ func FromSeata(text string) (string, error) {
 	return address, Check(address)
 }
 
-// ToSeata returns a host:port as Java Seata writes it. See FromSeata.
+// ToSeata converts host:port to Java Seata's format, which has no brackets around an IPv6 address. It is the reverse of
+// FromSeata.
 func ToSeata(address string) (string, error) {
 	if err := Check(address); err != nil {
 		return "", err
@@ -139,7 +142,7 @@ func ToSeata(address string) (string, error) {
 	return host + ":" + port, err
 }
 
-// SplitForSeata is ToSeata for a registry that stores host and port separately.
+// SplitForSeata is like ToSeata, but returns the host and the port separately, as some registries store them.
 func SplitForSeata(address string) (host string, port int, err error) {
 	entry, err := ToSeata(address)
 	if err != nil {
@@ -150,7 +153,7 @@ func SplitForSeata(address string) (host string, port int, err error) {
 	return entry[:colon], port, err
 }
 
-// List splits a setting that names several servers at its commas, and leaves out what is empty.
+// List splits a comma-separated setting, such as a list of servers. It trims spaces and omits empty elements.
 func List(text string) (all []string) {
 	for _, s := range strings.Split(text, ",") {
 		if s = strings.TrimSpace(s); s != "" {
@@ -160,7 +163,7 @@ func List(text string) (all []string) {
 	return all
 }
 
-// WithPort adds a port to a host, or to a URL without a path, that has none.
+// WithPort appends port to address, unless address already has a port. address is a host, or a URL without a path.
 func WithPort(address, port string) string {
 	host := address[strings.LastIndexAny(address, "/]")+1:]
 	if strings.Contains(host, ":") {

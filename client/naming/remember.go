@@ -14,32 +14,32 @@ import (
 	"github.com/qiao-tx/qiao/internal/bounded"
 )
 
-// ErrRemembered marks addresses that are not from the registry but from the file
-// of a Remembered.
+// ErrRemembered means that the registry failed, and that the addresses returned by [Remembered.Resolve] come from the
+// cache file.
 var ErrRemembered = errors.New("the registry does not answer; using the coordinator nodes that it listed last")
 
 // maxRemembered caps the size of the file, in bytes.
 const maxRemembered = 1 << 20
 
-// Remembered is a Resolver that keeps the last answer of another in a file, so that an application can start while
-// the registry is unreachable.
+// Remembered is a Resolver that caches the last result of another Resolver in a file, so that an application can start
+// while the registry is unreachable.
 type Remembered struct {
 	resolver Resolver
 	path     string
 
 	mu   sync.Mutex
-	last []string // what the file holds, as far as is known
+	last []string // last is the list that this process last wrote to the file.
 }
 
-// Remember returns a Resolver that asks r, and keeps what it answers in the file
-// path, a name on each line. The file's directory must exist; processes of one
-// application may share the file.
+// Remember returns a Resolver that asks r and caches the result in the file at path, one address per line. The file's
+// directory must exist. Several processes of one application may share the file.
 func Remember(r Resolver, path string) *Remembered { return &Remembered{resolver: r, path: path} }
 
-// Resolve returns what the other Resolver answers. If that fails, it returns the
-// addresses in the file with an error that wraps ErrRemembered and the reason. If
-// the file cannot be written the answer comes without an error all the same: it is
-// good. The next one then tries to write again.
+// Resolve returns the result of the wrapped Resolver, and saves it in the file. A failure to write the file is not
+// reported, because the addresses are still valid. The next call tries to write the file again.
+//
+// If the wrapped Resolver fails, Resolve returns the cached addresses, together with an error that wraps both
+// ErrRemembered and the cause.
 func (m *Remembered) Resolve(ctx context.Context) ([]string, error) {
 	addresses, err := m.resolver.Resolve(ctx)
 	m.mu.Lock()
@@ -60,7 +60,8 @@ func (m *Remembered) Resolve(ctx context.Context) ([]string, error) {
 	return old, fmt.Errorf("%w (%s of %s): %w", ErrRemembered, m.path, at.Format(time.RFC3339), err)
 }
 
-// Watch watches the other Resolver, if that can be watched.
+// Watch calls the Watch method of the wrapped Resolver. If that Resolver is not a Watcher, Watch just blocks until ctx
+// ends.
 func (m *Remembered) Watch(ctx context.Context, changed func()) {
 	if w, ok := m.resolver.(Watcher); ok {
 		w.Watch(ctx, changed)
@@ -69,8 +70,8 @@ func (m *Remembered) Watch(ctx context.Context, changed func()) {
 	<-ctx.Done()
 }
 
-// ReplaceFile writes a file that only its owner can read. It replaces the one that there is at once, so that no
-// reader sees a part of it.
+// ReplaceFile writes text to path atomically, so that no reader sees a partly written file. Only the owner can read the
+// new file.
 func ReplaceFile(path string, text []byte) error {
 	file, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-")
 	if err != nil {
@@ -86,10 +87,11 @@ func ReplaceFile(path string, text []byte) error {
 	return nil
 }
 
+// read returns the cached addresses and the time at which they were written.
 func (m *Remembered) read() (addresses []string, at time.Time, err error) {
 	info, err := os.Stat(m.path)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, at, nil // nothing was ever found: the registry's error says it all
+		return nil, at, nil // Nothing has been cached yet. The registry's error is enough to explain the failure.
 	}
 	if err == nil && info.Size() > maxRemembered {
 		err = fmt.Errorf("remembered coordinator nodes: %s has %d bytes; it is no list of addresses", m.path, info.Size())

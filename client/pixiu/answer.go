@@ -12,21 +12,26 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// answer decides a transaction before the status goes to the caller, who then hears how it has ended. All answers of Pixiu come
-// through here, also those to a service that cannot be reached and to a filter that panics.
+// answer is an http.ResponseWriter that commits or rolls back the request's transaction just before the status is sent.
+// The response can therefore reflect the transaction's outcome.
+//
+// All of Pixiu's responses pass through this writer, including the error responses for an unreachable service and for a
+// filter that panics.
 type answer struct {
 	http.ResponseWriter
 	tx *tm.Tx
-	// request is in the transaction; its context ends with that, or when the caller has gone.
+	// request has the transaction's context, which ends when the transaction ends or the caller disconnects.
 	request *http.Request
 	cancel  context.CancelFunc
 
+	// decided is true once the commit or rollback has been requested.
 	decided bool
-	// replaced: the service's answer is not true, and the caller has another one.
+	// replaced is true if the service's response contradicted the transaction's outcome, and an error response was sent
+	// instead. The service's body is then discarded.
 	replaced bool
 }
 
-// WriteHeader implements http.ResponseWriter.
+// WriteHeader implements http.ResponseWriter. The first final status ends the transaction.
 func (a *answer) WriteHeader(status int) {
 	if a.decided || status < http.StatusOK {
 		if !a.replaced {
@@ -43,15 +48,18 @@ func (a *answer) WriteHeader(status int) {
 	}
 	logger.Errorf("%s: %v", Kind, err)
 	a.replaced = true
-	clear(a.Header()) // a cookie of what was rolled back must not stay
+	clear(a.Header()) // Drop the service's headers, such as a cookie for work that was rolled back.
 	a.Header().Set("Content-Type", "application/json")
 	why := failure(err)
 	a.ResponseWriter.WriteHeader(why.Status)
-	_, _ = a.ResponseWriter.Write(why.ToJSON()) // fails only if the caller has gone
+	_, _ = a.ResponseWriter.Write(why.ToJSON()) // Write fails only if the caller has disconnected.
 }
 
-// decide returns an error if the status of the service would tell the caller something else than what has become of its work. A
-// caller who has gone has not heard that the work was done, and may ask for it again: Commit then rolls back.
+// decide commits the transaction if status is below 400, and rolls it back otherwise. It returns an error if status
+// would mislead the caller about the outcome, for example because the commit failed.
+//
+// If the caller has disconnected, the request's context is cancelled, and Commit rolls back instead. That is intended:
+// the caller has not learned that the work was done, and may repeat the request.
 func (a *answer) decide(status int) error {
 	if status < http.StatusBadRequest {
 		return a.tx.Commit(a.request.Context())
@@ -66,9 +74,10 @@ func (a *answer) decide(status int) error {
 	return nil
 }
 
+// failure converts an error from decide into the response for the caller.
 func failure(err error) *pixiuhttp.ErrorResponse {
 	switch {
-	case errors.Is(err, tm.ErrHeuristic): // whatever else it is
+	case errors.Is(err, tm.ErrHeuristic): // This takes precedence if err matches several cases.
 		return pixiuhttp.InternalError.WithError(errors.New("the transaction did not end as decided; an operator has to look at it"))
 	case errors.Is(err, tm.ErrOutcomeUnknown):
 		return pixiuhttp.InternalError.WithError(errors.New("whether the work was done is not known"))
@@ -89,10 +98,10 @@ func (a *answer) Write(body []byte) (int, error) {
 	return a.ResponseWriter.Write(body)
 }
 
-// Unwrap is for http.ResponseController.
+// Unwrap returns the underlying writer, for http.ResponseController.
 func (a *answer) Unwrap() http.ResponseWriter { return a.ResponseWriter }
 
-// closeAtEnd ends reading when ctx ends.
+// closeAtEnd closes stream when ctx ends, which interrupts a blocked read. Calling stop cancels this.
 func closeAtEnd(ctx context.Context, stream io.Closer) (stop func() bool) {
 	return context.AfterFunc(ctx, func() { _ = stream.Close() })
 }

@@ -10,23 +10,27 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// keyRetries is the attachment by which dubbo-go's clusters know how often they may repeat a call.
+// keyRetries is the attachment that sets how many times dubbo-go may retry a call.
 const keyRetries = "retries"
 
-// carryOverDubbo has Pixiu's Dubbo client send the transaction. It does not forward headers: the attachments of a call are what
-// OpenTelemetry's propagator gives it.
+// carryOverDubbo makes Pixiu's Dubbo client send the transaction with each call. That client does not forward HTTP
+// headers. It takes a call's attachments from OpenTelemetry's global propagator, so carryOverDubbo wraps that
+// propagator.
 func carryOverDubbo() {
 	before := otel.GetTextMapPropagator()
-	if len(before.Fields()) == 0 { // OpenTelemetry's default, which would pass calls on to ours
+	if len(before.Fields()) == 0 {
+		// This is OpenTelemetry's default propagator. It would delegate back to ours and recurse, so use an empty one
+		// instead.
 		before = propagation.NewCompositeTextMapPropagator()
 	}
 	otel.SetTextMapPropagator(propagator{before})
 }
 
-// propagator writes the transaction of a context beside what another one writes.
+// propagator wraps another propagator, and additionally injects the context's global transaction.
 type propagator struct{ propagation.TextMapPropagator }
 
-// Inject implements propagation.TextMapPropagator. A call in a transaction is sent once: the first attempt may have done its work.
+// Inject implements propagation.TextMapPropagator. It also disables retries for a call in a transaction, because a
+// first attempt that seems to have failed may have done its work.
 func (p propagator) Inject(ctx context.Context, carrier propagation.TextMapCarrier) {
 	p.TextMapPropagator.Inject(ctx, carrier)
 	if call, ok := carry.From(ctx); ok {

@@ -24,39 +24,39 @@ import (
 // Kind is the name of the filter in Pixiu's configuration.
 const Kind = "dgp.filter.http.qiao"
 
-// Transaction says what becomes of the transaction of a request.
+// Transaction selects how the filter handles global transactions on a route.
 type Transaction string
 
 const (
-	// None removes a request's transaction, since any outside caller could name one.
+	// None removes the transaction headers from a request, because any outside caller could name a transaction in them.
 	None Transaction = "none"
-	// Begin does so, too, and begins one, which commits if the service's status is below 400, and is
-	// rolled back otherwise.
+	// Begin removes the transaction headers too, and runs the request in a new transaction. The transaction commits if
+	// the service's status is below 400, and rolls back otherwise.
 	Begin Transaction = "begin"
-	// Forward passes the transaction on that a request brings; its caller decides it.
+	// Forward passes the request's transaction on to the service. The caller commits or rolls it back.
 	Forward Transaction = "forward"
 )
 
 // Config is the filter's part of Pixiu's configuration.
 type Config struct {
-	// Routes are looked through in this order. Requests that match none are treated as with None.
+	// Routes are tried in order, and the first match applies. A request that matches no route is handled as with None.
 	Routes []Route `yaml:"routes" json:"routes"`
 }
 
-// Route says how some requests are treated.
+// Route matches requests by path and method, and sets how their transactions are handled.
 type Route struct {
-	// Prefix is what the path begins with, in any letter case.
+	// Prefix matches the beginning of the request's path, ignoring letter case.
 	Prefix string `yaml:"prefix" json:"prefix"`
-	// Methods are those of HTTP; without any, all.
+	// Methods lists the HTTP methods that match. An empty list matches all methods.
 	Methods     []string    `yaml:"methods" json:"methods"`
 	Transaction Transaction `yaml:"transaction" json:"transaction"`
-	// Name of the transaction; without one, the prefix.
+	// Name is the name of the transactions that Begin starts. The default is Prefix.
 	Name string `yaml:"name" json:"name"`
-	// Timeout of the transaction. Zero means that of the Manager.
+	// Timeout is the timeout of the transactions that Begin starts. Zero means the tm.Manager's default.
 	Timeout time.Duration `yaml:"timeout" json:"timeout"`
 }
 
-// check tells what is wrong with the configuration.
+// check validates the configuration.
 func (c *Config) check() error {
 	for i, r := range c.Routes {
 		switch {
@@ -71,7 +71,8 @@ func (c *Config) check() error {
 	return nil
 }
 
-// route finds the route of a request. Pixiu's filter apiconfig, which leads requests to Dubbo, takes paths in any letter case.
+// route returns the first route that matches r. It ignores letter case because Pixiu's apiconfig filter, which routes
+// requests to Dubbo, does the same.
 func (c *Config) route(r *http.Request) Route {
 	path := strings.ToLower(r.URL.Path)
 	for _, one := range c.Routes {
@@ -82,7 +83,7 @@ func (c *Config) route(r *http.Request) Route {
 	return Route{Transaction: None}
 }
 
-// Register makes the filter known to Pixiu. Call it once, before Pixiu starts. The Manager begins the transactions.
+// Register registers the filter with Pixiu. Call it once, before Pixiu starts. The filter uses m to begin transactions.
 func Register(m *tm.Manager) { filter.RegisterHttpFilter(plugin{m}) }
 
 type plugin struct{ manager *tm.Manager }
@@ -95,18 +96,19 @@ func (p plugin) CreateFilterFactory() (filter.HttpFilterFactory, error) {
 	return &factory{manager: p.manager}, nil
 }
 
-// factory is the filter with one configuration.
+// factory holds one configuration of the filter, and creates a passage for each request.
 type factory struct {
 	manager *tm.Manager
 	cfg     Config
-	wrong   error // with the configuration
+	wrong   error // wrong is the configuration's validation error, if any.
 }
 
 // Config implements filter.HttpFilterFactory.
 func (f *factory) Config() any { return &f.cfg }
 
-// Apply implements filter.HttpFilterFactory. Pixiu would go on without a filter whose error it has logged, and close every
-// connection; so the filter answers with the error.
+// Apply implements filter.HttpFilterFactory. It validates the configuration, but never returns an error: Pixiu would
+// log it, continue without the filter, and close every connection. Instead, the filter responds to each request with
+// the error.
 func (f *factory) Apply() error {
 	if f.wrong = f.cfg.check(); f.wrong != nil {
 		logger.Errorf("%v", f.wrong)
@@ -122,16 +124,18 @@ func (f *factory) PrepareFilterChain(_ *pixiuhttp.HttpContext, chain filter.Filt
 	return nil
 }
 
-// passage is one request on its way through the gateway.
+// passage is the filter instance for one request. Pixiu calls Decode before it calls the service, and Encode
+// afterwards.
 type passage struct {
 	*factory
 	answer *answer // nil unless a transaction was begun
 }
 
-// overDubbo is set up when Pixiu serves: its tracing would replace it before.
+// overDubbo installs the Dubbo propagator at the first request. If it were installed earlier, Pixiu's tracing setup
+// would replace it.
 var overDubbo sync.Once
 
-// Decode implements filter.HttpDecodeFilter, before the service is called.
+// Decode implements filter.HttpDecodeFilter. It applies the request's route before the service is called.
 func (p *passage) Decode(hc *pixiuhttp.HttpContext) filter.FilterStatus {
 	overDubbo.Do(carryOverDubbo)
 	if p.wrong != nil {
@@ -157,6 +161,7 @@ func (p *passage) Decode(hc *pixiuhttp.HttpContext) filter.FilterStatus {
 	return filter.Continue
 }
 
+// begin starts a transaction for the request, and installs the response writer that will end it.
 func (p *passage) begin(hc *pixiuhttp.HttpContext, route Route) filter.FilterStatus {
 	if route.Name == "" {
 		route.Name = route.Prefix
@@ -168,7 +173,7 @@ func (p *passage) begin(hc *pixiuhttp.HttpContext, route Route) filter.FilterSta
 	}
 	ctx, cancel := tx.Bind(hc.Request.Context())
 	hc.Request = hc.Request.WithContext(ctx)
-	hc.Request.Header[xid.Key] = []string{tx.XID()} // in the case that Seata writes
+	hc.Request.Header[xid.Key] = []string{tx.XID()} // Assign directly, to keep the letter case that Seata uses.
 	hc.Request.Header[xid.KeyBranchType] = []string{xid.TypeAT}
 	p.answer = &answer{ResponseWriter: hc.Writer, tx: tx, request: hc.Request, cancel: cancel}
 	hc.Writer = p.answer
@@ -180,11 +185,13 @@ func refuse(hc *pixiuhttp.HttpContext, why *pixiuhttp.ErrorResponse) filter.Filt
 	return filter.Stop
 }
 
-// maxBody bounds the answer of a service in a transaction, in bytes. It is kept until its end.
+// maxBody is the size limit of a service's response in a transaction, in bytes. The whole response is buffered in
+// memory.
 const maxBody = 16 << 20
 
-// Encode implements filter.HttpEncodeFilter, when the service has answered. Pixiu would pass many answers on while the service
-// still writes them, and may still work: the transaction has to wait for their end.
+// Encode implements filter.HttpEncodeFilter. If the filter has begun a transaction, Encode reads a streamed response to
+// its end. Pixiu would otherwise forward many responses while the service is still writing them, and possibly still
+// working. The transaction must not end before the service has finished.
 func (p *passage) Encode(hc *pixiuhttp.HttpContext) filter.FilterStatus {
 	stream, ok := hc.TargetResp.(*pixiuclient.StreamResponse)
 	if p.answer == nil || !ok {
@@ -197,7 +204,7 @@ func (p *passage) Encode(hc *pixiuhttp.HttpContext) filter.FilterStatus {
 		err = fmt.Errorf("an answer in a transaction may have %d bytes", maxBody)
 	}
 	if err != nil {
-		clear(hc.Writer.Header()) // those of the service, such as the length
+		clear(hc.Writer.Header()) // Drop the service's headers, such as Content-Length.
 		return refuse(hc, pixiuhttp.BadGateway.WithError(fmt.Errorf("the answer of the service: %w", err)))
 	}
 	hc.TargetResp = pixiuclient.NewUnaryResponse(body)

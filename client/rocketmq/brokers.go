@@ -15,20 +15,23 @@ import (
 	"github.com/qiao-tx/qiao/client/internal/remoting"
 )
 
-// brokers are the connections on which decisions about half messages go. RocketMQ's client
-// sends a decision only together with its message, and does not wait for an answer. Without
-// the answer, nobody would know that the decision has to be sent again.
+// brokers sends commit and rollback decisions for half messages to RocketMQ's brokers. (A half message is stored, but
+// invisible to consumers until it is committed.)
+//
+// RocketMQ's Go client cannot be used for this. It sends a decision only as part of sending the message, and does not
+// wait for a response. Without the response, nobody would know that a decision has to be sent again.
 type brokers struct{ *remoting.Client }
 
-// callWait bounds a request whose context has no nearer deadline.
+// callWait is the timeout of a request, unless its context ends sooner.
 const callWait = 5 * time.Second
 
-// Codes of RocketMQ's protocol.
+// Request and response codes of RocketMQ's protocol.
 const (
 	codeViewMessage    = 33
 	codeEndTransaction = 37
 	codeSuccess        = 0
-	// codeTooLate: the message names a time after which the broker wants to ask first.
+	// codeTooLate means that the message sets a time limit for its decision, and that the limit has passed. The broker
+	// then accepts the decision only as the reply to a check-back.
 	codeTooLate = 604
 )
 
@@ -36,9 +39,8 @@ func newBrokers(cfg Config) *brokers {
 	return &brokers{remoting.New(cfg.NameServers, remoting.Credentials(cfg.Credentials), cfg.TLS, callWait)}
 }
 
-// endTransaction tells the broker that has a half message what becomes of it, and returns nil
-// when the broker has accepted that. It may be repeated; a repeated commit delivers the message
-// once more.
+// endTransaction asks the broker to commit or roll back a half message, and returns nil once the broker has accepted
+// the decision. It may be retried, but each repeated commit delivers the message again.
 func (b *brokers) endTransaction(ctx context.Context, h half, group string, decision int) error {
 	id, err := primitive.UnmarshalMsgID([]byte(cmp.Or(h.Result.OffsetMsgID, h.Result.MsgID)))
 	if err != nil {
@@ -52,7 +54,9 @@ func (b *brokers) endTransaction(ctx context.Context, h half, group string, deci
 	}
 	address := fmt.Sprintf("%s:%d", id.Addr, id.Port)
 	err = b.endAt(ctx, address, h.Result, fields)
-	if err != nil { // it may be gone, frozen or a replica by now, or another broker may have its address
+	if err != nil {
+		// The broker may be gone, frozen or demoted to a replica, or another broker may have taken its address. Try the
+		// current master.
 		current, failed := b.master(ctx, h.Message.Topic, h.Result.MessageQueue.BrokerName)
 		if failed == nil && current != address {
 			err = b.endAt(ctx, current, h.Result, fields)
@@ -67,21 +71,25 @@ func (b *brokers) endTransaction(ctx context.Context, h half, group string, deci
 // errLost means that the broker's log does not have the half message where it was written.
 var errLost = errors.New("the broker has lost the message, in a crash or fail-over or with an expired log file")
 
-// lostRemarks are how a broker says so; their code is that of passing failures, too.
+// lostRemarks are the remarks with which a broker reports a lost half message. The response code is not enough, because
+// temporary failures have the same code.
 var lostRemarks = []string{
 	"Find prepared transaction message failed", "The producer group wrong",
 	"The transaction state table offset wrong", "The commit log offset wrong",
 }
 
-// endAt sends a decision to one broker. The broker finds the message by its offsets alone, and reuses those of a lost
-// end of its log. So endAt first checks that no other message is there, if the broker lets the producer read it.
+// endAt sends a decision to the broker at address.
+//
+// The broker identifies the half message only by its offsets. If it has lost the end of its log, it reuses those
+// offsets, and the decision could hit another message. So endAt first reads the message at the offset and checks its
+// ID. The check is skipped if the broker does not let the producer read messages.
 func (b *brokers) endAt(ctx context.Context, address string, sent *result, fields map[string]string) error {
 	view := map[string]string{"topic": fields["topic"], "offset": fields["commitLogOffset"]}
 	answer, err := b.Call(ctx, address, codeViewMessage, view)
 	if err != nil {
 		return err
 	}
-	unique := sent.OffsetMsgID != "" // else MsgID is made of the offset
+	unique := sent.OffsetMsgID != "" // Without OffsetMsgID, MsgID is derived from the offset and is not unique.
 	if unique && answer.Code == codeSuccess && len(answer.Body) > 0 && !bytes.Contains(answer.Body, []byte(sent.MsgID)) {
 		return fmt.Errorf("%w: %s has another one in its place", errLost, address)
 	}
@@ -100,7 +108,7 @@ func (b *brokers) endAt(ctx context.Context, address string, sent *result, field
 	return err
 }
 
-// master asks the name servers for the address of a broker.
+// master asks the name servers for the address of the named broker's current master.
 func (b *brokers) master(ctx context.Context, topic, broker string) (address string, err error) {
 	for masters, failed := range b.Routes(ctx, topic) {
 		if address := masters[broker].Address; address != "" {

@@ -12,16 +12,17 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// Context returns the context for the handler of a consumed message. Work with it joins the
-// global transaction in which the message was sent with SendNow, if policy allows, as long as
-// that is open. A message that was sent with Send comes when its transaction has decided to
-// commit, so the context then carries none: begin one with tm.Run if the handler needs it.
+// Context returns the context in which to handle a consumed message. The result depends on how the message was sent:
+//   - With SendNow: the context carries the sender's global transaction, if policy allows. The handler's work joins
+//     that transaction as long as it is open.
+//   - With Send: the context carries no transaction, because the message is delivered only after the decision to
+//     commit. Begin a new transaction with tm.Run if the handler needs one.
 //
-// The context is also in the trace of the message's sender, if OpenTelemetry's global propagator
-// is set in both processes and ctx has no span of its own.
+// The context also continues the sender's trace, if OpenTelemetry's global propagator is set in both processes and ctx
+// has no span yet.
 //
-// The error says that the message carries something that is no transaction, or one of a
-// foreign coordinator. Delivering it again does not help.
+// An error means that the message carries an invalid XID, or the XID of a coordinator that policy does not allow.
+// Redelivering the message does not help.
 func Context(ctx context.Context, m *primitive.MessageExt, policy carry.Policy) (context.Context, error) {
 	ctx = xid.NewContext(ctx, "")
 	if !trace.SpanContextFromContext(ctx).IsValid() {

@@ -26,54 +26,60 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// DefaultResource is the name of Java Seata's branches for messages.
+// DefaultResource is the default of Config.Resource. Java Seata uses the same resource name for its message branches.
 const DefaultResource = "tccRocketMQ"
 
-// branchKey is the property that names the branch, as Java Seata sets it beside TX_XID.
+// branchKey is the message property that holds the branch ID. Java Seata also sets it, in addition to TX_XID.
 const branchKey = "TX_BRANCHID"
 
-// Config says where messages go.
+// Config configures a Producer.
 type Config struct {
-	// NameServers are those of the cluster, host:port with a name or an IP address. Required.
+	// NameServers are the addresses (host:port) of the RocketMQ cluster's name servers. A host may be a name or an IP
+	// address. Required.
 	NameServers []string
-	// Group is the producer group: equal in all processes of the service. Required.
+	// Group is the producer group. It must be the same in all processes of the service. Required.
 	Group string
-	// Credentials are for clusters with access control.
+	// Credentials are needed if the cluster has access control.
 	Credentials primitive.Credentials
-	// TLS is for brokers that want it. RocketMQ's client, which sends the messages, then
-	// encrypts too, but does not check certificates, and does so for all producers and
-	// consumers of the process.
+	// TLS enables TLS to the brokers. The configuration applies only to the connections that carry decisions.
+	// RocketMQ's client, which sends the messages, then uses TLS too, but does not verify certificates. It also enables
+	// TLS for all other producers and consumers in the process.
 	TLS *tls.Config
-	// Resource is the name of the branches. Default DefaultResource. A process with several
-	// Producers needs one for each, and the same in all processes of the service. It has to be
-	// another than the default if Java processes of the same application have producers.
+	// Resource is the resource name of the branches that Send registers. Default DefaultResource.
+	//
+	// If a process has several Producers, each needs a different name, and all processes of the service must use the
+	// same names. Do not use the default if Java processes of the same application also have producers.
 	Resource string
-	// Options are further ones of RocketMQ's client, such as producer.WithNamespace.
+	// Options are additional options for RocketMQ's client, such as producer.WithNamespace.
 	Options []producer.Option
-	// Logger gets lost messages, and check-backs of the broker that could not be answered. Nil means slog.Default.
+	// Logger receives reports of lost messages, and of check-backs from the broker that could not be answered. Nil
+	// means slog.Default.
 	Logger *slog.Logger
 }
 
-// Producer sends messages. It is safe for concurrent use.
+// Producer sends messages to RocketMQ, inside or outside of a global transaction. It is safe for concurrent use.
 type Producer struct {
 	cfg Config
 	tm  *tm.Manager
-	// sender sends, checker answers the broker's check-backs: RocketMQ's client cannot leave a half message undecided
-	// without an error in its log. They share connections.
+	// sender sends the messages, and checker responds to the broker's check-backs. They are separate producers because
+	// RocketMQ's transaction producer logs an error whenever it leaves a half message undecided. They share their
+	// connections.
 	sender  rocketProducer
 	checker interface{ Shutdown() error }
 	brokers *brokers
-	action  *tcc.Handle[half]
+	// action is the TCC action behind Send. Its try stores a half message, and its confirm and cancel send the
+	// decision.
+	action *tcc.Handle[half]
 }
 
-// rocketProducer is what is used of RocketMQ's producer.
+// rocketProducer is the part of RocketMQ's producer that this package uses.
 type rocketProducer interface {
 	SendSync(ctx context.Context, messages ...*primitive.Message) (*primitive.SendResult, error)
 	Shutdown() error
 }
 
-// NewProducer connects to the name servers and registers the messages' branches with the
-// coordinator.
+// NewProducer connects to the name servers, and registers Config.Resource with the coordinator. From then on, the
+// coordinator can send this process the decisions for messages.
 func NewProducer(ctx context.Context, c *client.Client, cfg Config) (*Producer, error) {
 	if len(cfg.NameServers) == 0 || cfg.Group == "" {
 		return nil, errors.New("rocketmq.NewProducer: NameServers and Group are required")
@@ -96,13 +102,15 @@ func NewProducer(ctx context.Context, c *client.Client, cfg Config) (*Producer, 
 	return p, nil
 }
 
+// start creates and starts sender and checker.
 func (p *Producer) start() error {
 	var nameServers []string
 	for _, address := range p.brokers.NameServers {
-		// RocketMQ's client accepts a host's name only behind this prefix, which it removes before it dials.
+		// RocketMQ's client accepts a host name only with this prefix, which it removes before it dials.
 		nameServers = append(nameServers, "http://"+address)
 	}
-	// The broker's check-backs reach only the first producer with a name of its own.
+	// Use a unique instance name. Of the producers that share an instance name, only the first receives the broker's
+	// check-backs.
 	shared := []producer.Option{
 		producer.WithNameServer(nameServers), producer.WithInstanceName(rand.Text()),
 		producer.WithCredentials(p.cfg.Credentials),
@@ -129,12 +137,13 @@ func (p *Producer) start() error {
 	return nil
 }
 
-// closeWait bounds Close: RocketMQ's client may write to brokers when it shuts down.
+// closeWait is the timeout of Close. It is needed because RocketMQ's client may write to brokers when it shuts down.
 const closeWait = 5 * time.Second
 
-// Close ends the connections to the brokers. Close the client first: until then the coordinator
-// gives decisions about messages to this process, and the client takes no other producer with
-// the same Resource. It returns within five seconds.
+// Close closes the connections to the brokers. It returns within five seconds.
+//
+// Close the Qiao client first. While the client is open, the coordinator keeps sending decisions for messages to this
+// process, and the client refuses another Producer with the same Resource.
 func (p *Producer) Close() error {
 	p.brokers.Close()
 	done := make(chan error, 1)
@@ -147,8 +156,8 @@ func (p *Producer) Close() error {
 	}
 }
 
-// Send sends a message. In a global transaction it becomes visible when that commits;
-// outside of one, at once. After an error the transaction must roll back.
+// Send sends a message. Inside a global transaction, consumers see the message only after the transaction commits.
+// Outside of a transaction, they see it at once. If Send returns an error, the transaction must roll back.
 func (p *Producer) Send(ctx context.Context, m *primitive.Message) (*primitive.SendResult, error) {
 	if xid.FromContext(ctx) == "" {
 		return p.SendNow(ctx, m)
@@ -163,12 +172,13 @@ func (p *Producer) Send(ctx context.Context, m *primitive.Message) (*primitive.S
 	return result, nil
 }
 
-// SendNow sends a message that consumers may see at once, whatever becomes of the global
-// transaction of ctx. The message carries that transaction, so that its consumer can join it
-// (see Context) while it is open.
+// SendNow sends a message that consumers can see at once, whether the global transaction of ctx commits or not. The
+// message carries the transaction's XID, so that a consumer can join the transaction while it is open (see Context).
 func (p *Producer) SendNow(ctx context.Context, m *primitive.Message) (*primitive.SendResult, error) {
 	m.RemoveProperty(branchKey)
-	m.RemoveProperty(primitive.PropertyTransactionPrepared) // of a Send that has failed: nobody would end the half message
+	// A failed Send may have left this property. With it, the broker would store a half message that is never
+	// committed.
+	m.RemoveProperty(primitive.PropertyTransactionPrepared)
 	for key := range m.GetProperties() {
 		if carry.IsKey(key) {
 			m.RemoveProperty(key)
@@ -181,8 +191,8 @@ func (p *Producer) SendNow(ctx context.Context, m *primitive.Message) (*primitiv
 	return p.store(ctx, m)
 }
 
-// store gives a message to the broker, with the trace of ctx if OpenTelemetry's global propagator is set. Context finds
-// it there.
+// store sends a message to the broker. If OpenTelemetry's global propagator is set, store adds the trace of ctx to the
+// message's properties, where Context finds it.
 func (p *Producer) store(ctx context.Context, m *primitive.Message) (*primitive.SendResult, error) {
 	trace := propagation.MapCarrier{}
 	otel.GetTextMapPropagator().Inject(ctx, trace)
@@ -191,11 +201,14 @@ func (p *Producer) store(ctx context.Context, m *primitive.Message) (*primitive.
 	}
 	topic := m.Topic
 	result, err := p.sender.SendSync(ctx, m)
-	m.Topic = topic // RocketMQ's client has put its namespace before it, and would do so again
+	// RocketMQ's client has prefixed the topic with its namespace. Undo that, so that a retry does not add the prefix
+	// twice.
+	m.Topic = topic
 	return result, delivered(m, result, err)
 }
 
-// delivered turns a doubtful result into an error: the broker has the message but may lose it.
+// delivered returns an error unless the send was fully successful. A status other than SendOK is an error too, because
+// the broker has the message but may still lose it.
 func delivered(m *primitive.Message, result *primitive.SendResult, err error) error {
 	if err == nil && result.Status != primitive.SendOK {
 		err = fmt.Errorf("the broker has it, but not yet on its disk or its replicas (status %d): send it again", result.Status)
@@ -206,23 +219,25 @@ func delivered(m *primitive.Message, result *primitive.SendResult, err error) er
 	return nil
 }
 
-// half is a half message as the coordinator keeps it with the branch. Names and form are
-// those of Java's TCCRocketMQImpl.
+// half is the argument of the TCC action, and describes one half message. The coordinator stores the exported fields
+// with the branch, and returns them in phase two. Their JSON format is that of Java's TCCRocketMQImpl.
 type half struct {
 	Message *kept   `json:"ROCKET_MSG,omitempty"`
 	Result  *result `json:"ROCKET_SEND_RESULT,omitempty"`
 
-	// message and sent are for phase one.
+	// message is the message to send, and sent receives the result. Both are used only in phase one.
 	message *primitive.Message
 	sent    *primitive.SendResult
 }
 
+// kept is the part of a message that phase two needs, in the JSON format of Java's Message.
 type kept struct {
 	Topic      string            `json:"topic"`
 	Flag       int32             `json:"flag"`
 	Properties map[string]string `json:"properties"`
 }
 
+// result locates a half message on its broker, in the JSON format of Java's SendResult.
 type result struct {
 	SendStatus    string                 `json:"sendStatus"`
 	MsgID         string                 `json:"msgId"`
@@ -232,9 +247,11 @@ type result struct {
 	OffsetMsgID   string                 `json:"offsetMsgId"`
 }
 
-// prepare sends the half message and tells the coordinator how to end it. If this process dies in between, the
-// transaction rolls back, and the broker drops the message after its last check-back, or when it hears of the
-// rollback.
+// prepare is the try of the TCC action. It sends the half message, and then stores the message's location with the
+// branch, for phase two.
+//
+// If the process dies between these steps, the transaction rolls back. The broker then drops the message when a
+// check-back reports the rollback, or after the last check-back.
 func (p *Producer) prepare(ctx context.Context, h half) error {
 	branch, _ := tcc.BranchFrom(ctx)
 	m := h.message
@@ -257,10 +274,10 @@ func (p *Producer) prepare(ctx context.Context, h half) error {
 	})
 }
 
-// end tells the broker what becomes of a half message.
+// end is the confirm and the cancel of the TCC action. It sends the decision for a half message to the broker.
 func (p *Producer) end(ctx context.Context, h half, decision int) error {
 	if h.Result == nil || h.Message == nil {
-		return nil // Send has failed
+		return nil // Send failed before it stored the message's location.
 	}
 	group := cmp.Or(h.Message.Properties[primitive.PropertyProducerGroup], p.cfg.Group)
 	err := p.brokers.endTransaction(ctx, h, group, decision)
@@ -268,7 +285,7 @@ func (p *Producer) end(ctx context.Context, h half, decision int) error {
 		return err
 	}
 	if decision == primitive.TransactionRollbackType {
-		return nil // nothing is left to drop
+		return nil // The lost message does not need to be dropped.
 	}
 	// The error is retryable: a former master may come back with the message, and a final error would also stop the
 	// retries of the transaction's other branches.
@@ -279,11 +296,12 @@ func (p *Producer) end(ctx context.Context, h half, decision int) error {
 	return err
 }
 
-// checkBackWait bounds the status query for a check-back, which the broker repeats.
+// checkBackWait is the timeout of the status query for a check-back. After a timeout, the broker asks again later.
 const checkBackWait = 3 * time.Second
 
-// CheckLocalTransaction answers the broker; RocketMQ's client calls it. The package comment
-// says why a committed transaction's message is committed again.
+// CheckLocalTransaction responds to a broker's check-back about a half message, using the transaction's status from the
+// coordinator. RocketMQ's client calls it; applications do not. The package comment explains why the message of a
+// committed transaction is committed again.
 func (p *Producer) CheckLocalTransaction(m *primitive.MessageExt) primitive.LocalTransactionState {
 	x := m.GetProperty(xid.Key)
 	if x == "" {
@@ -312,7 +330,8 @@ func (p *Producer) CheckLocalTransaction(m *primitive.MessageExt) primitive.Loca
 	return answer
 }
 
-// ExecuteLocalTransaction is never called, as no message is sent by the producer that answers check-backs.
+// ExecuteLocalTransaction is required by primitive.TransactionListener. It is never called, because the producer that
+// responds to check-backs sends no messages.
 func (p *Producer) ExecuteLocalTransaction(*primitive.Message) primitive.LocalTransactionState {
 	return primitive.UnkonwnState
 }

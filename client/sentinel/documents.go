@@ -17,20 +17,23 @@ import (
 // maxText caps the size of a document, in bytes.
 const maxText = 1 << 20
 
-// Documents are the places of rules in a configuration centre; those that are nil have none.
+// Documents lists the documents in a configuration centre from which [Guard.Follow] reads rules. Leave a field nil if
+// there is no document of that kind.
 type Documents struct {
-	// Flow, Isolation and CircuitBreaker are JSON arrays of rules, one document for each kind, as sentinel-golang's
-	// own data sources read them.
+	// Flow, Isolation and CircuitBreaker each contain a JSON array with the rules of that kind, in the format that
+	// sentinel-golang's own data sources read.
 	Flow, Isolation, CircuitBreaker centre.Document
-	// OpenSergo is in the form that the function OpenSergo reads.
+	// OpenSergo contains YAML in the format that the function [OpenSergo] parses.
 	OpenSergo centre.Document
 }
 
-// Follow returns a follower that applies the rules of the documents, in place of all that the Guard has loaded: call
-// its Start before the first transaction, and then Run in a goroutine, until its context ends.
+// Follow returns a follower that watches the documents and applies their rules, replacing all rules that the Guard has
+// loaded before. Call the follower's Start method before the first transaction. Then call Run in a goroutine; it
+// returns when its context ends.
 //
-// If a document cannot be read, is invalid or is gone, all rules stay as they are, and the follower's Logger says so.
-// The document [] takes rules away. Start uses the rules that were in force last if the centre is unreachable.
+// If a document is unreadable, is invalid or has been deleted, all rules stay unchanged, and the follower's Logger
+// reports the problem. To remove a document's rules, set its content to an empty array, []. If the configuration centre
+// is unreachable, Start uses the most recently applied rules, which the follower caches in a file.
 func (g *Guard) Follow(d Documents) *centre.Follower {
 	places := d.places()
 	f := &centre.Follower{
@@ -67,16 +70,19 @@ func (g *Guard) Follow(d Documents) *centre.Follower {
 	return f
 }
 
-// place is a document and how it is read.
+// place pairs a rule document with the parser for its format.
 type place struct {
+	// kind identifies the document in the map that places.Read returns.
 	kind     string
 	document centre.Document
 	parse    func(text string) (Rules, error)
 }
 
-// places are a centre.Source whose settings are whole documents.
+// places presents several rule documents as one centre.Source. Each setting of the source is the full text of a
+// document, keyed by its kind. Empty documents are omitted.
 type places []place
 
+// places returns the documents that are not nil, each with its parser.
 func (d Documents) places() (all places) {
 	for _, p := range []place{
 		{"flow", d.Flow, func(text string) (r Rules, err error) { r.Flow, err = parse[flow.Rule](text); return }},

@@ -29,10 +29,10 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// Errors of a refused transaction, which also match tm.ErrProtected. errors.As finds Sentinel's *base.BlockError in
-// them, which has the rule.
+// These errors give the reason why a transaction was refused. The error of a refused transaction also matches
+// tm.ErrProtected. To find the rule that refused it, use errors.As with Sentinel's *base.BlockError.
 var (
-	// ErrFlow means that more transactions begin than a flow rule allows.
+	// ErrFlow means that transactions begin at a higher rate than a flow rule allows.
 	ErrFlow = errors.New("too many transactions begin")
 	// ErrIsolation means that more transactions are open than an isolation rule allows.
 	ErrIsolation = errors.New("too many transactions are open")
@@ -40,20 +40,23 @@ var (
 	ErrCircuitBreaker = errors.New("the circuit breaker is open")
 )
 
-// Guard is tm.Guard on Sentinel. The zero value is ready, and uses the rules that Sentinel has.
+// Guard implements tm.Guard with Sentinel. The zero value is ready to use, and enforces any rules that are already
+// loaded into Sentinel.
 type Guard struct {
-	// Counts reports whether an error that ended a transaction counts as one for circuit breakers. err is what the
-	// transaction's caller gets: the function's own error, or why there was no commit. Nil counts all of them. A
-	// Tx.Rollback that went well is no error.
+	// Counts reports whether circuit breakers should count err as a failure. err is the error that the transaction's
+	// caller receives: either the error of the transaction's function, or the reason why the transaction did not
+	// commit. If Counts is nil, every error counts. A successful Tx.Rollback is not an error.
 	Counts func(err error) bool
 
-	mu     sync.Mutex
-	loaded struct{ flow, isolation, circuitBreaker resources } // by Load
+	mu sync.Mutex
+	// loaded records the resources for which Load has set rules, so that the next Load can remove those rules. It is
+	// guarded by mu.
+	loaded struct{ flow, isolation, circuitBreaker resources }
 }
 
 var _ tm.Guard = (*Guard)(nil)
 
-// Enter implements tm.Guard. If a rule lets transactions queue, it waits.
+// Enter implements tm.Guard. It blocks if a rule queues transactions instead of refusing them.
 func (g *Guard) Enter(_ context.Context, name string) (exit func(error), err error) {
 	entry, blocked := api.Entry(cmp.Or(name, "default"))
 	if blocked != nil {
@@ -61,14 +64,15 @@ func (g *Guard) Enter(_ context.Context, name string) (exit func(error), err err
 	}
 	return func(err error) {
 		var failure error
-		defer func() { entry.Exit(base.WithError(failure)) }() // also if Counts panics
+		// Deferred, so that Sentinel's entry is closed even if Counts panics.
+		defer func() { entry.Exit(base.WithError(failure)) }()
 		if err != nil && (g.Counts == nil || g.Counts(err)) {
 			failure = err
 		}
 	}, nil
 }
 
-// refusal says which rule refused a transaction.
+// refusal is the error for a transaction that Sentinel has blocked. Its message describes the rule that applied.
 type refusal struct{ blocked *base.BlockError }
 
 func (r *refusal) Error() string {
@@ -88,7 +92,8 @@ func (r *refusal) Error() string {
 	return text
 }
 
-// Unwrap lets errors.Is find the kind, and errors.As Sentinel's own error.
+// Unwrap lets errors.Is match ErrFlow, ErrIsolation or ErrCircuitBreaker, and lets errors.As find Sentinel's
+// *base.BlockError.
 func (r *refusal) Unwrap() []error {
 	if kind := r.kind(); kind != nil {
 		return []error{kind, r.blocked}
@@ -96,6 +101,7 @@ func (r *refusal) Unwrap() []error {
 	return []error{r.blocked}
 }
 
+// kind returns the exported error for the type of rule that blocked the transaction, or nil if there is none.
 func (r *refusal) kind() error {
 	switch r.blocked.BlockType() {
 	case base.BlockTypeFlow:
@@ -105,9 +111,10 @@ func (r *refusal) kind() error {
 	case base.BlockTypeCircuitBreaking:
 		return ErrCircuitBreaker
 	}
-	return nil // of rules that the program has given to Sentinel itself
+	return nil // another type of rule, which the program loaded into Sentinel directly
 }
 
+// named describes a rule for an error message, including the rule's ID if it has one.
 func named(kind, id string) string {
 	if id == "" {
 		return "the " + kind

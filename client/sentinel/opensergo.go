@@ -19,10 +19,11 @@ import (
 	"github.com/qiao-tx/qiao/internal/textfile"
 )
 
-// openSergoVersion is the apiVersion that is read.
+// openSergoVersion is the only supported apiVersion.
 const openSergoVersion = "fault-tolerance.opensergo.io/v1alpha1"
 
-// openSergoObject is one of the objects of a document.
+// openSergoObject is one Kubernetes-style object in an OpenSergo YAML text. Its Spec is decoded later, according to its
+// Kind.
 type openSergoObject struct {
 	APIVersion string `yaml:"apiVersion"`
 	Kind       string `yaml:"kind"`
@@ -34,7 +35,7 @@ type openSergoObject struct {
 
 func (o openSergoObject) String() string { return strings.TrimSpace(o.Kind + " " + o.Metadata.Name) }
 
-// faultTolerance is the spec of a FaultToleranceRule: which strategies hold for which resources.
+// faultTolerance is the spec of a FaultToleranceRule, which applies a list of strategies to a list of target resources.
 type faultTolerance struct {
 	Targets []struct {
 		Name string `yaml:"targetResourceName"`
@@ -48,10 +49,11 @@ type faultTolerance struct {
 
 // strategy is the spec of an object that a FaultToleranceRule refers to.
 type strategy interface {
-	// rules returns its counterpart for a resource.
+	// rules converts the strategy to Sentinel rules for the given resource. id becomes the ID of the rules.
 	rules(resource, id string) (Rules, error)
 }
 
+// newStrategy returns an empty spec to decode into, or nil if kind is not a supported strategy.
 func newStrategy(kind string) strategy {
 	switch kind {
 	case "RateLimitStrategy":
@@ -64,14 +66,15 @@ func newStrategy(kind string) strategy {
 	return nil
 }
 
-// OpenSergo returns the counterparts of OpenSergo's rules in a YAML text: each FaultToleranceRule with its strategies
-// of the kinds RateLimitStrategy, ConcurrencyLimitStrategy and CircuitBreakerStrategy. The names of the targets are
-// those of transactions. Labels mean nothing here: all rules of the text hold.
+// OpenSergo converts the OpenSergo rules in a YAML text to Sentinel rules. It supports FaultToleranceRule objects, with
+// strategies of the kinds RateLimitStrategy, ConcurrencyLimitStrategy and CircuitBreakerStrategy. A target's name is
+// the name of a transaction. Labels are ignored, so every rule in the text applies.
 //
-// Whatever else the text has is refused, and the error names it, as are limits that hold for all instances of a
-// service together: Sentinel for Go counts the transactions of one process.
+// If the text contains anything else, OpenSergo returns an error that names the unsupported part. It also rejects
+// limits that are shared by all instances of a service, because Sentinel for Go counts only the transactions of its own
+// process.
 func OpenSergo(text string) (Rules, error) {
-	if strings.TrimSpace(text) == "[]" { // no rule, as in the other documents
+	if strings.TrimSpace(text) == "[]" { // means "no rules", as in the JSON documents
 		return Rules{}, nil
 	}
 	var bindings []openSergoObject
@@ -88,7 +91,7 @@ func OpenSergo(text string) (Rules, error) {
 		}
 		s, key := newStrategy(o.Kind), openSergoKey{o.Kind, o.Metadata.Name}
 		switch {
-		case o.APIVersion == "" && o.Kind == "" && o.Spec.IsZero(): // nothing between two lines of ---
+		case o.APIVersion == "" && o.Kind == "" && o.Spec.IsZero(): // an empty YAML document between two "---" lines
 		case o.APIVersion != openSergoVersion:
 			errs = append(errs, fmt.Errorf("%v: apiVersion %q: want %s", o, o.APIVersion, openSergoVersion))
 		case o.Kind == "FaultToleranceRule":
@@ -118,9 +121,10 @@ func OpenSergo(text string) (Rules, error) {
 	return all, nil
 }
 
+// openSergoKey identifies a strategy within a YAML text.
 type openSergoKey struct{ kind, name string }
 
-// exactly reads a spec, and refuses fields that it does not know.
+// exactly decodes spec strictly: an unknown field is an error.
 func exactly(spec yaml.Node, into any) error {
 	if spec.IsZero() {
 		return errors.New("spec is missing")
@@ -135,7 +139,7 @@ func exactly(spec yaml.Node, into any) error {
 	if wrong := (*yaml.TypeError)(nil); errors.As(err, &wrong) {
 		var errs []error
 		for _, text := range wrong.Errors { // such as "line 1: field burst not found in type sentinel.rateLimit"
-			_, text, _ = strings.Cut(text, ": ") // the line is that of the spec alone
+			_, text, _ = strings.Cut(text, ": ") // drop the line number, which is relative to the spec
 			text, _, _ = strings.Cut(text, " in type ")
 			errs = append(errs, errors.New(text))
 		}
@@ -144,7 +148,7 @@ func exactly(spec yaml.Node, into any) error {
 	return err
 }
 
-// bind returns the rules of one FaultToleranceRule.
+// bind converts the FaultToleranceRule o to Sentinel rules, one for each combination of a strategy and a target.
 func bind(o openSergoObject, strategies map[openSergoKey]strategy) (all Rules, err error) {
 	var spec faultTolerance
 	if err := exactly(o.Spec, &spec); err != nil {
@@ -182,8 +186,9 @@ func bind(o openSergoObject, strategies map[openSergoKey]strategy) (all Rules, e
 	return all, nil
 }
 
-// rateLimit is the spec of a RateLimitStrategy. The specification has its time as a text, and the custom resource of
-// OpenSergo's control plane as a number of seconds.
+// rateLimit is the spec of a RateLimitStrategy. Its time window has two forms: the OpenSergo specification uses a
+// string (statDuration), while the custom resource of OpenSergo's control plane uses a number of seconds
+// (statDurationSeconds).
 type rateLimit struct {
 	MetricType          string   `yaml:"metricType"`
 	LimitMode           string   `yaml:"limitMode"`
@@ -265,7 +270,8 @@ func (s *breaker) rules(resource, id string) (Rules, error) {
 	return Rules{CircuitBreaker: []circuitbreaker.Rule{rule}}, errors.Join(errs[:]...)
 }
 
-// local refuses limits that the instances of a service would have to share.
+// local returns an error unless limitMode is "Local". Other modes would require the instances of a service to share a
+// limit.
 func local(limitMode string) error {
 	if limitMode != "Local" {
 		return fmt.Errorf("limitMode %q has no counterpart here: each process counts its own transactions; want Local", limitMode)
@@ -280,7 +286,8 @@ var (
 	}
 )
 
-// duration reads a time of OpenSergo, as milliseconds.
+// duration parses an OpenSergo duration, such as "5min", and returns it in milliseconds. field names the value in the
+// error message.
 func duration(field, text string) (uint32, error) {
 	if parts := durationForm.FindStringSubmatch(text); parts != nil {
 		n, err := strconv.ParseUint(parts[1], 10, 32)

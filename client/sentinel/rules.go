@@ -16,22 +16,28 @@ import (
 )
 
 const (
-	// maxRules caps the rules of one Guard, and maxBuckets the parts of a circuit breaker's window, which take memory.
+	// maxRules limits the number of rules of one Guard, and maxBuckets limits the number of buckets in a circuit
+	// breaker's sliding window. Both limits bound memory use.
 	maxRules   = 10_000
 	maxBuckets = 1_000
 )
 
-// Rules are Sentinel's, as its own packages have them. Resource is the name of a transaction.
+// Rules is a set of Sentinel rules, expressed in sentinel-golang's own types. The Resource of each rule is the name of
+// a transaction.
 type Rules struct {
-	// Flow limits how many transactions begin in a time, and Isolation how many are open at a time.
-	Flow      []flow.Rule
+	// Flow rules limit how many transactions may begin per time interval.
+	Flow []flow.Rule
+	// Isolation rules limit how many transactions may be open at the same time.
 	Isolation []isolation.Rule
-	// CircuitBreaker lets no transaction begin for a while after too many failed or were slow.
+	// CircuitBreaker rules refuse all new transactions for a while after too many have failed or were slow.
 	CircuitBreaker []circuitbreaker.Rule
 }
 
-// Load applies rules, in place of those that this Guard had. If Sentinel could not use one of them, none is, and the
-// error names it. Rules that the program gives to Sentinel itself stay, except for resources that r names.
+// Load applies r, replacing the rules that this Guard loaded earlier. If any rule is invalid, Load applies none of
+// them, and the error names the invalid rule.
+//
+// Rules that the program has loaded into Sentinel directly are kept, unless r has rules of the same kind for the same
+// resource.
 func (g *Guard) Load(r Rules) error {
 	if err := r.check(); err != nil {
 		return err
@@ -45,20 +51,24 @@ func (g *Guard) Load(r Rules) error {
 	)
 }
 
-// resources are those with rules of one kind.
+// resources is the set of resource names that have rules of one kind.
 type resources map[string]bool
 
-// load gives the rules of one kind to Sentinel, which replaces those of a resource at once.
+// load passes the rules of one kind to Sentinel. It groups them by resource, because replace sets all rules of a
+// resource in one call.
+//
+// had is the set of resources from the previous call. load removes the rules of any of these resources that no longer
+// appears in rules, and then updates had.
 func load[R any, P interface {
 	*R
 	base.SentinelRule
 }](had *resources, rules []R, replace func(string, []P) (bool, error)) error {
 	all := make(map[string][]P)
 	for resource := range *had {
-		all[resource] = nil // takes them away
+		all[resource] = nil // removes the resource's rules, unless new ones are added below
 	}
 	now := make(resources)
-	for _, rule := range rules { // a copy each: Sentinel keeps them
+	for _, rule := range rules { // rule is a fresh copy, because Sentinel keeps the pointer
 		resource := P(&rule).ResourceName()
 		all[resource] = append(all[resource], &rule)
 		now[resource] = true
@@ -67,14 +77,15 @@ func load[R any, P interface {
 	for resource, rules := range all {
 		if _, err := replace(resource, rules); err != nil {
 			errs = append(errs, fmt.Errorf("rules of %q: %w", resource, err))
-			now[resource] = true // may have some
+			now[resource] = true // the resource may still have rules
 		}
 	}
 	*had = now
 	return errors.Join(errs...)
 }
 
-// check finds what Sentinel would leave out with no more than a line in its log.
+// check validates the rules before they are loaded. Sentinel itself would skip an invalid rule, and only write a line
+// to its log.
 func (r Rules) check() error {
 	if n := len(r.Flow) + len(r.Isolation) + len(r.CircuitBreaker); n > maxRules {
 		return fmt.Errorf("%d rules of Sentinel are too many: want at most %d", n, maxRules)
@@ -117,7 +128,7 @@ func finite(threshold float64) error {
 	return nil
 }
 
-// with returns the rules of both.
+// with returns the rules of r followed by the rules of more.
 func (r Rules) with(more Rules) Rules {
 	return Rules{
 		Flow: slices.Concat(r.Flow, more.Flow), Isolation: slices.Concat(r.Isolation, more.Isolation),
@@ -125,8 +136,9 @@ func (r Rules) with(more Rules) Rules {
 	}
 }
 
-// parse reads a document in Sentinel's form. A field that Sentinel for Go does not know makes the whole useless: in
-// a rule of Sentinel for Java, which has its threshold in another one, it would be zero, and refuse everything.
+// parse decodes a JSON array of Sentinel rules. It rejects the whole document if a field is unknown to Sentinel for Go.
+// This catches rules written for Sentinel for Java, which stores the threshold in a different field. Otherwise a Java
+// rule would get a threshold of zero here, and refuse every transaction.
 func parse[R any](text string) (rules []R, err error) {
 	decoder := json.NewDecoder(strings.NewReader(text))
 	decoder.DisallowUnknownFields()

@@ -46,7 +46,8 @@ each line.`,
 	return cmd
 }
 
-// named takes the arguments that a command's usage names.
+// named returns a validator that requires exactly one positional argument for each of names. The names, such as "a
+// name" and "a role", describe the arguments in the usage error.
 func named(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == len(names) {
@@ -56,6 +57,7 @@ func named(names ...string) cobra.PositionalArgs {
 	}
 }
 
+// typistOf returns a prompter that reads from the command's standard input, and writes prompts to its standard error.
 func typistOf(cmd *cobra.Command) *prompter {
 	return &prompter{in: cmd.InOrStdin(), out: cmd.ErrOrStderr()}
 }
@@ -98,7 +100,9 @@ to the file first-account-token in its data directory. Only that user can read t
 	return cmd
 }
 
-// login opens a session with name and password, for what an access token cannot do.
+// login prompts for the password of the account name, and opens a session. It is used for operations that an access
+// token cannot authorize, such as creating another token. It returns a client that holds the session's cookie, and the
+// password that was entered.
 func (a *apiFlags) login(ctx context.Context, t *prompter, name string) (*operator.Client, string, error) {
 	password, err := t.secret("Password of " + name)
 	if err != nil {
@@ -110,7 +114,7 @@ func (a *apiFlags) login(ctx context.Context, t *prompter, name string) (*operat
 		c.HTTP = &http.Client{Timeout: 30 * time.Second}
 	}
 	withCookies := *c.HTTP
-	withCookies.Jar, _ = cookiejar.New(nil) // which never fails
+	withCookies.Jar, _ = cookiejar.New(nil) // New never fails
 	c.HTTP = &withCookies
 	_, err = c.Login(ctx, operator.Login{Name: name, Password: password})
 	return &c, password, err
@@ -138,7 +142,7 @@ instead. Pass it to the commands in the environment variable QIAO_TOKEN, or with
 		if err != nil {
 			return err
 		}
-		host, _ := os.Hostname() // it only tells the person which token this is
+		host, _ := os.Hostname() // only used to label the token
 		token.About = "qiao login on " + cmp.Or(host, "an unknown machine")
 		made, err := c.MakeToken(ctx, token)
 		if err = errors.Join(err, c.Logout(ctx)); err != nil {
@@ -151,7 +155,9 @@ instead. Pass it to the commands in the environment variable QIAO_TOKEN, or with
 			}
 		}
 		a.Client.Token = made.Secret
-		if o, err := a.Overview(ctx); err == nil { // the others have the same accounts, and this one may be away when it matters
+		if o, err := a.Overview(ctx); err == nil {
+			// Save the token for the other nodes too. They share the same accounts, and this node may be down when the
+			// operator needs access.
 			for _, n := range o.Nodes {
 				if _, err := keepToken(n.Address, made.Secret); err != nil {
 					return err
@@ -166,6 +172,7 @@ instead. Pass it to the commands in the environment variable QIAO_TOKEN, or with
 	return cmd
 }
 
+// roleFlag adds the --role flag to cmd. about is inserted into the flag's help text.
 func roleFlag(cmd *cobra.Command, role *operator.Role, about string) {
 	cmd.Flags().StringVar((*string)(role), "role", "", "the `role` "+about+": read, operate or administer")
 }
@@ -202,7 +209,7 @@ local copy.`,
 	})
 }
 
-// isLoggedOut reports whether a server answers that it does not know who asks.
+// isLoggedOut reports whether err means that the server does not recognize the caller's credentials.
 func isLoggedOut(err error) bool {
 	var failure *operator.Error
 	return errors.As(err, &failure) && failure.Code == operator.CodeLogin

@@ -14,6 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/certs"
 )
 
+// benchFlags holds the flags of "qiao bench", which measures a coordinator with the load generator in package load.
 type benchFlags struct {
 	options load.Options
 	mode    string
@@ -21,7 +22,7 @@ type benchFlags struct {
 	bare    bool
 	dir     string
 	tls     certs.Files
-	token   string // the name of its file
+	token   string // path of the token file
 }
 
 func newBenchCommand() *cobra.Command {
@@ -88,6 +89,7 @@ JSON object, in which figures that the server does not publish are null.`,
 	return cmd
 }
 
+// run validates the flags, runs the selected benchmark and prints its report.
 func (f *benchFlags) run(cmd *cobra.Command) error {
 	f.options.Mode = load.Mode(f.mode)
 	progress := func(p load.Progress) { fmt.Fprintln(cmd.ErrOrStderr(), p) }

@@ -22,6 +22,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/preset"
 )
 
+// benchAppFlags holds the flags of "qiao bench app", which uses package appbench to measure an application on real
+// databases.
 type benchAppFlags struct {
 	options             appbench.Options
 	client              client.Config
@@ -89,6 +91,7 @@ declined, under XA and under AT without counters. A busy machine can raise them.
 
 Workloads (--workload). With fewer items, more orders compete for the same row:`
 
+// benchAppHelp builds the command's help text, including the lists of workloads and modes.
 func benchAppHelp() string {
 	var b strings.Builder
 	b.WriteString(benchAppIntroduction)
@@ -156,6 +159,7 @@ func newBenchAppCommand() *cobra.Command {
 	return cmd
 }
 
+// selectRuns validates the flags that shape the load, and stores the selected workloads and modes in f.options.
 func (f *benchAppFlags) selectRuns(cmd *cobra.Command) (err error) {
 	o := &f.options
 	switch {
@@ -167,7 +171,8 @@ func (f *benchAppFlags) selectRuns(cmd *cobra.Command) (err error) {
 		return errors.New("--rate must not be negative")
 	case o.Turns < 1, o.Turns > 1 && o.Duration/time.Duration(o.Turns) < 10*time.Millisecond:
 		return errors.New("--turns must be at least 1, and leave each turn 10ms of --duration")
-	case o.Rate > 0 && float64(o.Rate)*o.Duration.Seconds() < float64(10*o.Turns): // one order more or less would distort the rate
+	case o.Rate > 0 && float64(o.Rate)*o.Duration.Seconds() < float64(10*o.Turns):
+		// with so few orders, a single order would distort the rate
 		return errors.New("at this --rate a turn has fewer than 10 orders: raise --duration, or lower --turns")
 	case f.delay < 0, f.delay > time.Second:
 		return errors.New("--delay must be between 0 and 1s")
@@ -189,6 +194,7 @@ func (f *benchAppFlags) selectRuns(cmd *cobra.Command) (err error) {
 	return nil
 }
 
+// selectDatabase validates --driver and --dsn. If no driver is given, it infers the driver from the DSN.
 func (f *benchAppFlags) selectDatabase() error {
 	s := &f.options.Server
 	switch {
@@ -212,6 +218,7 @@ func (f *benchAppFlags) selectDatabase() error {
 	return nil
 }
 
+// configureClient applies the preset, TLS and token flags to the configuration of the SDK client.
 func (f *benchAppFlags) configureClient(cmd *cobra.Command) error {
 	if _, err := preset.Numbered(f.client.Preset); err != nil {
 		return fmt.Errorf("--preset: %w", err)
@@ -240,6 +247,7 @@ func (f *benchAppFlags) configureClient(cmd *cobra.Command) error {
 	return nil
 }
 
+// run starts a coordinator and delay proxies if they are needed, runs the benchmark and prints its report.
 func (f *benchAppFlags) run(cmd *cobra.Command) (err error) {
 	dir, err := os.MkdirTemp(f.dir, "qiao-bench-")
 	if err != nil {
@@ -287,8 +295,8 @@ func (f *benchAppFlags) run(cmd *cobra.Command) (err error) {
 	return errors.Join(err, report.Err(), printErr)
 }
 
-// startBenchCoordinator starts a server with the embedded store. It is a separate process, as in production, and so
-// stays out of the application's CPU time and profile.
+// startBenchCoordinator starts a server with the embedded store. The server runs as a separate process, as in
+// production, so it does not appear in the application's CPU time or profile.
 func startBenchCoordinator(ctx context.Context, dir string) (*child.Process, error) {
 	self, err := os.Executable()
 	if err != nil {

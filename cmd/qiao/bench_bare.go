@@ -19,13 +19,16 @@ import (
 	"github.com/qiao-tx/qiao/cmd/qiao/load"
 )
 
+// responderCommand is the hidden command that runs a responder. A responder is a minimal stand-in for a coordinator: it
+// makes the same round trips and disk writes, but does no other work. "qiao bench --bare" measures it to find the
+// machine's upper limit.
 const responderCommand = "bench-responder"
 
-// responderAddresses is what a responder prints when it is ready.
+// responderAddresses holds the addresses of a responder, which prints them as JSON when it is ready.
 type responderAddresses struct{ Target, Metrics string }
 
-// runBare measures a responder that runs in a process of its own, so that its
-// CPU time can be told from the load's.
+// runBare runs the load against a responder. The responder runs in a separate process, so that its CPU time can be
+// measured apart from the load generator's.
 func (f *benchFlags) runBare(ctx context.Context, o load.Options, progress func(load.Progress)) (report *load.Report, err error) {
 	branches := o.Branches
 	if o.Mode == load.Empty {
@@ -72,7 +75,8 @@ func newBenchResponderCommand() *cobra.Command {
 	return cmd
 }
 
-// respond serves until the command's context ends.
+// respond runs a responder on loopback ports, with a temporary file in dir as its log. It prints the responder's
+// addresses, and serves until the command's context ends.
 func respond(cmd *cobra.Command, branches int, dir string) (err error) {
 	file, err := os.CreateTemp(dir, "qiao-bench-")
 	if err != nil {
@@ -92,7 +96,7 @@ func respond(cmd *cobra.Command, branches int, dir string) (err error) {
 		return errors.Join(err, listener.Close())
 	}
 	server := &http.Server{Handler: responderMetrics(responder)}
-	go func() { _ = server.Serve(metrics) }() // ends with Close
+	go func() { _ = server.Serve(metrics) }() // returns when the server is closed
 	defer server.Close()
 	if err := json.NewEncoder(cmd.OutOrStdout()).Encode(responderAddresses{
 		Target: listener.Addr().String(), Metrics: "http://" + metrics.Addr().String(),

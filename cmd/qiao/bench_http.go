@@ -10,14 +10,16 @@ import (
 	"github.com/qiao-tx/qiao/cmd/qiao/load"
 )
 
-// compareHTTP runs the same TCC load over HTTP and over Seata's protocol.
+// compareHTTP runs the same TCC load over HTTP and over Seata's protocol, and prints both reports and the ratio of
+// their rates.
 func (f *benchFlags) compareHTTP(cmd *cobra.Command, progress func(load.Progress)) error {
 	o := f.options
 	if f.bare || cmd.Flags().Changed("mode") && o.Mode != load.TCC {
 		return usageError{errors.New("--http measures TCC on a server: leave out --mode and --bare")}
 	}
 	o.Mode = load.TCC
-	overHTTP, err := load.Run(cmd.Context(), o, progress) // first, as it needs the server's settings
+	// HTTP runs first, because it fails if the server's settings do not allow it.
+	overHTTP, err := load.Run(cmd.Context(), o, progress)
 	if errors.Is(err, load.ErrOptions) {
 		return usageError{err}
 	} else if err != nil {
@@ -36,7 +38,7 @@ func (f *benchFlags) compareHTTP(cmd *cobra.Command, progress func(load.Progress
 		return json.NewEncoder(out).Encode(map[string]any{"http": overHTTP, "seata": overSeata, "ratio": ratio})
 	}
 	fmt.Fprint(out, "\nover HTTP:")
-	_, _ = overHTTP.WriteTo(out) // the last write reports an error
+	_, _ = overHTTP.WriteTo(out) // only the last write is checked for errors
 	fmt.Fprint(out, "\nover Seata's protocol:")
 	_, _ = overSeata.WriteTo(out)
 	_, err = fmt.Fprintf(out, "\nHTTP reaches %.0f %% of the rate of Seata's protocol\n", 100*ratio)

@@ -69,13 +69,14 @@ file private. For a large installation, use your company's CA instead.`,
 	return cmd
 }
 
-// certReport is what cert has written.
+// certReport lists the files that "qiao cert" has written.
 type certReport struct {
 	Files []string `json:"files"`
-	// Passwords are those of the PKCS #12 files, by path.
+	// Passwords maps the path of each PKCS #12 file to its password.
 	Passwords map[string]string `json:"passwords,omitempty"`
 }
 
+// run issues a certificate for each name, and prints the paths of the files.
 func (f *certFlags) run(names []string, out io.Writer) error {
 	if f.days < 1 || f.days > 3650 {
 		return usageError{fmt.Errorf("--days %d: want 1 to 3650", f.days)}
@@ -124,8 +125,9 @@ func (f *certFlags) run(names []string, out io.Writer) error {
 	return nil
 }
 
-// writePKCS12 encrypts with 3DES, because older key stores of macOS, Windows and Android cannot import AES. The
-// format's key derivation is weak, so the password must be random.
+// writePKCS12 writes a certificate and its key to a PKCS #12 file, which browsers can import. It encrypts with 3DES,
+// because older key stores of macOS, Windows and Android cannot import AES. The format's key derivation is weak, so the
+// password must be random.
 func writePKCS12(path string, files certs.Files, password string) error {
 	pair, err := files.KeyPair()
 	if err != nil {
@@ -138,7 +140,8 @@ func writePKCS12(path string, files certs.Files, password string) error {
 	return disk.Replace(path, content)
 }
 
-// checkHosts refuses what no client compares with a certificate, such as an address with its port.
+// checkHosts verifies that each host is a plain host name or IP address. Any other value, such as an address with a
+// port, would never match when a client verifies the certificate.
 func checkHosts(hosts []string) error {
 	for _, host := range hosts {
 		isName := host != "" && !strings.ContainsFunc(host, func(r rune) bool {
@@ -151,7 +154,8 @@ func checkHosts(hosts []string) error {
 	return nil
 }
 
-// withLocal adds what commands on the server's own machine call it.
+// withLocal returns hosts plus localhost, the loopback addresses and this machine's host name. Commands that run on the
+// server's machine connect with these names.
 func withLocal(hosts []string) []string {
 	all := append([]string{"localhost", "127.0.0.1", "::1"}, hosts...)
 	if name, err := os.Hostname(); err == nil && name != "" {

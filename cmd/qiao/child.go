@@ -9,17 +9,18 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// childCommand stands before a command that this program starts as a process
-// of its own.
+// childCommand is the hidden command with which qiao starts itself as a subprocess, as in "qiao child server". The demo
+// and the benchmarks use it.
 const childCommand = "child"
 
-// privateChild, after childCommand, makes the child obey its parent alone. It ignores the environment, whose settings
-// may name a real store, and the terminal's interrupt, after which the parent still needs it to finish its work.
+// privateChild is an optional first argument of childCommand that leaves the parent in sole control of the child. The
+// child then ignores QIAO_* environment variables, which might point to a real store. It also ignores an interrupt from
+// the terminal, because the parent still needs the child while it finishes its own work.
 const privateChild = "--private"
 
-// newChildCommand makes the command that runs another one until standard input
-// ends. The parent holds the other end and never writes: when it closes it, or
-// dies however suddenly, the child stops as on SIGTERM.
+// newChildCommand returns a command that runs another qiao command until standard input is closed. The parent holds the
+// other end of the pipe and never writes to it. When the parent closes the pipe, or dies for any reason, the child
+// shuts down as it would on SIGTERM.
 func newChildCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:                childCommand + " COMMAND [FLAGS]",
@@ -34,7 +35,7 @@ func newChildCommand() *cobra.Command {
 			}
 			ctx, cancel := context.WithCancel(ctx)
 			defer cancel()
-			go func() { // ends with the process
+			go func() { // this goroutine may run until the process exits
 				_, _ = io.Copy(io.Discard, cmd.InOrStdin())
 				cancel()
 			}()
@@ -45,10 +46,11 @@ func newChildCommand() *cobra.Command {
 	}
 }
 
+// unsetSettings removes all QIAO_* variables from the environment.
 func unsetSettings() {
 	for _, variable := range os.Environ() {
 		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "QIAO_") {
-			_ = os.Unsetenv(name) // the name is valid
+			_ = os.Unsetenv(name) // cannot fail for a valid name
 		}
 	}
 }

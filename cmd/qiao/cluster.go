@@ -55,7 +55,9 @@ respond needs attention.`,
 	})
 }
 
-// printNodes shows what a node knows of the others when nobody leads; the caller has the error to tell.
+// printNodes prints the state of each node as the contacted node sees it, if the cluster has no leader. It is a
+// fallback for when the member list is unavailable. It ignores errors, because the caller already has an error to
+// report.
 func (a *apiFlags) printNodes(ctx context.Context, out io.Writer) {
 	o, err := a.Overview(ctx)
 	if err != nil || !doctor.Leaderless(&o) || a.asJSON {
@@ -81,7 +83,7 @@ func printMembers(out io.Writer, all []operator.Member) {
 	}
 }
 
-// stateOf says what an operator has to know of a node, and to do.
+// stateOf describes the state of a node, and the action that the operator should take, if any.
 func stateOf(m *operator.Member) string {
 	switch {
 	case !m.Answers && m.Problem != "":
@@ -98,13 +100,16 @@ func stateOf(m *operator.Member) string {
 	return "ok"
 }
 
-// membership is what the commands that change members have in common.
+// membership holds the flags and helpers shared by the commands that change a cluster: add, remove, replace and
+// transfer.
 type membership struct {
 	apiFlags
 	wait     time.Duration
 	progress io.Writer
 }
 
+// changeCommand sets up cmd as a command that changes a cluster. The command calls run and then prints the members. It
+// also gets the --wait flag.
 func changeCommand(m *membership, cmd *cobra.Command, run func(ctx context.Context, args []string) error) *cobra.Command {
 	cmd = apiCommand(&m.apiFlags, cmd, func(ctx context.Context, out io.Writer, args []string) error {
 		m.progress = cmd.ErrOrStderr()
@@ -204,7 +209,7 @@ leader's machine. Requests wait for a few milliseconds, and none fails.`,
 	})
 }
 
-// nodeArgument reads NAME=HOST:PORT. The server checks the parts.
+// nodeArgument splits an argument of the form NAME=HOST:PORT. The server validates the name and the address.
 func nodeArgument(text string) (name, address string, err error) {
 	name, address, ok := strings.Cut(text, "=")
 	if !ok || name == "" || address == "" {
@@ -213,7 +218,8 @@ func nodeArgument(text string) (name, address string, err error) {
 	return name, address, nil
 }
 
-// add adds a node, or goes on to wait for one that an earlier command has added.
+// add adds a node and waits until it is a voting member. If an earlier command has already added the node as a learner,
+// add only waits.
 func (m *membership) add(ctx context.Context, name, address string) error {
 	known, err := m.find(ctx, name)
 	if err != nil {
@@ -227,7 +233,7 @@ func (m *membership) add(ctx context.Context, name, address string) error {
 	return m.await(ctx, name, "node "+name+" is added, but has no vote yet", func(n *operator.Member) bool { return n != nil && n.Votes() && n.Answers })
 }
 
-// find returns how a node stands, or nil if it is none of the cluster's.
+// find returns the status of the named node, or nil if it is not a member of the cluster.
 func (m *membership) find(ctx context.Context, name string) (*operator.Member, error) {
 	page, err := m.Members(ctx)
 	i := slices.IndexFunc(page.Items, func(n operator.Member) bool { return n.Name == name })
@@ -237,6 +243,7 @@ func (m *membership) find(ctx context.Context, name string) (*operator.Member, e
 	return &page.Items[i], nil
 }
 
+// remove removes a node and waits until it no longer votes.
 func (m *membership) remove(ctx context.Context, name string) error {
 	if err := m.ActOnMember(ctx, name, operator.MemberAction{Kind: operator.RemoveNode, Who: operatorName()}); err != nil {
 		return err
@@ -244,6 +251,8 @@ func (m *membership) remove(ctx context.Context, name string) error {
 	return m.await(ctx, name, "node "+name+" is being removed, but has its vote still", func(n *operator.Member) bool { return n == nil || n.Role == operator.Leaving })
 }
 
+// replace adds the node name, and then removes the node old. It skips any step that is already done, so an interrupted
+// command can be run again.
 func (m *membership) replace(ctx context.Context, old, name, address string) error {
 	gone, err := m.find(ctx, old)
 	if err != nil {
@@ -256,7 +265,7 @@ func (m *membership) replace(ctx context.Context, old, name, address string) err
 	if gone == nil && there == nil {
 		return &operator.Error{Code: operator.CodeNotFound, Message: fmt.Sprintf("no node of the cluster is called %.80q", old), Remedy: "see qiao cluster status"}
 	}
-	if there == nil || there.Address != address || !there.Votes() { // else an earlier attempt has added it
+	if there == nil || there.Address != address || !there.Votes() { // otherwise an earlier attempt has added the node
 		if err := m.add(ctx, name, address); err != nil {
 			return err
 		}
@@ -267,13 +276,16 @@ func (m *membership) replace(ctx context.Context, old, name, address string) err
 	return m.remove(ctx, old)
 }
 
+// These intervals control how membership.await polls a node's status and reports progress.
 const (
 	memberEvery = 200 * time.Millisecond
-	// toldEvery is how often a command says how far a node is.
+	// toldEvery is the minimum interval between two progress messages.
 	toldEvery = 2 * time.Second
 )
 
-// await waits until a node, which is nil when it is gone, is as it should be, and reports how far it is.
+// await polls the status of the named node until done returns true, and prints progress meanwhile. done receives nil if
+// the node is not a member. After m.wait, await gives up with an error whose message begins with otherwise. If m.wait
+// is not positive, await returns immediately.
 func (m *membership) await(ctx context.Context, name, otherwise string, done func(*operator.Member) bool) error {
 	if m.wait <= 0 {
 		return nil
@@ -302,6 +314,7 @@ func (m *membership) await(ctx context.Context, name, otherwise string, done fun
 	}
 }
 
+// howFar returns a progress message for a node, given the results of find.
 func howFar(name string, node *operator.Member, err error) string {
 	switch {
 	case err != nil:

@@ -26,24 +26,26 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// apiFlags is what all commands that ask a running server have in common.
+// apiFlags holds the flags and the API client shared by all commands that talk to a running server. The flags say which
+// server to contact and how to authenticate. After they are parsed, open creates the client.
 type apiFlags struct {
-	// Client asks the server; open sets it.
+	// Client calls the server's HTTP API. It is set by open.
 	*operator.Client
-	// server is one address, or several with commas between.
+	// server is one address, or a comma-separated list of addresses.
 	server string
-	// config is a server's configuration file, and ownNode the address of the cluster's node that it configures, if
-	// the servers are taken from it.
+	// config is the path of a server's configuration file (--config). If the addresses are taken from that file and it
+	// configures a cluster node, ownNode is that node's advertised address.
 	config, ownNode string
 	asJSON          bool
-	// tokenFile has the access token, for a server with accounts.
+	// tokenFile is the path of a file with an access token, for a server that has accounts.
 	tokenFile string
-	// tls has the authority of the server's certificate, and a certificate of our own.
+	// tls names the CA file that verifies the server, and the client's certificate and key.
 	tls certs.Files
-	// systemRoots adds the system's authorities to those of tls.
+	// systemRoots means that the system's root CAs are trusted in addition to tls.CA.
 	systemRoots bool
 }
 
+// flags registers the shared flags on a command.
 func (a *apiFlags) flags(flags *pflag.FlagSet) {
 	flags.StringVar(&a.server, "server", cmp.Or(os.Getenv(config.ServerEnv), "127.0.0.1:8091"),
 		"`host:port` of any node, or a comma-separated list; "+config.ServerEnv+" changes the default")
@@ -71,7 +73,8 @@ func tlsFlags(flags *pflag.FlagSet, files *certs.Files) {
 	}
 }
 
-// open sets Client, once the flags are parsed.
+// open creates a.Client. Call it after the flags are parsed. With --config, addresses and certificates that the user
+// has not specified are taken from that file.
 func (a *apiFlags) open(flags *pflag.FlagSet) (err error) {
 	if a.config != "" {
 		loaded, err := config.Load(config.Sources{File: a.config, Environ: os.Environ()})
@@ -87,19 +90,20 @@ func (a *apiFlags) open(flags *pflag.FlagSet) (err error) {
 	return err
 }
 
-// configError is an error in the file of --config.
+// configError wraps an error in the configuration file given with --config.
 type configError struct{ error }
 
-// namesServer reports whether the user has said which server to ask.
+// namesServer reports whether the user has specified a server, by flag or by environment variable.
 func namesServer(flags *pflag.FlagSet) bool {
 	return flags.Changed("server") || os.Getenv(config.ServerEnv) != ""
 }
 
-// takeServers selects the server that cfg configures, if it says which, and then the other nodes of its cluster.
+// takeServers sets a.server from a server's configuration. The list starts with the configured server itself, if cfg
+// identifies it, followed by the other nodes of its cluster.
 func (a *apiFlags) takeServers(cfg config.Config) {
 	var servers []string
 	if own, err := daemon.ForCluster(cfg, slog.New(slog.DiscardHandler)); err == nil {
-		host, port, _ := net.SplitHostPort(own.Listen) // it was validated
+		host, port, _ := net.SplitHostPort(own.Listen) // config.Load has validated it
 		if ip, err := netip.ParseAddr(host); host == "" || err == nil && ip.IsUnspecified() {
 			host = "127.0.0.1"
 		}
@@ -108,7 +112,7 @@ func (a *apiFlags) takeServers(cfg config.Config) {
 			a.ownNode = own.Advertise
 		}
 	}
-	nodes, _ := cfg.Cluster.List() // it was validated
+	nodes, _ := cfg.Cluster.List() // config.Load has validated it
 	for _, n := range nodes {
 		if !slices.Contains(servers, n.Address) {
 			servers = append(servers, n.Address)
@@ -117,15 +121,18 @@ func (a *apiFlags) takeServers(cfg config.Config) {
 	a.server = strings.Join(servers, ",")
 }
 
-// takeCertificates fills in the certificates that the user has not named.
+// takeCertificates copies certificate paths from a server's TLS settings, for the TLS flags that the user has not set.
 func (a *apiFlags) takeCertificates(t *config.TLS) {
 	if !t.On() || strings.HasPrefix(a.server, "http://") {
 		return
 	}
-	// The server may also demand a certificate by a flag, which the file does not show.
+	// Decide whether to present the server's certificate as our client certificate. The server may require one because
+	// of a command-line flag, which the file does not show. So also present it if the user has set no TLS flag and the
+	// key is readable.
 	present := t.ClientCertificates || a.tls == certs.Files{} && isReadable(t.KeyFile)
 	if a.tls.CA == "" {
-		// Without authorities the certificate itself is one. Other nodes, or a proxy, may have a public certificate.
+		// Without a CA file, trust the server's certificate directly. Other nodes, or a proxy, may have a certificate
+		// from a public CA, so the system's roots may be needed too.
 		a.tls.CA = cmp.Or(t.CAFile, t.CertFile)
 		a.systemRoots = t.CAFile == "" || a.tls.Cert != "" || strings.HasPrefix(a.server, "https://")
 	}
@@ -144,7 +151,8 @@ func splitServers(list string) []string {
 	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
 }
 
-// connect returns a client of a server, or of a list of them, with the token and the certificates of the flags.
+// connect returns a client for a server, or for a comma-separated list of servers, using the token and certificates
+// from the flags. With several servers, the client fails over between them.
 func (a *apiFlags) connect(list string) (*operator.Client, error) {
 	servers := splitServers(list)
 	if len(servers) == 0 {
@@ -192,9 +200,11 @@ func (a *apiFlags) urlOf(server string) (string, error) {
 	return strings.TrimSuffix(u.String(), "/"), nil
 }
 
+// transport returns an HTTP transport that uses the configured certificates. If a.systemRoots is set and the server's
+// CA is unknown, the transport dials again with the system's root CAs.
 func (a *apiFlags) transport() (http.RoundTripper, error) {
 	if a.tls == (certs.Files{}) {
-		return http.DefaultTransport, nil // an address that begins with https:// is checked by the system's authorities
+		return http.DefaultTransport, nil // verifies https:// addresses with the system's root CAs
 	}
 	source, err := certs.Open(a.tls, slog.New(slog.DiscardHandler))
 	if err != nil {

@@ -12,7 +12,8 @@ import (
 
 const shopCommand = "shop"
 
-// newDemoCommand makes the command whose processes run the program that self names.
+// newDemoCommand returns the "qiao demo" command. self returns the path of the executable that the demo starts for its
+// coordinator and services.
 func newDemoCommand(self func() (string, error)) *cobra.Command {
 	var cfg play.Crowd
 	cmd := &cobra.Command{
@@ -52,7 +53,7 @@ they agree, the last line is "consistent: yes". Otherwise it prints the differen
 	return cmd
 }
 
-// newShopCommand runs one of the demo's services.
+// newShopCommand returns the hidden command that runs one of the demo's services.
 func newShopCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:                shopCommand,

@@ -26,7 +26,7 @@ type doctorFlags struct {
 	ignoreHazards   []string
 }
 
-// errUnhealthy ends the command with a failure after it has printed its findings.
+// errUnhealthy is returned after doctor has printed its findings, so that the command exits with a failure code.
 var errUnhealthy = errors.New("there are problems")
 
 func newDoctorCommand() *cobra.Command {
@@ -79,7 +79,9 @@ func (d *doctorFlags) run(cmd *cobra.Command, _ []string) error {
 		}
 	}
 	err := d.open(cmd.Flags())
-	if errors.As(err, new(configError)) { // a finding, and no reason to check whatever runs at the default address
+	if errors.As(err, new(configError)) {
+		// An invalid configuration file is reported as a finding. Contact a server only if the user has named one,
+		// because the server at the default address may be unrelated to the file.
 		err = nil
 		if namesServer(cmd.Flags()) {
 			d.Client, err = d.connect(d.server)
@@ -99,7 +101,8 @@ func (d *doctorFlags) run(cmd *cobra.Command, _ []string) error {
 	}))
 }
 
-// chooseServer returns the server of the list that is asked, so that findings name it; the whole list if none answers.
+// chooseServer returns the address of the server that the checks will contact, so that findings can name it. If
+// --server is a list and no server responds, it returns the whole list.
 func (d *doctorFlags) chooseServer(ctx context.Context) string {
 	if d.Client == nil {
 		return ""
@@ -112,9 +115,11 @@ func (d *doctorFlags) chooseServer(ctx context.Context) string {
 	return d.server
 }
 
+// checkingRecords labels the progress messages printed while the coordinator is asked about undo records.
 const checkingRecords = "asking for the transactions in undo_log"
 
-// countProgress prints a line for every 500 items, or for every twentieth of very many.
+// countProgress returns a progress callback that prints a line after every 500 items. For very large totals, it prints
+// a line after roughly every twentieth of the items.
 func countProgress(out io.Writer, activity string) func(done, all int) {
 	return func(done, all int) {
 		step := 500 * max(1, all/10_000)
@@ -124,6 +129,7 @@ func countProgress(out io.Writer, activity string) func(done, all int) {
 	}
 }
 
+// report prints the findings. It returns errUnhealthy if any finding is a problem.
 func (d *doctorFlags) report(out io.Writer, findings []doctor.Finding) error {
 	healthy := true
 	for _, f := range findings {

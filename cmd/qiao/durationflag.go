@@ -9,7 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/duration"
 )
 
-// widenDurations makes the duration flags of cmd and its subcommands take the forms of the server's settings, such as 7d.
+// widenDurations makes the duration flags of cmd and its subcommands accept the same syntax as the server's settings,
+// such as 7d.
 func widenDurations(cmd *cobra.Command) {
 	widen := func(f *pflag.Flag) {
 		if f.Value.Type() != "duration" {
@@ -17,10 +18,10 @@ func widenDurations(cmd *cobra.Command) {
 		}
 		f.Value = durationFlag{f.Value}
 		if f.DefValue == "0s" {
-			f.DefValue = "0" // which the help leaves out for any type
+			f.DefValue = "0" // the help omits a default of "0" for any flag type
 		}
 	}
-	if cmd.Name() != "server" { // its flags are these settings
+	if cmd.Name() != "server" { // the server's flags already use this syntax
 		cmd.Flags().VisitAll(widen)
 		cmd.PersistentFlags().VisitAll(widen)
 	}
@@ -29,6 +30,7 @@ func widenDurations(cmd *cobra.Command) {
 	}
 }
 
+// durationFlag wraps a standard duration flag, and converts forms such as 7d before passing them on.
 type durationFlag struct{ pflag.Value }
 
 func (f durationFlag) Set(text string) error {

@@ -83,17 +83,19 @@ of an amount decides whether the counter goes up or down.`,
 	return cmd
 }
 
-// sqlWithDash matches what only looks like a flag: a statement that begins with a comment, as sqlc's do, and a negative number.
+// sqlWithDash matches arguments that begin with a dash but are not flags: negative numbers, and SQL statements that
+// begin with a comment, as sqlc's statements do.
 var sqlWithDash = regexp.MustCompile(`^(--[^=]*\s|--\W|-\.?\d)`)
 
-// parseAroundSQL parses the flags, and returns the other arguments.
+// parseAroundSQL parses the flags in args, and returns the positional arguments. It temporarily adds a prefix to
+// arguments that match sqlWithDash, so that the flag parser does not treat them as flags.
 func parseAroundSQL(cmd *cobra.Command, args []string) (rest []string, err error) {
-	const mask = "\x00" // no command line has it
+	const mask = "\x00" // cannot occur in a command-line argument
 	args = slices.Clone(args)
 	for i := 0; i < len(args); i++ {
 		name, long := strings.CutPrefix(args[i], "--")
 		if flag := cmd.Flags().Lookup(name); long && flag != nil && flag.NoOptDefVal == "" {
-			i++ // its value
+			i++ // skip the flag's value
 		} else if sqlWithDash.MatchString(args[i]) {
 			args[i] = mask + args[i]
 		}
@@ -105,7 +107,8 @@ func parseAroundSQL(cmd *cobra.Command, args []string) (rest []string, err error
 	return rest, err
 }
 
-// explainFor leaves the counters out if the coordinator at target cannot share locks, as a service would.
+// explainFor returns AT's plan for a statement. If target and counters are given, it also asks the coordinator at
+// target whether it supports shared locks. If not, it adds a note that the locks on counters will be exclusive.
 func explainFor(ctx context.Context, target string, cfg datasource.Config, query string, args []any) (at.Explanation, error) {
 	var notes []string
 	if target != "" && cfg.Counters != "" {
@@ -118,7 +121,7 @@ func explainFor(ctx context.Context, target string, cfg datasource.Config, query
 		if !c.RM().(rm.LockSharer).SharesLocks(ctx) {
 			notes = []string{"the coordinator at " + target + " cannot share locks, so those of counters are exclusive"}
 		}
-		_ = c.Close(ctx) // it has no work to finish
+		_ = c.Close(ctx) // the client has no pending work
 	}
 	e, err := datasource.Explain(ctx, cfg, query, args...)
 	e.Notes = append(e.Notes, notes...)
@@ -136,7 +139,8 @@ func driverOf(dsn string) string {
 	return "sqlite"
 }
 
-// sqlArguments takes integers as such, and everything else as text.
+// sqlArguments converts command-line arguments to SQL arguments. A plain decimal integer becomes an int64. Everything
+// else, including "007", stays a string.
 func sqlArguments(texts []string) []any {
 	args := make([]any, len(texts))
 	for i, text := range texts {

@@ -13,7 +13,7 @@ See protocol/FRAME.md for the objects that it prints and reads.`,
 		Example: `  echo dada0100000010001003010000000001 | qiao frame decode
   tcpdump -i lo -w - tcp port 8091 | qiao frame decode
   qiao frame proxy 127.0.0.1:8092 127.0.0.1:8091`,
-		// How far from a command a mistyped one may be.
+		// The maximum edit distance at which a subcommand is suggested for a typo.
 		SuggestionsMinimumDistance: 2,
 		Args:                       knownCommand,
 		RunE:                       func(cmd *cobra.Command, _ []string) error { return cmd.Help() },

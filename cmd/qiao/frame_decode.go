@@ -19,7 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/wiretext"
 )
 
-// maxLine is the longest line of input: the longest frame in hex, and then some.
+// maxLine is the maximum length of an input line, in bytes. It fits the largest frame in hex, with room to spare.
 const maxLine = 64 << 20
 
 func newFrameDecodeCommand() *cobra.Command {
@@ -53,7 +53,7 @@ capture, from the start of that direction of the connection.`,
 	}
 }
 
-// origin is where a frame was seen. Commands fill in what they know.
+// origin records where and when a frame was seen. Each command sets only the fields that apply to its input.
 type origin struct {
 	Time       string `json:"time,omitempty"`
 	Connection int    `json:"connection,omitempty"`
@@ -63,18 +63,21 @@ type origin struct {
 	Line       int    `json:"line,omitempty"`
 }
 
-// frameObject is a frame, failureObject what stands for one that cannot be read.
+// frameObject is the JSON object printed for a decoded frame.
 type frameObject struct {
 	origin
 	*wiretext.Frame
 }
 
+// failureObject is the JSON object printed for a frame that cannot be decoded.
 type failureObject struct {
 	origin
 	Error  string `json:"error"`
 	Offset int64  `json:"offset"`
 }
 
+// failureOf builds the failureObject for p. The offset points to the invalid byte if err identifies it, and otherwise
+// to the start of p.
 func failureOf(o origin, p wiretap.Piece, err error) failureObject {
 	offset := p.Offset
 	var where *rpc.FrameError
@@ -84,24 +87,27 @@ func failureOf(o origin, p wiretap.Piece, err error) failureObject {
 	return failureObject{o, err.Error(), offset}
 }
 
-// timeText is a time as objects and lines have it.
+// timeText formats a time for JSON output, with microsecond precision.
 func timeText(t time.Time) string { return t.Format("2006-01-02T15:04:05.000000Z07:00") }
 
-// newObjectWriter writes one JSON object a line.
+// newObjectWriter returns an encoder that writes one JSON object per line, without HTML escaping.
 func newObjectWriter(w io.Writer) *json.Encoder {
 	e := json.NewEncoder(w)
 	e.SetEscapeHTML(false)
 	return e
 }
 
-// frameDecoder prints the frames of an input and counts them.
+// frameDecoder implements "qiao frame decode". It prints each frame of its input as JSON, and counts successes and
+// failures.
 type frameDecoder struct {
 	out             *json.Encoder
 	translator      wiretext.Translator
 	decoded, failed int
-	err             error // of printing
+	err             error // errors from writing the output
 }
 
+// run detects whether the input is a packet capture or hex text, and decodes it. The summary of a capture is written to
+// notes.
 func (d *frameDecoder) run(in *bufio.Reader, notes io.Writer) error {
 	start, err := in.Peek(4)
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -113,7 +119,8 @@ func (d *frameDecoder) run(in *bufio.Reader, notes io.Writer) error {
 	return d.lines(in)
 }
 
-// piece prints a piece of a stream.
+// piece decodes and prints one piece of a byte stream. A piece is either a complete frame or an error found while
+// splitting the stream into frames.
 func (d *frameDecoder) piece(o origin, p wiretap.Piece) {
 	if p.Err != nil {
 		d.fail(failureOf(o, p, p.Err))
@@ -133,7 +140,7 @@ func (d *frameDecoder) fail(o failureObject) {
 	d.err = errors.Join(d.err, d.out.Encode(o))
 }
 
-// lines reads hex.
+// lines decodes hex input, one line at a time.
 func (d *frameDecoder) lines(in io.Reader) error {
 	lines := bufio.NewScanner(in)
 	lines.Buffer(nil, maxLine)
@@ -148,7 +155,7 @@ func (d *frameDecoder) lines(in io.Reader) error {
 	return d.err
 }
 
-// lineError explains why a line of standard input could not be read.
+// lineError adds the line number to an error from reading standard input, and a hint if the line was too long.
 func lineError(number int, err error) error {
 	if errors.Is(err, bufio.ErrTooLong) {
 		err = fmt.Errorf("%w: the line is too large (over %d MiB); give one frame on each line", err, maxLine>>20)
@@ -156,6 +163,8 @@ func lineError(number int, err error) error {
 	return fmt.Errorf("standard input, line %d: %w", number, err)
 }
 
+// line decodes the frames in one line of hex. If the hex is invalid, it still prints the complete frames that precede
+// the error.
 func (d *frameDecoder) line(number int, text string) {
 	o := origin{Line: number}
 	digits := strings.Join(strings.Fields(text), "")
@@ -179,7 +188,8 @@ func (d *frameDecoder) line(number int, text string) {
 	stream.Close(show)
 }
 
-// capture reads a pcap file.
+// capture decodes the frames in a pcap or pcapng file. Each direction of a TCP connection is treated as a separate
+// stream.
 func (d *frameDecoder) capture(in io.Reader, notes io.Writer) error {
 	type direction struct{ from, to netip.AddrPort }
 	streams := make(map[direction]*wiretap.Stream)

@@ -55,6 +55,8 @@ An interrupt stops the proxy and closes the connections.`,
 	return cmd
 }
 
+// checkProxyAddresses validates both addresses. Unless insecure is set, listen must be a loopback address, because the
+// proxy exposes target to anyone who can reach it.
 func checkProxyAddresses(listen, target string, insecure bool) error {
 	for name, address := range map[string]string{"LISTEN": listen, "TARGET": target} {
 		if _, _, err := net.SplitHostPort(address); err != nil {
@@ -68,18 +70,18 @@ func checkProxyAddresses(listen, target string, insecure bool) error {
 	return nil
 }
 
-// trafficPrinter prints what a proxy shows.
+// trafficPrinter prints the events of a wiretap.Proxy, as text or as JSON.
 type trafficPrinter struct {
 	out        io.Writer
 	objects    *json.Encoder
 	asJSON     bool
 	translator wiretext.Translator
-	err        error // of printing
+	err        error // first error from writing the output
 }
 
 func (p *trafficPrinter) show(e wiretap.Event) {
 	if p.err != nil {
-		return // forwarding goes on
+		return // stop printing; the proxy keeps forwarding
 	}
 	if p.asJSON {
 		p.err = p.object(e)
@@ -120,8 +122,7 @@ func (p *trafficPrinter) read(piece wiretap.Piece, translate func([]byte) (*wire
 	return translate(piece.Frame)
 }
 
-// object prints an event as JSON. Connections that open and close are objects
-// too, with a note.
+// object prints an event as JSON. The opening or closing of a connection is printed as an object with a "note" field.
 func (p *trafficPrinter) object(e wiretap.Event) error {
 	o := origin{Time: timeText(e.At), Connection: e.Connection, Direction: "c2s"}
 	if e.Direction == wiretap.FromTarget {

@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/bounded"
 )
 
-// genFlags say what gen tcc is to do.
+// genFlags holds the flags of "qiao gen tcc".
 type genFlags struct {
 	only, out     string
 	check, asJSON bool
@@ -93,7 +93,7 @@ Methods that take tx *sql.Tx after ctx are fenced: each phase runs at most once.
 	return cmd
 }
 
-// genReport is what --json prints.
+// genReport is the output of "qiao gen tcc --json".
 type genReport struct {
 	File    string             `json:"file,omitempty"`
 	Changed bool               `json:"changed"`
@@ -101,6 +101,7 @@ type genReport struct {
 	Errors  actiongen.Problems `json:"errors,omitempty"`
 }
 
+// run generates the code for a source file, and writes it to the destination that --out selects.
 func (f *genFlags) run(file string, out io.Writer) error {
 	text, err := bounded.Source.ReadFile(file)
 	if err != nil {
@@ -128,7 +129,8 @@ func (f *genFlags) run(file string, out io.Writer) error {
 	return f.write(target, made, out)
 }
 
-// write writes the file if it is another, and tells.
+// write saves the generated code to target if it differs from the file's current content, and reports the result to
+// out. With --check, write changes nothing, and returns an error if the content differs.
 func (f *genFlags) write(target string, made *actiongen.Result, out io.Writer) error {
 	before, err := bounded.Source.ReadFile(target)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {

@@ -10,7 +10,9 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// printSubject writes a line with what a hazard concerns, unless nothing is known.
+// printSubject prints one line that identifies the subject of a hazard: its business key, service, call, table and
+// branch. It prints nothing if all of these are unknown. A hazard is a reported sign that a transaction may not have
+// been atomic.
 func printSubject(out io.Writer, indent string, s *operator.HazardSubject) {
 	var branch string
 	if s.Branch != 0 {
@@ -27,7 +29,7 @@ func printSubject(out io.Writer, indent string, s *operator.HazardSubject) {
 	}
 }
 
-// printWarnings writes the hazards of one transaction, and its retry.
+// printWarnings prints the hazards of a transaction, and the XID of the transaction that retried it, if any.
 func printWarnings(out io.Writer, t *operator.Timeline) {
 	if t.RetriedBy != "" {
 		fmt.Fprintf(out, "retried by\t%s\n", display.Escape(t.RetriedBy))
@@ -39,10 +41,12 @@ func printWarnings(out io.Writer, t *operator.Timeline) {
 	}
 }
 
-// offendingNote follows a branch or a revocation that has caused a mismatch.
+// offendingNote is printed after a branch or a revocation that caused a mismatch with the commit's receipt. The receipt
+// lists the work that the transaction's initiator knows about. A revocation is a service's report that its handler
+// failed after it had begun to send a successful reply.
 const offendingNote = "OFFENDING: the commit's receipt does not account for it"
 
-// printProgress writes what the timeline of an open transaction adds to its branches.
+// printProgress prints the details of an open transaction that its branches do not show: warnings and revocations.
 func printProgress(out io.Writer, t *operator.Timeline) {
 	printWarnings(out, t)
 	for _, e := range t.Events {

@@ -1,7 +1,12 @@
-// Command qiao is the transaction coordinator and the tools around it.
+// Command qiao runs the transaction coordinator ("qiao server"), and provides the tools to develop services for it and
+// to operate it.
 //
-// It parses flags and prints, with a file for each subcommand. The work is done by other packages; those that only this
-// program uses are below cmd/qiao/internal.
+// This package parses flags and prints results, and leaves the real work to other packages. Packages that only this
+// program uses are under cmd/qiao/internal.
+//
+// Start with newRootCommand in main.go, which lists all subcommands. Most files are named after their subcommand:
+// store_backup.go implements "qiao store backup", for example. The commands that call a running server's HTTP API share
+// the helpers in connect.go and operate.go.
 package main
 
 import (
@@ -23,25 +28,26 @@ const (
 	exitUsage  = 2
 )
 
-// lowPriority is the annotation of a command that runs at the lowest CPU priority.
+// lowPriority is the cobra annotation that marks a command to run at the lowest CPU priority. The annotation's value
+// gives the reason.
 const lowPriority = "low priority"
 
-// usageError is a mistake in the command line, as opposed to a failure of the
-// work it asked for.
+// usageError wraps an error caused by an invalid command line, as opposed to a failure of the requested work. It makes
+// the program exit with exitUsage.
 type usageError struct{ error }
 
 func (e usageError) Unwrap() error { return e.error }
 
 func main() { os.Exit(run(os.Args[1:])) }
 
-// run carries the command line out and returns the exit code. An interrupt or
-// a SIGTERM ends the command's context.
+// run executes the command line and returns the exit code. An interrupt or a SIGTERM cancels the command's context.
 func run(args []string) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	root := newRootCommand()
 	root.SetArgs(args)
-	// Only here: a test runs commands in its own process, and everything that this started later would inherit the priority.
+	// Lower the priority here rather than in the command itself. Tests execute commands inside the test process, and
+	// every process that the tests started afterwards would inherit the low priority.
 	root.PersistentPreRun = func(cmd *cobra.Command, _ []string) {
 		if _, marked := cmd.Annotations[lowPriority]; marked {
 			lowerPriority()
@@ -52,7 +58,7 @@ func run(args []string) int {
 		return 0
 	}
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
-		err = context.Cause(ctx) // names the signal
+		err = context.Cause(ctx) // the cause names the signal
 	}
 	fmt.Fprintf(os.Stderr, "qiao: %s\n", visibleLines(err.Error(), "\n"))
 	if errors.As(err, new(usageError)) {
@@ -78,7 +84,7 @@ Exit codes: 0 success, 1 failure, 2 invalid command line.`,
 		Version:       build.Read().Version,
 		SilenceErrors: true,
 		SilenceUsage:  true,
-		// How far from a command a mistyped one may be.
+		// The maximum edit distance at which a subcommand is suggested for a typo.
 		SuggestionsMinimumDistance: 2,
 		Args:                       knownCommand,
 		RunE:                       func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
@@ -117,7 +123,7 @@ func addGroup(root *cobra.Command, title string, commands ...*cobra.Command) {
 	}
 }
 
-// newHelpCommand is cobra's, except that it refuses what is no command.
+// newHelpCommand replaces cobra's default help command. The difference is that an unknown command name is an error.
 func newHelpCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "help [command]",
@@ -139,7 +145,8 @@ func newHelpCommand() *cobra.Command {
 	}
 }
 
-// knownCommand refuses what is no subcommand and names the nearest one.
+// knownCommand is the argument validator for commands that only group subcommands. Any remaining argument is an unknown
+// subcommand, so it returns a usage error that suggests the closest match.
 func knownCommand(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
@@ -151,7 +158,7 @@ func knownCommand(cmd *cobra.Command, args []string) error {
 	return usageError{fmt.Errorf("%w; see %q", err, cmd.CommandPath()+" --help")}
 }
 
-// noArguments refuses arguments that a command would ignore.
+// noArguments is the argument validator for commands that take no positional arguments.
 func noArguments(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
@@ -159,8 +166,8 @@ func noArguments(cmd *cobra.Command, args []string) error {
 	return usageError{fmt.Errorf("%s takes no arguments, got %q (see %q)", cmd.CommandPath(), args[0], cmd.CommandPath()+" --help")}
 }
 
-// positiveFlags refuses a zero that was given for one of the flags, where the
-// work would take it for "the default".
+// positiveFlags returns a usage error if any of the named flags was explicitly set to zero. The packages that do the
+// work would silently treat a zero as "use the default".
 func positiveFlags(cmd *cobra.Command, names ...string) error {
 	for _, name := range names {
 		flag := cmd.Flags().Lookup(name)

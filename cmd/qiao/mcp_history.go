@@ -8,6 +8,7 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
+// historyQuery is the input of the search_history tool.
 type historyQuery struct {
 	Key      string   `json:"key,omitempty" jsonschema:"only those with this business key, such as an order number"`
 	Search   string   `json:"search,omitempty" jsonschema:"only those with this text as their business key or in their name"`
@@ -33,7 +34,8 @@ func (q *historyQuery) ask(ctx context.Context, c *operator.Client) (any, error)
 		}
 	}
 	page, err := c.History(ctx, f)
-	for i := range page.Items { // they would fill a model's context, and the tool for one transaction has them
+	for i := range page.Items {
+		// Drop the timelines, which would fill the model's context window. The show_transaction tool returns them.
 		page.Items[i].Timeline = nil
 	}
 	return page, err

@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/build"
 )
 
-// migrateFlags say what migrate does with the new source.
+// migrateFlags holds the flags of "qiao migrate".
 type migrateFlags struct {
 	write, dirty, asJSON bool
 }
@@ -56,14 +56,16 @@ vendor directories are not changed.`,
 	return cmd
 }
 
-// migrateReport is what --json prints.
+// migrateReport is the output of "qiao migrate --json".
 type migrateReport struct {
 	Dir     string `json:"dir"`
 	Written bool   `json:"written"`
-	// Files are those that change, with the change as a diff.
+	// Files lists the files that change, each with its diff.
 	Files []migratedFile `json:"files"`
-	Left  []migrate.Left `json:"left"`
-	Next  []migrate.Step `json:"next"`
+	// Left lists the changes that the user must make by hand.
+	Left []migrate.Left `json:"left"`
+	// Next lists the commands that complete the migration.
+	Next []migrate.Step `json:"next"`
 }
 
 type migratedFile struct {
@@ -116,6 +118,7 @@ func (f *migrateFlags) printJSON(plan *migrate.Plan, out io.Writer) error {
 	return printJSON(out, report)
 }
 
+// print writes the diff to out, or with --write the paths of the changed files. Instructions for the user go to notes.
 func (f *migrateFlags) print(plan *migrate.Plan, out, notes io.Writer) error {
 	if !plan.Found {
 		fmt.Fprintf(notes, "nothing in %s uses seata-go\n", plan.Dir)

@@ -32,7 +32,7 @@ func newNewCommand() *cobra.Command {
 	return cmd
 }
 
-// newServiceFlags say what new service is to write.
+// newServiceFlags holds the flags of "qiao new service".
 type newServiceFlags struct {
 	options starter.Options
 	noTidy  bool
@@ -102,10 +102,10 @@ func (f *newServiceFlags) run(ctx context.Context, out, progress io.Writer) erro
 	return err
 }
 
-// plainWord is text that a shell takes as it is.
+// plainWord matches text that needs no quoting in a shell.
 var plainWord = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
 
-// shellWord is text as one word of a command line, to be copied.
+// shellWord quotes text if necessary, so that the user can paste it into a shell as a single argument.
 func shellWord(text string) string {
 	if plainWord.MatchString(text) {
 		return text
@@ -113,8 +113,9 @@ func shellWord(text string) string {
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }
 
-// chooseVersion has the module require the version of this program, or the source from which it was built:
-// a checkout is there, and its version may not be public.
+// chooseVersion decides how the new module depends on Qiao. It uses a local checkout if --replace names one, or if this
+// program was built from source and a checkout is found. A checkout is preferred in that case because its version may
+// not be published. Otherwise the module requires the version of this program.
 func (f *newServiceFlags) chooseVersion(running build.Info) error {
 	if f.options.Replace == "" && !running.Fetched() {
 		f.options.Replace = findSource()
@@ -138,10 +139,11 @@ func (f *newServiceFlags) chooseVersion(running build.Info) error {
 	return nil
 }
 
-// ownModule is the line of go.mod by which a checkout of Qiao is known.
+// ownModule matches the go.mod line that identifies a checkout of Qiao.
 var ownModule = regexp.MustCompile(`(?m)^module github\.com/qiao-tx/qiao\s*$`)
 
-// findSource returns the checkout in which this program or the working directory is, or "".
+// findSource returns the root of the Qiao checkout that contains the working directory or this executable. It returns
+// "" if there is none.
 func findSource() string {
 	program, _ := os.Executable()
 	if resolved, err := filepath.EvalSymlinks(program); err == nil {
@@ -158,7 +160,7 @@ func findSource() string {
 	return ""
 }
 
-// tidyModule has Go complete the module's requirements.
+// tidyModule runs "go mod tidy" in dir.
 func tidyModule(ctx context.Context, dir string) error {
 	cmd := exec.CommandContext(ctx, "go", "mod", "tidy")
 	cmd.Dir = dir

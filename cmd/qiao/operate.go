@@ -18,7 +18,8 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// print writes an answer as JSON, or as text for people.
+// print writes answer as JSON if --json is set. Otherwise it calls text with a writer that aligns tab-separated
+// columns.
 func (a *apiFlags) print(out io.Writer, answer any, text func(io.Writer)) error {
 	if a.asJSON {
 		return display.JSON(out, answer)
@@ -28,12 +29,14 @@ func (a *apiFlags) print(out io.Writer, answer any, text func(io.Writer)) error 
 	return buffered.Flush()
 }
 
-// printResult writes what a command has done: a sentence for people, or the fields.
+// printResult reports the result of a command: fields as a JSON object if --json is set, and otherwise sentence.
 func (a *apiFlags) printResult(out io.Writer, sentence string, fields map[string]string) error {
 	return a.print(out, fields, func(out io.Writer) { fmt.Fprintln(out, sentence) })
 }
 
-// apiCommand completes a command that asks a server; run gets its arguments.
+// apiCommand sets up cmd as a command that calls a server's HTTP API, and returns cmd. It adds the connection flags,
+// and opens a.Client before it calls run with the positional arguments. Unless cmd.Args is already set, the command
+// accepts no positional arguments.
 func apiCommand(a *apiFlags, cmd *cobra.Command, run func(ctx context.Context, out io.Writer, args []string) error) *cobra.Command {
 	if cmd.Args == nil {
 		cmd.Args = noArguments
@@ -48,7 +51,8 @@ func apiCommand(a *apiFlags, cmd *cobra.Command, run func(ctx context.Context, o
 	return cmd
 }
 
-// operatorName is the person at this terminal, for the audit record.
+// operatorName returns "user@host" for the person who runs this command, for the audit record. Under sudo, it uses the
+// name of the user who invoked sudo.
 func operatorName() string {
 	name := os.Getenv("SUDO_USER")
 	if u, err := user.Current(); name == "" && err == nil {
@@ -61,15 +65,17 @@ func operatorName() string {
 	return name + "@" + host
 }
 
-// maxCell is how many characters of a name a table shows: a longer one would push the other columns
-// out of sight. qiao tx show and --json have all of it.
+// maxCell is the maximum number of characters that a table shows of a name. A longer name would push the other columns
+// off the screen. "qiao tx show" and --json print names in full.
 const maxCell = 60
 
-// cell is a text for a column of a table.
+// cell formats text for a table column: it is shortened to maxCell and escaped, and empty text becomes a dash.
 func cell(text string) string { return display.OrDash(clip.EllipsisRunes(text, maxCell)) }
 
-// isGone reports whether a server knows no such transaction, and isUnavailable whether it may know that later.
-func isGone(err error) bool        { return hasCode(err, operator.CodeNotFound) }
+// isGone reports whether err is the server's "not found" response, for example for an unknown transaction.
+func isGone(err error) bool { return hasCode(err, operator.CodeNotFound) }
+
+// isUnavailable reports whether err means that the server cannot respond to the request now, but may be able to later.
 func isUnavailable(err error) bool { return hasCode(err, operator.CodeUnavailable) }
 
 func hasCode(err error, code string) bool {
@@ -77,7 +83,9 @@ func hasCode(err error, code string) bool {
 	return errors.As(err, &failure) && failure.Code == code
 }
 
-// listCommand completes a command that lists items, as many as limit, from cursor on.
+// listCommand sets up cmd as an API command that lists items, with the flags --limit and --cursor. limit and cursor
+// must point into the filter that ask sends, because listCommand updates them before it requests each page. show prints
+// the collected items.
 func listCommand[T any](a *apiFlags, cmd *cobra.Command, limit *int, cursor *string,
 	ask func(context.Context) (operator.Page[T], error), show func(io.Writer, operator.Page[T]),
 ) *cobra.Command {
@@ -95,8 +103,8 @@ func listCommand[T any](a *apiFlags, cmd *cobra.Command, limit *int, cursor *str
 	})
 }
 
-// collect asks for pages until it has as many items as the limit allows. It reports its
-// progress, since few of very many may match.
+// collect requests pages, starting at cursor, until it has limit items or there are no more pages. It reports progress
+// every two seconds, because a search can be slow when only a few of many items match.
 func collect[T any](limit int, cursor string, progress io.Writer, ask func(limit int, cursor string) (operator.Page[T], error)) (all operator.Page[T], err error) {
 	if limit < 1 {
 		return all, usageError{fmt.Errorf("--limit %d: want 1 or more", limit)}

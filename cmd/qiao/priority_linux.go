@@ -6,8 +6,8 @@ import (
 	"syscall"
 )
 
-// lowerPriority renices this process to the lowest priority, as far as it can. On Linux each thread has its own
-// priority, which new threads inherit.
+// lowerPriority gives this process the lowest CPU priority, ignoring any errors. On Linux each thread has its own
+// priority, so it renices every existing thread. New threads inherit the priority.
 func lowerPriority() {
 	const lowest = 19
 	threads, _ := os.ReadDir("/proc/self/task")

@@ -2,5 +2,5 @@
 
 package main
 
-// lowerPriority does nothing here.
+// lowerPriority is implemented only on Linux.
 func lowerPriority() {}

@@ -35,7 +35,7 @@ Seata's JSON language, including those that Seata's designer saves. See docs/sag
 	return cmd
 }
 
-// sagaFiles wants at least one file.
+// sagaFiles is an argument validator that requires at least one file name.
 func sagaFiles(_ *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return usageError{errors.New("name a file with a state machine, or - for standard input")}
@@ -43,7 +43,9 @@ func sagaFiles(_ *cobra.Command, args []string) error {
 	return nil
 }
 
-// readMachine reads a definition and parses all that is in it.
+// readMachine parses the state machine definition in the named file, or in the reader in if name is "-". It also
+// compiles the machine, to find errors in its expressions. If only the compilation fails, it returns the machine
+// together with the error.
 func readMachine(name string, in io.Reader) (*statelang.Machine, error) {
 	var text []byte
 	var err error
@@ -63,7 +65,7 @@ func readMachine(name string, in io.Reader) (*statelang.Machine, error) {
 	return m, err
 }
 
-// sagaReport is what validate finds in a file.
+// sagaReport is the result of "qiao saga validate" for one file.
 type sagaReport struct {
 	File     string        `json:"file"`
 	Machine  string        `json:"machine,omitempty"`
@@ -73,6 +75,7 @@ type sagaReport struct {
 	Warnings []sagaProblem `json:"warnings"`
 }
 
+// sagaProblem is a statelang.Problem with JSON field names.
 type sagaProblem struct {
 	Path   string `json:"path"`
 	Line   int    `json:"line,omitempty"`
@@ -124,6 +127,8 @@ a script.`,
 	return cmd
 }
 
+// validateSaga checks one file. Mistakes in the definition go into the report. An error is returned for other failures,
+// such as an unreadable file.
 func validateSaga(name string, in io.Reader) (*sagaReport, error) {
 	r := &sagaReport{File: name, Problems: []sagaProblem{}, Warnings: []sagaProblem{}}
 	m, err := readMachine(name, in)
@@ -162,6 +167,7 @@ func (r *sagaReport) write(out io.Writer, asJSON bool) error {
 	return err
 }
 
+// problemLine formats p to follow "FILE:". If p has no line number, the text starts with a space.
 func problemLine(p sagaProblem) string {
 	if p.Line == 0 {
 		return " " + statelang.Problem(p).String()

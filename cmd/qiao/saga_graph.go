@@ -19,7 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// sagaDatabase are the flags that name a database with the log of sagas.
+// sagaDatabase holds the flags that identify the database with a saga log.
 type sagaDatabase struct{ driver, dsn, prefix string }
 
 func (d *sagaDatabase) flags(cmd *cobra.Command) {
@@ -93,6 +93,7 @@ the saga log, and colours each state by its status:
 	return cmd
 }
 
+// drawInstance reads the saga with the given ID from the log, and draws its state machine and progress as SVG.
 func drawInstance(ctx context.Context, d *sagaDatabase, id string) (picture []byte, err error) {
 	if err := existingFile(d.driver, d.dsn); err != nil {
 		return nil, err

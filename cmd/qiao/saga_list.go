@@ -35,7 +35,8 @@ type sagaList struct {
 	Sagas []sagalog.Summary `json:"sagas"`
 	// More is true if --limit has left out some sagas.
 	More bool `json:"more"`
-	// EarlySignals wait for their sagas to start. The slice is nil unless --unread-signals asks for them.
+	// EarlySignals lists the signals that are waiting for their saga to start. It is nil unless --unread-signals is
+	// set.
 	EarlySignals     []sagalog.Signal `json:"earlySignals,omitzero"`
 	MoreEarlySignals bool             `json:"moreEarlySignals,omitempty"`
 }
@@ -145,7 +146,8 @@ func readSagaList(ctx context.Context, cfg sagalog.Config, filter sagalog.Filter
 	if err != nil {
 		return nil, err
 	}
-	storedKey := clip.EllipsisRunes(filter.BusinessKey, history.KeyColumn) // an early signal stores a long key shortened
+	// early signals are stored with long keys truncated
+	storedKey := clip.EllipsisRunes(filter.BusinessKey, history.KeyColumn)
 	list.EarlySignals = []sagalog.Signal{}
 	for _, signal := range signals {
 		if storedKey != "" && signal.BusinessKey != storedKey {

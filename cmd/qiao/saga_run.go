@@ -24,7 +24,7 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// sagaRunFlags say what run is to do.
+// sagaRunFlags holds the flags of "qiao saga run".
 type sagaRunFlags struct {
 	name, params, key, svg, log string
 	stubs, fails, services      []string
@@ -117,7 +117,8 @@ func (f *sagaRunFlags) run(cmd *cobra.Command, files []string) (err error) {
 	return errors.Join(f.show(cmd.OutOrStdout(), s), f.draw(s, machines), err, failedSaga(s, err))
 }
 
-// failedSaga makes the exit code tell of a saga that did not succeed.
+// failedSaga returns an error if the saga failed or was compensated, so that the command exits with a failure code. If
+// err is not nil, it returns nil, because the caller already reports err.
 func failedSaga(s *saga.Saga, err error) error {
 	if err != nil || s.Status == machine.Succeeded && s.Compensation == "" {
 		return nil
@@ -129,6 +130,8 @@ func failedSaga(s *saga.Saga, err error) error {
 	return fmt.Errorf("the saga ended with %s", status)
 }
 
+// store opens the saga log: the SQLite file given with --log, or else a log in memory. The returned function closes the
+// log.
 func (f *sagaRunFlags) store(ctx context.Context) (sagalog.Store, func() error, error) {
 	if f.log == "" {
 		return sagalog.NewMemory(), func() error { return nil }, nil
@@ -147,6 +150,7 @@ func (f *sagaRunFlags) store(ctx context.Context) (sagalog.Store, func() error, 
 	return s, func() error { return errors.Join(s.Close(), db.Close()) }, nil
 }
 
+// draw writes the saga's progress to the file given with --svg, if any.
 func (f *sagaRunFlags) draw(s *saga.Saga, machines []*statelang.Machine) error {
 	if f.svg == "" {
 		return nil
@@ -160,7 +164,7 @@ func (f *sagaRunFlags) draw(s *saga.Saga, machines []*statelang.Machine) error {
 	return nil
 }
 
-// sagaOutput is the form of --json.
+// sagaOutput is the output of "qiao saga run --json".
 type sagaOutput struct {
 	ID           string         `json:"id"`
 	Machine      string         `json:"machine"`
@@ -249,18 +253,24 @@ func jsonValue(flag, text string) (v any, err error) {
 	return v, nil
 }
 
-// stubServices answer as the flags say.
+// stubServices is the saga.Invoker that serves all service calls of "qiao saga run". For each call it applies the first
+// matching flag, in the order --fail, --stub, --service. A service whose name is a URL is also called over HTTP. Any
+// other call returns its first input.
 type stubServices struct {
-	http    *httpservice.Invoker
-	remote  map[string]string
+	http *httpservice.Invoker
+	// remote maps a service name to its URL.
+	remote map[string]string
+	// answers maps "service.method" to its stubbed result.
 	answers map[string]any
-	mu      sync.Mutex
-	fails   map[string]*stubFailure
+	// mu guards the counters in fails.
+	mu    sync.Mutex
+	fails map[string]*stubFailure
 }
 
+// stubFailure is an error injected with --fail.
 type stubFailure struct {
 	class string
-	left  int // negative: at every call
+	left  int // calls still to fail; negative means all
 }
 
 func (f *sagaRunFlags) invoker() (*stubServices, error) {

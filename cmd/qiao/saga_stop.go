@@ -19,7 +19,8 @@ type sagaStopResult struct {
 	ID string `json:"id"`
 	// Stopped is false if no retries were scheduled.
 	Stopped bool `json:"stopped"`
-	// State is the saga's state afterwards. An attempt that the command has waited for may have succeeded.
+	// State is the saga's state after the command. If the command waited for an attempt, that attempt may have
+	// succeeded.
 	State sagalog.State `json:"state"`
 }
 
@@ -72,7 +73,8 @@ compensation; "qiao tx stop" stops those retries.`,
 
 // stopSagaRetries stops the retries of a saga within the timeout. If it has to wait, it writes a line to progress.
 func stopSagaRetries(ctx context.Context, cfg sagalog.Config, id string, timeout time.Duration, progress io.Writer) (*sagaStopResult, error) {
-	// Reading the saga first shows that the database answers, so a delay after this is due to an attempt.
+	// Read the saga first to confirm that the database responds. Any later delay can then be attributed to an attempt
+	// that is in progress.
 	if _, err := readSagaState(ctx, cfg, id, timeout); err != nil {
 		return nil, err
 	}

@@ -100,7 +100,7 @@ for TLS, stores, registries, accounts, limits and timeouts.
 `)
 }
 
-// addSettings adds a flag for each setting of a server, and one for the file.
+// addSettings adds a flag for each server setting, and the --config flag, whose value is stored in file.
 func addSettings(flags *pflag.FlagSet, file *string) {
 	flags.SortFlags = false
 	defaults := config.Default()
@@ -113,7 +113,7 @@ func addSettings(flags *pflag.FlagSet, file *string) {
 	flags.StringVar(file, "config", "", "YAML file with settings (default $"+config.FileEnv+")")
 }
 
-// givenFlags are the texts of the flags on the command line.
+// givenFlags returns the values of the flags that were set on the command line, by flag name.
 func givenFlags(flags *pflag.FlagSet) map[string]string {
 	given := make(map[string]string)
 	flags.Visit(func(f *pflag.Flag) { given[f.Name] = f.Value.String() })

@@ -103,14 +103,16 @@ Give each store as the configuration file of its server, or in one of these form
 	return cmd
 }
 
-// storeMove fills one store from another.
+// storeMove copies the contents of one store into another, and prints progress and the result. It implements both "qiao
+// store copy" and "qiao store import".
 type storeMove struct {
-	from           storage.Movable
+	from storage.Movable
+	// source is the name of the source store.
 	source         string
 	to             *storePlace
 	dryRun, asJSON bool
 	log, out       io.Writer
-	// extra is what else the result tells; nil is nothing.
+	// extra is included in the JSON result as "import", unless it is nil.
 	extra any
 }
 
@@ -125,14 +127,15 @@ type movedReport struct {
 	Import  any     `json:"import,omitempty"`
 }
 
-// close closes a store of a copy. Whatever was copied is durable by then: an error would have people repeat a copy that is complete.
+// close closes the source or destination store. It only logs a failure: the copied data is already durable, and an
+// error would lead the operator to repeat a copy that is complete.
 func (m *storeMove) close(store io.Closer) {
 	if err := store.Close(); err != nil {
 		fmt.Fprintf(m.log, "a store was not closed cleanly; its contents are intact for Qiao's servers: %v\n", err)
 	}
 }
 
-// copyFrom opens the source and moves what is in it.
+// copyFrom opens the source store and copies its contents to the destination.
 func (m *storeMove) copyFrom(ctx context.Context, from *storePlace) error {
 	if !m.dryRun {
 		if err := from.checkDistinct(m.to); err != nil {
@@ -152,7 +155,8 @@ func (m *storeMove) copyFrom(ctx context.Context, from *storePlace) error {
 	return nil
 }
 
-// releaseNodes tells the nodes that lent their logs that the copy is done.
+// releaseNodes notifies the nodes that run "qiao store lend" that the copy is done, so that they exit. It does nothing
+// unless store belongs to a cluster.
 func (m *storeMove) releaseNodes(store storage.Movable) {
 	if node, ok := store.(*member); ok {
 		if err := node.Return(); err != nil {
@@ -161,6 +165,7 @@ func (m *storeMove) releaseNodes(store storage.Movable) {
 	}
 }
 
+// run copies m.from to the destination, or in a dry run only counts its contents. It then prints the report.
 func (m *storeMove) run(ctx context.Context) error {
 	began := time.Now()
 	report := movedReport{From: m.source, Import: m.extra}
@@ -190,7 +195,7 @@ func (m *storeMove) copy(ctx context.Context, began time.Time) (move.Content, er
 	progress := new(move.Progress)
 	stop := reportProgress(m.log, progress.Step)
 	content, err := move.Copy(ctx, m.from, to, move.Options{Source: m.source, Now: began.UnixMilli(), Progress: progress})
-	stop() // nothing else writes to the log meanwhile
+	stop() // stop before anything else writes to m.log
 	if err != nil {
 		return content, fmt.Errorf("copy %s to %s: %w", m.source, m.to.name(), err)
 	}
@@ -198,10 +203,11 @@ func (m *storeMove) copy(ctx context.Context, began time.Time) (move.Content, er
 	return content, nil
 }
 
-// progressPeriod is how often a copy tells how far it is.
+// progressPeriod is the interval between progress messages.
 const progressPeriod = time.Second
 
-// reportProgress writes how far something is, until stop is called.
+// reportProgress calls step periodically and writes a progress line to log, until stop is called. After stop returns,
+// nothing more is written.
 func reportProgress(log io.Writer, step func() move.Step) (stop func()) {
 	done, ended := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -226,7 +232,8 @@ func reportProgress(log io.Writer, step func() move.Step) (stop func()) {
 	return func() { close(done); <-ended }
 }
 
-// progressLine says how far a stage is that has taken so long.
+// progressLine formats the progress of a stage, with its rate and the estimated remaining time. took is how long the
+// stage has been running.
 func progressLine(s move.Step, took time.Duration) string {
 	line := s.Stage
 	switch {
@@ -272,7 +279,7 @@ func sortedStatuses(statuses map[string]int64) []string {
 	return names
 }
 
-// quietLogger passes on what a store warns of.
+// quietLogger returns a logger for stores that writes only warnings and errors, to standard error.
 func quietLogger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 }

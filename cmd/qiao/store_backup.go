@@ -72,12 +72,14 @@ type backupReport struct {
 	Seconds float64 `json:"seconds"`
 }
 
-// writeBackup makes a file that is a whole backup, or none.
+// writeBackup creates the backup file at path, with the content that write produces. It writes a temporary file,
+// verifies it and then renames it, so path never holds a partial backup. It fails if path already exists.
 func writeBackup(path string, write func(io.Writer) error) (head backup.Head, bytes int64, err error) {
 	if err := isFree(path); err != nil {
 		return head, 0, err
 	}
-	file, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*.part") // another backup may have the same name
+	// The temporary name is unique, because a concurrent backup may use the same path.
+	file, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*.part")
 	if err != nil {
 		return head, 0, err
 	}
@@ -97,7 +99,7 @@ func writeBackup(path string, write func(io.Writer) error) (head backup.Head, by
 	if err != nil {
 		return head, 0, err
 	}
-	if err := isFree(path); err != nil { // which may have been quicker
+	if err := isFree(path); err != nil { // a concurrent backup may have finished first
 		return head, 0, err
 	}
 	if err := os.Rename(part, path); err != nil {
@@ -106,7 +108,7 @@ func writeBackup(path string, write func(io.Writer) error) (head backup.Head, by
 	return head, info.Size(), disk.SyncNames(filepath.Dir(path))
 }
 
-// isFree refuses the name of a file that is there.
+// isFree returns a usage error if a file already exists at path.
 func isFree(path string) error {
 	if _, err := os.Lstat(path); err == nil {
 		return usageError{fmt.Errorf("%s exists already; choose another name", path)}
@@ -114,7 +116,8 @@ func isFree(path string) error {
 	return nil
 }
 
-// backupDirectory writes a backup of a directory that no server has open.
+// backupDirectory writes a backup of the data directory dir to w. No server may have the directory open. If the
+// directory is damaged, it fails, unless damaged is true: then it backs up the readable part.
 func backupDirectory(ctx context.Context, w io.Writer, dir string, damaged bool) error {
 	found, err := readDirectory(ctx, dir, os.Stderr)
 	if errors.Is(err, replica.ErrDamaged) && damaged {
@@ -124,7 +127,7 @@ func backupDirectory(ctx context.Context, w io.Writer, dir string, damaged bool)
 		return fmt.Errorf("%w; --damaged backs up what can be read", err)
 	}
 	if err == nil {
-		err = move.Unfinished(ctx, found.State) // it could not be restored
+		err = move.Unfinished(ctx, found.State) // a backup of an unfinished copy could not be restored
 	}
 	if err != nil {
 		return err
@@ -140,7 +143,8 @@ func backupDirectory(ctx context.Context, w io.Writer, dir string, damaged bool)
 	return backup.Write(w, head, backup.Content(found.State))
 }
 
-// readProgress is how many bytes of how many are read.
+// readProgress counts the bytes read so far and the total. The reader updates it while reportProgress polls it from
+// another goroutine.
 type readProgress struct{ done, total atomic.Int64 }
 
 func (p *readProgress) set(done, total int64) {
@@ -152,7 +156,7 @@ func (p *readProgress) step() move.Step {
 	return move.Step{Stage: "read (MiB)", Done: p.done.Load() >> 20, Total: p.total.Load() >> 20}
 }
 
-// readDirectory reads a data directory and tells log how far it is.
+// readDirectory reads a data directory, and writes progress messages to log.
 func readDirectory(ctx context.Context, dir string, log io.Writer) (*replica.Found, error) {
 	var p readProgress
 	defer reportProgress(log, p.step)()

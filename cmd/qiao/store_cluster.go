@@ -22,15 +22,17 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// member is a node of a cluster that takes part in a copy: its store, and what accepts
-// the connections of the other nodes.
+// member is a cluster node that takes part in "qiao store copy" or "qiao store lend". A cluster's log can be read or
+// written only with a majority of its nodes, so the nodes must communicate although their servers are stopped. A member
+// therefore runs the node's store, and listens on the server's address for connections from the other nodes.
 type member struct {
 	*replica.Store
 	listener net.Listener
 	work     sync.WaitGroup
 }
 
-// openMember opens the node of a configuration that ForNode has made.
+// openMember opens a node's store and starts to accept connections from the other nodes. cfg must have been completed
+// by daemon.ForCluster. duty is the node's role: replica.Copy to run the copy, or replica.Lend to support it.
 func openMember(cfg *config.Config, duty replica.Duty, logger *slog.Logger) (*member, error) {
 	store, listener, err := daemon.OpenMember(cfg, duty, logger)
 	if err != nil {
@@ -41,6 +43,8 @@ func openMember(cfg *config.Config, duty replica.Duty, logger *slog.Logger) (*me
 	return m, nil
 }
 
+// accept passes connections from other nodes to the store, until the listener is closed. It recognizes a node by the
+// first byte that it sends.
 func (m *member) accept(logger *slog.Logger) {
 	for {
 		nc, err := m.listener.Accept()
@@ -56,7 +60,7 @@ func (m *member) accept(logger *slog.Logger) {
 			first := [1]byte{}
 			_ = nc.SetReadDeadline(time.Now().Add(nodeTimeout))
 			if _, err := nc.Read(first[:]); err != nil || first[0] != replica.Opening[0] {
-				_ = nc.Close() // a client's, which tries again until there is a server
+				_ = nc.Close() // an ordinary client, which retries until a server is running
 			} else if err := m.Serve(&peekedConn{Conn: nc, first: first[:]}); err != nil {
 				logger.Warn("refused another node", "error", err)
 			}
@@ -65,13 +69,14 @@ func (m *member) accept(logger *slog.Logger) {
 }
 
 const (
-	// acceptPause is for a machine that has no file descriptor to give.
+	// acceptPause is the delay after a failed Accept, for example when the machine has run out of file descriptors.
 	acceptPause = 100 * time.Millisecond
-	// nodeTimeout is how long a node may take to show that it is one.
+	// nodeTimeout is how long a new connection has to send the first byte, which identifies it as a node.
 	nodeTimeout = 2 * time.Second
 )
 
-// peekedConn is a connection whose first byte was read already.
+// peekedConn is a connection whose first byte has already been read. Read returns that byte again before the remaining
+// data.
 type peekedConn struct {
 	net.Conn
 	first []byte
@@ -86,7 +91,7 @@ func (c *peekedConn) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// Close ends the node; the store closes the connections that it was given.
+// Close stops the node and waits for its goroutines. The store closes the connections that were passed to it.
 func (m *member) Close() error {
 	err := errors.Join(m.listener.Close(), m.Store.Close())
 	m.work.Wait()
@@ -94,14 +99,15 @@ func (m *member) Close() error {
 }
 
 const (
-	// quietFor is how long a copy waits for the cluster without a word.
+	// quietFor is how long a copy waits for the cluster before it prints a message, and how often it checks for changes
+	// after that.
 	quietFor = 3 * time.Second
-	// remindEvery is how often it says again what it waits for.
+	// remindEvery is how often an unchanged waiting message is repeated.
 	remindEvery = 15 * time.Second
 )
 
-// awaitLead waits until the node leads, which takes a majority of the cluster, and has
-// all that was ever acknowledged.
+// awaitLead waits until this node is the leader, which requires a majority of the cluster. The node then has every
+// change that was ever acknowledged. While it waits, awaitLead writes the reason to log.
 func (m *member) awaitLead(ctx context.Context, log io.Writer) error {
 	led := make(chan error, 1)
 	ctx, cancel := context.WithCancel(ctx)
@@ -128,7 +134,7 @@ func (m *member) awaitLead(ctx context.Context, log io.Writer) error {
 	}
 }
 
-// missing says what a copy waits for.
+// missing returns a message that explains why this node is not the leader yet, and lists any unreachable nodes.
 func (m *member) missing() string {
 	away := m.Away()
 	if len(away) == 0 {
@@ -179,7 +185,8 @@ file. lend exits when the copy has finished, or on Ctrl-C.`,
 	return cmd
 }
 
-// lend takes part in a copy until that is done, or ctx ends.
+// lend runs this node in support of a copy on another node: it votes and stores log entries. It returns when the copy
+// is done, the store fails or ctx ends.
 func lend(ctx context.Context, cfg config.Config, logger *slog.Logger) (err error) {
 	cfg, err = daemon.ForCluster(cfg, logger)
 	if err != nil {

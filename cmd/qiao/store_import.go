@@ -88,9 +88,11 @@ func newStoreImportCommand() *cobra.Command {
 	return cmd
 }
 
-// importFrom reads the file store and moves what is live in it.
+// importFrom reads a Java coordinator's file store in dir, and copies its unfinished transactions to the destination.
 func (m *storeMove) importFrom(ctx context.Context, dir string, o javafile.Options) error {
-	o.Now = 1 // due at once, and at the same time when an import that was interrupted is run again: what it has written is compared
+	// Use a fixed time in the past. Decided transactions are then due immediately. A resumed import also produces
+	// identical records, which matters because they are compared with the records that the interrupted import wrote.
+	o.Now = 1
 	store, report, err := javafile.Read(ctx, dir, o)
 	if err != nil {
 		return fmt.Errorf("--from-java-file: %w", err)
@@ -104,7 +106,8 @@ func (m *storeMove) importFrom(ctx context.Context, dir string, o javafile.Optio
 	return m.run(ctx)
 }
 
-// printImportReport says what people have to know of the files.
+// printImportReport lists the files that were read, and warns about skipped records, uncertain outcomes and a Java
+// coordinator that may still be running.
 func printImportReport(log io.Writer, r *javafile.Report) {
 	for _, f := range r.Files {
 		fmt.Fprintf(log, "%s: %d records in %d bytes\n", f.Name, f.Records, f.Bytes)

@@ -26,18 +26,21 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// storePlace is a store on the command line.
+// storePlace is a store specified on the command line with --from or --to. The flag's value is either the path of a
+// server's configuration file or a short form (see storeForms), such as "dir:/var/lib/qiao". parse converts both to a
+// server configuration, from which the store is opened.
 type storePlace struct {
+	// text is the flag's value. The other fields hold the related flags, such as --to-user.
 	text, user, passwordFile, node string
-	// flag names the place; those of the user and the password begin with it.
+	// flag is "--from" or "--to", for error messages. The names of the related flags begin with it.
 	flag string
 	cfg  config.Config
 }
 
-// storeForm is a way to name a store without a configuration file.
+// storeForm is a short syntax that specifies a store without a configuration file. It is recognized by its prefix.
 type storeForm struct {
 	prefix, example, about string
-	// configure sets what a server's configuration would say.
+	// configure translates p to the equivalent server settings in cfg.
 	configure func(cfg *config.Config, p *storePlace) error
 }
 
@@ -52,13 +55,13 @@ var storeForms = []storeForm{
 	{"redis:", "redis://host:6379/0", "a standalone Redis, and its database number", onRedisAt},
 }
 
-// onRedisAt reads redis://host:port/database. Sentinels and clusters have a
-// configuration file.
+// onRedisAt configures a standalone Redis store from redis://host:port/database. Redis Sentinel and Redis Cluster need
+// a configuration file.
 func onRedisAt(cfg *config.Config, p *storePlace) error {
 	wrong := errors.New("want redis://host:port/database, such as redis://127.0.0.1:6379/0, with user and password as flags")
 	u, err := url.Parse(p.text)
 	if err != nil || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
-		return wrong // what is there may be a password
+		return wrong // do not quote the URL, which may contain a password
 	}
 	r := &cfg.Redis
 	port, database := cmp.Or(u.Port(), strconv.Itoa(r.Port)), cmp.Or(strings.Trim(u.Path, "/"), strconv.Itoa(r.Database))
@@ -73,6 +76,7 @@ func onRedisAt(cfg *config.Config, p *storePlace) error {
 	return nil
 }
 
+// onDatabaseOf returns the configure function for JDBC URLs of the given database type.
 func onDatabaseOf(kind string) func(cfg *config.Config, p *storePlace) error {
 	return func(cfg *config.Config, p *storePlace) error {
 		cfg.StoreMode, cfg.DB.Type, cfg.DB.URL = "db", kind, p.text
@@ -96,7 +100,8 @@ func (p *storePlace) flags(flags *pflag.FlagSet, name, usage string) {
 	flags.StringVar(&p.node, name+"-node", "", "name of this machine's node in that cluster, if its address does not identify it")
 }
 
-// noUser refuses a user where there is none.
+// noUser returns an error if a user or password flag was given. It is called for directories and configuration files,
+// to which those flags do not apply.
 func (p *storePlace) noUser() error {
 	if p.user != "" || p.passwordFile != "" {
 		return fmt.Errorf("%s takes no user and no password here", p.text)
@@ -104,7 +109,8 @@ func (p *storePlace) noUser() error {
 	return nil
 }
 
-// parse reads the flag's text, or the file that it names.
+// parse fills p.cfg from the flag's value. A value that is not in a short form is taken as the path of a configuration
+// file.
 func (p *storePlace) parse(flag string) error {
 	p.flag = flag
 	if p.text == "" {
@@ -150,14 +156,15 @@ func storePrefixes() string {
 	return strings.Join(all, " ")
 }
 
-// embedded reports whether the store is a directory.
+// embedded reports whether the store is the embedded Raft log, which lives in a data directory.
 func (p *storePlace) embedded() bool { return strings.EqualFold(p.cfg.StoreMode, "raft") }
 
-// name is the same for the same store, however it is named.
+// name returns a canonical name for the store, which is the same whether the store was specified in a short form or by
+// a configuration file.
 func (p *storePlace) name() string {
 	switch strings.ToLower(p.cfg.StoreMode) {
 	case "db":
-		return protocol.HideCredentials(p.cfg.DB.URL) // people read it, and the destination keeps it
+		return protocol.HideCredentials(p.cfg.DB.URL) // the name is printed, and saved in the destination store
 	case "redis":
 		return redisName(&p.cfg.Redis)
 	}
@@ -171,7 +178,7 @@ func (p *storePlace) name() string {
 	return "dir:" + path
 }
 
-// places is a list as it is written in whatever order.
+// places sorts a comma-separated list of hosts, so that their order does not affect a store's name.
 func places(list string) string {
 	hosts := config.Hosts(list)
 	slices.Sort(hosts)
@@ -188,7 +195,8 @@ func redisName(r *config.Redis) string {
 	return fmt.Sprintf("redis://%s/%d", net.JoinHostPort(r.Host, strconv.Itoa(r.Port)), r.Database)
 }
 
-// checkDistinct refuses one store for both, and two embedded logs that cannot be open at once.
+// checkDistinct returns an error if p and other are the same store. It also rejects two embedded logs that cannot be
+// open at the same time, because they share a directory or a listen address.
 func (p *storePlace) checkDistinct(other *storePlace) error {
 	if !p.embedded() || !other.embedded() {
 		if p.name() == other.name() {
@@ -207,7 +215,7 @@ func (p *storePlace) checkDistinct(other *storePlace) error {
 	return nil
 }
 
-// openSource opens a store that must be there.
+// openSource opens the source store. Unlike open, it requires the store to exist already.
 func (p *storePlace) openSource(ctx context.Context, log io.Writer) (storage.Movable, error) {
 	if p.embedded() && !replica.Exists(p.cfg.Data) {
 		return nil, fmt.Errorf("there is no store in the directory %s; name the data directory of a server", p.cfg.Data)
@@ -223,8 +231,8 @@ func (p *storePlace) openSource(ctx context.Context, log io.Writer) (storage.Mov
 	return p.open(ctx, log)
 }
 
-// withoutFile adds to advice about a server's settings what it means where no configuration
-// file names the store.
+// withoutFile adds a hint to err if the store was specified in a short form. A store's errors refer to server settings,
+// so the hint names the command-line flags to use instead.
 func (p *storePlace) withoutFile(err error) error {
 	short := slices.ContainsFunc(storeForms, func(f storeForm) bool { return strings.HasPrefix(p.text, f.prefix) })
 	switch {
@@ -236,8 +244,8 @@ func (p *storePlace) withoutFile(err error) error {
 	return err
 }
 
-// open opens the store, even one that a copy has left unfinished. It waits for a
-// cluster's other nodes, and tells log so.
+// open opens the store, even if an interrupted copy has left it unfinished. For a cluster, it waits until this node is
+// the leader, and writes messages to log while it waits.
 func (p *storePlace) open(ctx context.Context, log io.Writer) (storage.Movable, error) {
 	if p.cfg.Cluster.Nodes != "" {
 		m, err := openMember(&p.cfg, replica.Copy, quietLogger())
@@ -249,7 +257,7 @@ func (p *storePlace) open(ctx context.Context, log io.Writer) (storage.Movable, 
 		}
 		return m, nil
 	}
-	p.cfg.History.Enabled = false // only a server knows its bounds
+	p.cfg.History.Enabled = false // only the server knows the history's retention limits
 	opened, err := backends.OpenStoreUnchecked(ctx, &p.cfg, "", quietLogger())
 	if err != nil {
 		return nil, p.withoutFile(err)

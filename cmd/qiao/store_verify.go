@@ -49,26 +49,26 @@ Exit codes: 0 intact, 1 damaged or unreadable, 2 invalid command line.`,
 	return cmd
 }
 
-// verifiedReport is what verify has found.
+// verifiedReport is the result of "qiao store verify".
 type verifiedReport struct {
 	Path string `json:"path"`
-	// Whole is false after damage. The rest is then what can still be read.
+	// Whole is false if damage was found. The other fields then describe the part that is still readable.
 	Whole  bool   `json:"whole"`
 	Format string `json:"format"`
-	// Node is that of a cluster.
+	// Node is the node's name, if the directory belongs to a cluster.
 	Node string `json:"node,omitempty"`
-	// At is when the last step was written, or the backup taken.
+	// At is the time of the last write to the log, or the time when the backup was taken.
 	At time.Time `json:"at,omitzero"`
-	// LastEntry is the last entry of the log.
+	// LastEntry is the index of the last log entry.
 	LastEntry uint64 `json:"lastEntry,omitempty"`
-	// Interrupted counts the bytes of a step that a crash interrupted, and that nobody got an
-	// answer to.
+	// Interrupted is the size in bytes of a final write that a crash interrupted. That write was never acknowledged to
+	// a client.
 	Interrupted int64 `json:"interruptedBytes,omitempty"`
 	move.Content
 	Damage *damageReport `json:"damage,omitempty"`
 }
 
-// damageReport says what is wrong with a directory.
+// damageReport describes the damage in a data directory, the data that is lost, and how to recover.
 type damageReport struct {
 	What   string `json:"what"`
 	Lost   string `json:"lost"`
@@ -81,7 +81,8 @@ func (d *damageReport) text() string {
 
 var errIsDamaged = errors.New("the directory is damaged")
 
-// verify reads a directory or a backup. A report comes with an error if there is damage.
+// verify checks the data directory or backup file at path. For a damaged directory, it returns both a report and an
+// error. After any other error, the report is nil.
 func verify(ctx context.Context, path string, log io.Writer) (*verifiedReport, error) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -120,12 +121,13 @@ func verifyBackup(ctx context.Context, path string, log io.Writer) (*verifiedRep
 	return r, nil
 }
 
+// look counts the contents of store into r.Content.
 func (r *verifiedReport) look(ctx context.Context, store *memory.Store) (err error) {
 	r.Content, err = move.Look(ctx, store, time.Now().UnixMilli(), new(move.Progress))
 	return err
 }
 
-// damageOf explains the error of a directory that was read in part.
+// damageOf builds the report for a directory that could be read only in part. err is the error that stopped the read.
 func damageOf(found *replica.Found, err error) *damageReport {
 	d := &damageReport{What: err.Error()}
 	switch last := found.LastAt.UTC().Format(time.RFC3339); {

@@ -17,8 +17,8 @@ import (
 	"github.com/qiao-tx/qiao/server/config"
 )
 
-// tokenFor is the access token for the server: of --token-file, of the environment, or what qiao
-// login has kept; empty is none.
+// tokenFor returns the access token for the server. It tries --token-file, then the environment, and then the token
+// that "qiao login" saved. It returns "" if there is no token.
 func (a *apiFlags) tokenFor() (string, error) {
 	if a.tokenFile != "" {
 		text, err := bounded.Text.ReadFile(a.tokenFile)
@@ -32,7 +32,7 @@ func (a *apiFlags) tokenFor() (string, error) {
 	}
 	path, err := keptToken(a.server)
 	if err != nil {
-		return "", nil // a user without a home has none
+		return "", nil // without a home directory, there is no saved token
 	}
 	text, err := bounded.Text.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -41,8 +41,9 @@ func (a *apiFlags) tokenFor() (string, error) {
 	return strings.TrimSpace(string(text)), err
 }
 
-// keptToken is the file in which qiao login keeps the token for a server. For a list it is the first such file that
-// exists, as the nodes of a cluster share their accounts.
+// keptToken returns the path of the file in which "qiao login" saves the token for a server. The nodes of a cluster
+// share their accounts, so for a list of servers it returns the first token file that exists. If none exists, it
+// returns the path for the first server.
 func keptToken(servers string) (string, error) {
 	dir, err := os.UserConfigDir()
 	if err != nil {
@@ -58,7 +59,7 @@ func keptToken(servers string) (string, error) {
 	return file(first), nil
 }
 
-// keepToken writes the token for a server, for this user alone.
+// keepToken saves the token for a server, in a file that only the current user can read.
 func keepToken(server, token string) (path string, err error) {
 	if path, err = keptToken(server); err != nil {
 		return "", err
@@ -72,7 +73,8 @@ func keepToken(server, token string) (path string, err error) {
 	return path, os.WriteFile(path, []byte(token+"\n"), 0o600)
 }
 
-// forgetToken removes a token for all servers for which it was kept.
+// forgetToken deletes every file in dir that contains token. There may be several, because "qiao login" saves the token
+// for each node of a cluster.
 func forgetToken(dir, token string) error {
 	kept, err := os.ReadDir(dir)
 	if err != nil {
@@ -81,7 +83,7 @@ func forgetToken(dir, token string) error {
 	for _, file := range kept {
 		path := filepath.Join(dir, file.Name())
 		if text, err := bounded.Text.ReadFile(path); err != nil || strings.TrimSpace(string(text)) != token {
-			continue // another server's
+			continue // unreadable, or a different token
 		}
 		if err := os.Remove(path); err != nil {
 			return err
@@ -90,15 +92,15 @@ func forgetToken(dir, token string) error {
 	return nil
 }
 
-// prompter asks for what must not be in a command line.
+// prompter asks the user for secrets, such as passwords, which must not appear on a command line.
 type prompter struct {
 	in     io.Reader
 	out    io.Writer
 	buffer *bufio.Reader
 }
 
-// secret asks for a password. From a terminal it is read without being shown, else it is the
-// next line of the input.
+// secret reads a password. On a terminal, it shows the prompt what and reads without echo. Otherwise it reads the next
+// line of input.
 func (t *prompter) secret(what string) (string, error) {
 	if f, is := t.in.(*os.File); is && term.IsTerminal(int(f.Fd())) {
 		fmt.Fprint(t.out, what+": ")
@@ -119,7 +121,7 @@ func (t *prompter) secret(what string) (string, error) {
 	return strings.TrimRight(line, "\r\n"), nil
 }
 
-// newSecret asks for a new password, at a terminal twice.
+// newSecret reads a new password. On a terminal, it asks twice and checks that both entries match.
 func (t *prompter) newSecret(what string) (string, error) {
 	first, err := t.secret(what)
 	if f, is := t.in.(*os.File); err != nil || !is || !term.IsTerminal(int(f.Fd())) {

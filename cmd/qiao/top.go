@@ -47,23 +47,26 @@ With --json, or if its output is not a terminal, it prints one view after anothe
 	return cmd
 }
 
-// view is what qiao top shows, again and again.
+// view holds the state of "qiao top", which polls a server and prints an overview at each interval.
 type view struct {
 	*apiFlags
 	out io.Writer
-	// terminal, when not nil, shows one view in the place of the other.
+	// terminal is set if each overview should replace the previous one on the screen. If it is nil, overviews are
+	// printed one after another.
 	terminal *os.File
 	every    time.Duration
 	once     bool
-	last     operator.Overview
+	// last is the previous overview, from which rates are computed.
+	last operator.Overview
 }
 
-// snapshot is one view as JSON.
+// snapshot holds the data of one refresh. It is also the output of --json.
 type snapshot struct {
 	operator.Overview
 	Stuck []operator.Transaction `json:"stuck"`
 }
 
+// These ANSI escape sequences switch to and from the alternate screen with a hidden cursor, and clear the screen.
 const (
 	enterScreen = "\x1b[?1049h\x1b[?25l"
 	leaveScreen = "\x1b[?25h\x1b[?1049l"
@@ -87,7 +90,7 @@ func (v *view) run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			if errors.Is(ctx.Err(), context.Canceled) {
-				return nil // Ctrl-C is how people end it
+				return nil // Ctrl-C is the normal way to exit
 			}
 			return ctx.Err()
 		case <-ticks.C:
@@ -95,8 +98,8 @@ func (v *view) run(ctx context.Context) error {
 	}
 }
 
-// show asks the server and prints a view. On a terminal a server that does not answer is a
-// view, too: it may come back.
+// show queries the server and prints one snapshot. On a terminal, it also displays any error on the screen, and run
+// keeps polling, because the server may come back.
 func (v *view) show(ctx context.Context) error {
 	var s snapshot
 	o, err := v.Overview(ctx)
@@ -124,7 +127,7 @@ func (v *view) show(ctx context.Context) error {
 	return err
 }
 
-// fitted cuts a text to the terminal's size, so that it does not scroll.
+// fitted truncates text to the terminal's width and height, so that it does not scroll.
 func fitted(text string, terminal *os.File) string {
 	columns, height, err := term.GetSize(int(terminal.Fd()))
 	if err != nil || columns < 20 || height < 5 {
@@ -138,7 +141,8 @@ func fitted(text string, terminal *os.File) string {
 	return strings.Join(lines, "\n") + "\n"
 }
 
-// narrowed cuts a line that would need more columns of the terminal. Chinese characters need two.
+// narrowed truncates line to the given number of terminal columns. Wide characters, such as Chinese ones, take two
+// columns.
 func narrowed(line string, columns int) string {
 	used := 0
 	for i, r := range line {
@@ -153,6 +157,7 @@ func narrowed(line string, columns int) string {
 	return line
 }
 
+// text prints s as text, and saves its overview in v.last.
 func (v *view) text(out io.Writer, s *snapshot) {
 	o := &s.Overview
 	fmt.Fprintf(out, "%s, version %s, store %s, up %s: %s\n\n", v.server, display.Escape(o.Version), display.Escape(o.Store), display.Duration(o.Now.Sub(o.Started)), display.Escape(o.Ready))
@@ -192,7 +197,8 @@ func (v *view) text(out io.Writer, s *snapshot) {
 	v.last = *o
 }
 
-// printHotRows prints only the first rows, to leave the screen to the transactions that hang.
+// printHotRows prints the most contended rows, with advice. It shows at most five, to leave room on the screen for
+// stuck transactions.
 func printHotRows(out io.Writer, rows []operator.HotRow) {
 	if len(rows) == 0 {
 		return
@@ -208,6 +214,7 @@ func printHotRows(out io.Writer, rows []operator.HotRow) {
 	fmt.Fprintln(out)
 }
 
+// printReadAdvice names the contended rows that are locked by queries, and suggests how to avoid those locks.
 func printReadAdvice(out io.Writer, rows []operator.HotRow) {
 	var names []string
 	for _, r := range rows {
@@ -223,6 +230,8 @@ func printReadAdvice(out io.Writer, rows []operator.HotRow) {
 	fmt.Fprintln(out, "  Or use preset 2: with a coordinator on the embedded log, its plain queries lock nothing.")
 }
 
+// printCounterAdvice names the columns that could be declared as counters, which would let transactions share the
+// contended rows.
 func printCounterAdvice(out io.Writer, rows []operator.HotRow) {
 	var condition string
 	for _, r := range rows {
@@ -234,21 +243,22 @@ func printCounterAdvice(out io.Writer, rows []operator.HotRow) {
 	if condition == "" {
 		return
 	}
-	for _, sentence := range sentences(condition) { // a terminal's view cuts long lines
+	for _, sentence := range sentences(condition) { // one per line, because long lines are truncated on a terminal
 		fmt.Fprintln(out, " ", display.Escape(sentence))
 	}
 	fmt.Fprintln(out, "  A row keeps its advice for up to two minutes after the last wait.")
 }
 
+// sentences splits text into sentences.
 func sentences(text string) []string {
 	return strings.Split(strings.ReplaceAll(text, ". ", ".\n"), "\n")
 }
 
-// rates are the differences to the view before.
+// rates prints the transaction rates and the latency of begin requests since the previous overview.
 func (v *view) rates(out io.Writer, o *operator.Overview) {
 	seconds := o.Now.Sub(v.last.Now).Seconds()
 	if v.last.Now.IsZero() || seconds <= 0 || !o.Started.Equal(v.last.Started) {
-		return // the first view, or another server
+		return // first refresh, or a different or restarted server
 	}
 	rate := func(now, before uint64) float64 { return float64(now-min(before, now)) / seconds }
 	fmt.Fprintf(out, "per second\t%.1f\tbegun; %.1f committed, %.1f rolled back, %.1f timed out, %.1f lock conflicts\n",

@@ -127,11 +127,15 @@ func newWatchCommand() *cobra.Command {
 	})
 }
 
-// watchEvery is how often a transaction is looked at while somebody waits for its end.
+// watchEvery is the polling interval while a command waits for a transaction to end.
 const watchEvery = 300 * time.Millisecond
 
-// follow prints the changes of a transaction after a revision, 0 for all, until it has ended or enough says
-// so. It goes on while the cluster has no leader who knows the transaction.
+// follow polls a transaction and prints each change, until the transaction ends or enough returns true. seen is the
+// last revision that was already printed, or 0 to print the current state too. follow returns the last state that it
+// read.
+//
+// Once a revision has been seen, follow keeps polling while the server is unavailable, for example while the cluster
+// has no leader that knows the transaction.
 func (a *apiFlags) follow(ctx context.Context, out io.Writer, xid string, seen uint64, enough func(*operator.Details) bool) (last operator.Details, err error) {
 	ticks := time.NewTicker(watchEvery)
 	defer ticks.Stop()
@@ -197,7 +201,7 @@ actions on that transaction, which may already have finished.`,
 	return cmd
 }
 
-// exactlyArguments wants one argument for each name.
+// exactlyArguments returns a validator that requires exactly one positional argument for each of names.
 func exactlyArguments(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == len(names) {
@@ -207,7 +211,7 @@ func exactlyArguments(names ...string) cobra.PositionalArgs {
 	}
 }
 
-// transactionAction is a command that does something to a transaction.
+// transactionAction describes a subcommand that applies an operator's action to a transaction, such as "qiao tx retry".
 type transactionAction struct {
 	kind        operator.Kind
 	short, long string
@@ -241,6 +245,8 @@ service does not do the same work again:
      '{"id":"ch_17"}'.`},
 }
 
+// command builds the subcommand. It acts on one transaction if it is given an XID, and on many if it is given a filter
+// (see bulkAction).
 func (t transactionAction) command() *cobra.Command {
 	var a apiFlags
 	var reason, result string
@@ -282,14 +288,16 @@ func (t transactionAction) command() *cobra.Command {
 	return cmd
 }
 
-// act does something to a transaction and follows it for a while, so that the operator sees
-// whether it has helped.
+// act applies an action to a transaction. It then follows the transaction for up to wait, so that the operator sees
+// whether the action helped.
 func (a *apiFlags) act(ctx context.Context, out io.Writer, xid string, action operator.Action, wait time.Duration) error {
 	before, err := a.Transaction(ctx, xid)
 	if err != nil {
 		return err
 	}
-	if action.Kind != operator.Rollback || before.Phase != operator.Open { // an open one gains branches, which change nothing about that
+	if action.Kind != operator.Rollback || before.Phase != operator.Open {
+		// Send the revision, so that the server refuses the action if the transaction has changed. The exception is the
+		// rollback of an open transaction: it may still gain branches, which do not affect the decision to roll back.
 		action.Revision = before.Revision
 	}
 	slow := time.AfterFunc(time.Second, func() { fmt.Fprintln(os.Stderr, "the services have not answered yet; waiting for them") })
@@ -320,7 +328,8 @@ func (a *apiFlags) act(ctx context.Context, out io.Writer, xid string, action op
 	return err
 }
 
-// failedAgain returns an error if a retry has failed, or another action has led to a failure that needs an operator.
+// failedAgain returns an error if the action did not help: either a retry has failed, or the transaction waits for an
+// operator again. After a resolve, waiting for an operator does not count as a failure.
 func failedAgain(kind operator.Kind, d *operator.Details) error {
 	parked := d.Phase == operator.Waiting && !d.Stopped
 	if parked && kind != operator.Resolve || kind == operator.Retry && d.Reason != "" && d.Phase != operator.Ended && !inProgress(d) {

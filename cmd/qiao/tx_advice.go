@@ -9,7 +9,7 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// printAdvice writes what an operator can do with a transaction.
+// printAdvice prints the server's advice for a transaction, and the actions that an operator can take.
 func printAdvice(out io.Writer, d *operator.Details) {
 	if d.InputsHidden {
 		fmt.Fprint(out, "\nArguments and inputs are shown only to the role operate; "+
@@ -42,6 +42,7 @@ func printAdvice(out io.Writer, d *operator.Details) {
 	}
 }
 
+// printWork prints the details of the work that an operator must do by hand before resolving a branch.
 func printWork(out io.Writer, w *operator.Work) {
 	for _, line := range [][2]string{
 		{"call", w.Call}, {"idempotency key", w.IdempotencyKey}, {"input", w.Input},

@@ -23,13 +23,14 @@ import (
 )
 
 const (
-	// bulkWorkers is how many transactions are acted on at once. The services have their ordinary work, too.
+	// bulkWorkers limits how many transactions are acted on concurrently, because the services must also handle their
+	// normal traffic.
 	bulkWorkers = 8
-	// previewed is how many transactions a preview names without --dry-run.
+	// previewed is the number of transactions that a preview lists. With --dry-run, it lists all of them.
 	previewed = 10
 )
 
-// Outcomes of an action on one of many transactions.
+// These are the values of bulkItem.Outcome.
 const (
 	outcomePlanned = "planned"
 	outcomeDone    = "done"
@@ -37,7 +38,8 @@ const (
 	outcomeSkipped = "skipped"
 )
 
-// bulkItem is a transaction of a preview, and later what became of it.
+// bulkItem is one transaction in a bulk action. The preview creates it, and its Outcome is updated when the action is
+// applied.
 type bulkItem struct {
 	XID     string         `json:"xid"`
 	Name    string         `json:"name"`
@@ -47,11 +49,13 @@ type bulkItem struct {
 	Outcome string         `json:"outcome"`
 	Error   string         `json:"error,omitempty"`
 
+	// revision is the transaction's revision at the time of the preview.
 	revision uint64
-	dirty    bool
+	// dirty means that the rollback found rows that another writer had changed.
+	dirty bool
 }
 
-// bulkReport is the preview or the summary.
+// bulkReport is the preview of a bulk action, or its summary after it has run.
 type bulkReport struct {
 	Items  []bulkItem     `json:"items"`
 	Counts map[string]int `json:"counts"`
@@ -61,8 +65,11 @@ type bulkReport struct {
 	More bool `json:"more,omitempty"`
 }
 
-// bulkAction applies an action to the transactions that a filter selects. Each gets an ordinary request with the
-// revision of the preview, so the server refuses one that has moved on, and writes an audit record for each.
+// bulkAction applies an operator's action to all transactions that match a filter, as in "qiao tx retry --service
+// stock". It first prints a preview and asks for confirmation.
+//
+// It then sends an ordinary request for each transaction, with the revision seen in the preview. The server therefore
+// refuses the action for any transaction that has changed since, and writes a separate audit record for each action.
 type bulkAction struct {
 	api         *apiFlags
 	cmd         *cobra.Command
@@ -72,6 +79,8 @@ type bulkAction struct {
 	confirm     string
 }
 
+// addTo adds the filter and confirmation flags to cmd, and makes cmd accept a filter instead of its positional
+// arguments.
 func (b *bulkAction) addTo(cmd *cobra.Command, a *apiFlags) {
 	b.api, b.cmd, b.filterFlags = a, cmd, filterFlags(&b.filter)
 	flags := cmd.Flags()
@@ -93,7 +102,7 @@ code is 0 only if the action succeeded for all of them.`, operator.MaxBulk)
 				given = append(given, f.Name)
 			}
 			if f.Changed && (f.Value.String() == f.DefValue || f.Name == "older-than" && b.filter.OlderThan < 0) {
-				empty = append(empty, f.Name) // such as an unset variable of a script
+				empty = append(empty, f.Name) // for example from an unset variable in a script
 			}
 		})
 		switch {
@@ -110,6 +119,8 @@ code is 0 only if the action succeeded for all of them.`, operator.MaxBulk)
 	}
 }
 
+// run previews the action, gets confirmation, applies the action and prints a summary. It returns an error unless the
+// action succeeded for every transaction.
 func (b *bulkAction) run(ctx context.Context, out io.Writer, action operator.Action, wait time.Duration) error {
 	if action.Result != "" {
 		return usageError{errors.New("--result is that of one step: give its XID and branch, not a filter")}
@@ -139,10 +150,15 @@ func (b *bulkAction) run(ctx context.Context, out io.Writer, action operator.Act
 	return nil
 }
 
-// preview finds the transactions, and what the server offers for each.
+// preview finds the matching transactions, and checks for each whether the server offers the action.
+//
+// It also computes the confirmation code, which is the number of transactions followed by a hash of their XIDs,
+// revisions and planned actions. If --confirm was given and differs from this code, preview fails.
 func (b *bulkAction) preview(ctx context.Context, kind operator.Kind) (*bulkReport, error) {
 	limit := operator.MaxBulk
-	if b.confirm != "" { // younger transactions that match by now are left alone
+	if b.confirm != "" {
+		// Fetch only as many transactions as the confirmed preview had, to exclude newer transactions that have begun
+		// to match since.
 		count, _, _ := strings.Cut(b.confirm, "-")
 		if limit, _ = strconv.Atoi(count); limit < 1 || limit > operator.MaxBulk {
 			return nil, usageError{fmt.Errorf("--confirm %q: want the code that the preview printed", b.confirm)}
@@ -172,6 +188,8 @@ func (b *bulkAction) preview(ctx context.Context, kind operator.Kind) (*bulkRepo
 	return r, nil
 }
 
+// plan records the server's offer of the action in item, or marks item as skipped if the action cannot be applied in
+// bulk.
 func (b *bulkAction) plan(ctx context.Context, item *bulkItem, kind operator.Kind) error {
 	d, err := b.api.Transaction(ctx, item.XID)
 	if err != nil && !isGone(err) {
@@ -191,7 +209,8 @@ func (b *bulkAction) plan(ctx context.Context, item *bulkItem, kind operator.Kin
 	return nil
 }
 
-// ask reports whether a person at a terminal agrees.
+// ask prompts for confirmation and reports whether the user agreed. It returns false if standard input is not a
+// terminal.
 func (b *bulkAction) ask(ctx context.Context) bool {
 	in, ok := b.cmd.InOrStdin().(*os.File)
 	if !ok || !term.IsTerminal(int(in.Fd())) {
@@ -199,7 +218,7 @@ func (b *bulkAction) ask(ctx context.Context) bool {
 	}
 	fmt.Fprint(b.cmd.ErrOrStderr(), "Go ahead? [y/N] ")
 	answer := make(chan string, 1)
-	go func() { // an interrupt does not end the read
+	go func() { // read in a goroutine, because an interrupt does not unblock the read
 		line, _ := bufio.NewReader(in).ReadString('\n')
 		answer <- strings.ToLower(strings.TrimSpace(line))
 	}()
@@ -211,11 +230,13 @@ func (b *bulkAction) ask(ctx context.Context) bool {
 	}
 }
 
-// apply acts on one transaction. It returns only errors that all others would get, too.
+// apply applies the action to one transaction, and records the outcome in item. It returns an error only if the
+// remaining transactions would fail in the same way, which stops the bulk action.
 func (b *bulkAction) apply(ctx context.Context, item *bulkItem, action operator.Action, wait time.Duration) error {
 	action.Branch, action.Revision = item.Offer.Branch, item.revision
 	d, err := b.api.Act(ctx, item.XID, action)
-	// Act has waited for one round of phase two. A rollback takes a round for each branch.
+	// Act waits for only one round of phase two, but a rollback needs one round per branch. Poll until phase two ends
+	// or fails.
 	for until := time.Now().Add(wait); err == nil && inProgress(&d) && time.Now().Before(until); {
 		time.Sleep(watchEvery)
 		d, err = b.api.Transaction(ctx, item.XID)
@@ -236,12 +257,13 @@ func (b *bulkAction) apply(ctx context.Context, item *bulkItem, action operator.
 	return nil
 }
 
-// inProgress reports whether phase two runs, and has not failed since the operator acted.
+// inProgress reports whether phase two is running and has not failed since the operator's action.
 func inProgress(d *operator.Details) bool {
 	return (d.Phase == operator.Committing || d.Phase == operator.RollingBack) && (d.Attempts == 0 || d.Reason == "")
 }
 
-// each calls do for the planned items until the first error, shows the progress, and counts the outcomes.
+// each calls do for every planned item, with up to bulkWorkers calls at a time. After the first error, it starts no
+// more calls. It prints progress under the label what, and finally updates r.Counts.
 func (b *bulkAction) each(ctx context.Context, r *bulkReport, what string, do func(context.Context, *bulkItem) error) (err error) {
 	results := make(chan error)
 	progress := time.NewTicker(time.Second)

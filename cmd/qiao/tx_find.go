@@ -16,11 +16,15 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// maxCandidates bounds the transactions that are listed for an ambiguous key.
+// maxCandidates limits how many transactions are fetched when several have the same business key.
 const maxCandidates = 20
 
-// findTransaction returns the transaction with an XID or a business key. Actions take only XIDs, since a key may
-// belong to another attempt by the time they run.
+// findTransaction looks up a transaction by XID or by business key, which is the application's name for it, such as an
+// order number. Several attempts can share a key. findTransaction normally returns the open attempt, or else the latest
+// finished attempt. It fails if several attempts are open.
+//
+// Only read-only commands use it. Actions require an XID, because a key may refer to a different attempt by the time
+// the action runs.
 func findTransaction(ctx context.Context, c *operator.Client, text string) (operator.Details, error) {
 	var notFound error
 	if _, _, err := xid.Parse(text); err == nil {
@@ -28,7 +32,7 @@ func findTransaction(ctx context.Context, c *operator.Client, text string) (oper
 		if !isGone(err) {
 			return details, err
 		}
-		notFound = err // unless it is a key such as order:7:4711
+		notFound = err // text may still be a key that looks like an XID, such as order:7:4711
 	}
 	found, err := withKey(ctx, c, text)
 	switch {
@@ -43,7 +47,8 @@ func findTransaction(ctx context.Context, c *operator.Client, text string) (oper
 		}
 		return details, err
 	case len(found) == 1:
-		// A begin whose answer was lost is repeated, and leaves an empty transaction until its time-out.
+		// If the response to a begin request is lost, the client repeats the request, and the first transaction stays
+		// open and empty until its timeout. Prefer a later attempt that has finished.
 		if open := &found[0]; open.Branches == 0 {
 			page, _ := searchHistory(ctx, c, operator.HistoryFilter{Key: text, Limit: maxCandidates}, os.Stderr)
 			if started := withoutAbandoned(page.Items); len(started) > 0 && lastBegun(started).Began.After(open.Began) {
@@ -61,10 +66,12 @@ func findTransaction(ctx context.Context, c *operator.Client, text string) (oper
 		text, strings.Join(candidates, ", "))
 }
 
-// electionTime is how long findToShow waits for a new leader, whose answer is complete.
+// electionTime is how long findToShow waits for a new leader, which can give a complete result.
 const electionTime = 5 * time.Second
 
-// findToShow is findTransaction, but asks the history alone if open transactions cannot be read, as without a leader.
+// findToShow is like findTransaction, but falls back to the history of finished transactions if open transactions
+// cannot be read, for example because the cluster has no leader. Before it returns a result from the history, it
+// retries for up to electionTime.
 func findToShow(ctx context.Context, c *operator.Client, text string) (operator.Details, error) {
 	began := time.Now()
 	details, err := findTransaction(ctx, c, text)
@@ -106,13 +113,14 @@ func findAudit(ctx context.Context, c *operator.Client, text, cursor string) (op
 
 // withKey lists the open transactions with a business key.
 func withKey(ctx context.Context, c *operator.Client, key string) ([]operator.Transaction, error) {
-	if key == "" { // as a filter it would select all
+	if key == "" { // an empty filter would match all transactions
 		return nil, nil
 	}
 	page, err := searchOpen(ctx, c, operator.Filter{Key: key, Limit: maxCandidates}, os.Stderr)
 	return page.Items, err
 }
 
+// searchOpen requests pages of open transactions until it has f.Limit matches or there are no more pages.
 func searchOpen(ctx context.Context, c *operator.Client, f operator.Filter, progress io.Writer) (operator.Page[operator.Transaction], error) {
 	return collect(f.Limit, f.Cursor, progress, func(limit int, cursor string) (operator.Page[operator.Transaction], error) {
 		f.Limit, f.Cursor = limit, cursor
@@ -120,7 +128,8 @@ func searchOpen(ctx context.Context, c *operator.Client, f operator.Filter, prog
 	})
 }
 
-// latestFinished returns the last finished transaction with a business key, and mentions earlier ones.
+// latestFinished returns the most recently begun of the finished transactions with a business key. If there are
+// several, it also lists them on standard error.
 func latestFinished(ctx context.Context, c *operator.Client, key string) (operator.Details, error) {
 	notOpen := fmt.Sprintf("no open transaction has the business key %.300q, and it is no XID (host:port:number)", key)
 	page, err := searchHistory(ctx, c, operator.HistoryFilter{Key: key, Limit: maxCandidates}, os.Stderr)
@@ -138,13 +147,17 @@ func latestFinished(ctx context.Context, c *operator.Client, key string) (operat
 	return c.Transaction(ctx, lastBegun(page.Items).XID)
 }
 
-// withoutAbandoned leaves out the starts of sagas that their engines have given up.
+// withoutAbandoned returns a copy of attempts without the abandoned starts. An abandoned start is a saga's transaction
+// that the saga engine gave up before any step ran.
 func withoutAbandoned(attempts []operator.Finished) []operator.Finished {
 	return slices.DeleteFunc(slices.Clone(attempts), func(f operator.Finished) bool { return f.Abandoned() })
 }
 
-// lastBegun returns the latest attempt, and an abandoned start only if there is nothing else. An attempt whose begin got no
-// answer may end after the latest, at its time-out.
+// lastBegun returns the attempt that began last. It returns an abandoned start only if there is no other attempt.
+// attempts must not be empty.
+//
+// It compares begin times rather than end times. An attempt whose begin response was lost ends at its timeout, which
+// may be after the latest attempt has ended.
 func lastBegun(attempts []operator.Finished) operator.Finished {
 	if started := withoutAbandoned(attempts); len(started) > 0 {
 		attempts = started
@@ -152,7 +165,8 @@ func lastBegun(attempts []operator.Finished) operator.Finished {
 	return slices.MaxFunc(attempts, func(a, b operator.Finished) int { return a.Began.Compare(b.Began) })
 }
 
-// listTransactions prints the open transactions that f selects, and the finished ones if f may mean those.
+// listTransactions prints the open transactions that match f. If the filter also applies to the history (see
+// forHistory), it prints the matching finished transactions too.
 func (a *apiFlags) listTransactions(ctx context.Context, f operator.Filter, out, notes io.Writer) (err error) {
 	var all struct {
 		operator.Page[operator.Transaction]
@@ -164,14 +178,16 @@ func (a *apiFlags) listTransactions(ctx context.Context, f operator.Filter, out,
 	if asked, ok := forHistory(&f); ok {
 		if page, err := searchHistory(ctx, a.Client, asked, notes); err == nil {
 			all.Finished = &page
-		} else if !isGone(err) { // a server without the path
+		} else if !isGone(err) { // "not found" means that the server has no history endpoint
 			fmt.Fprintf(notes, "finished transactions were not searched: %s\n", display.Escape(err.Error()))
 		}
 	}
 	err = a.print(out, all, func(out io.Writer) { printTransactions(out, all.Page) })
 	if all.Finished != nil && !a.asJSON {
 		if f.Key == "" && f.Search == "" {
-			out = notes // scripts take every XID in the output of --name for an open transaction's
+			// Scripts assume that every XID on the standard output of a search by --name is an open transaction, so
+			// print the finished transactions to notes.
+			out = notes
 		}
 		fmt.Fprint(out, "\nFinished:\n")
 		printHistory(out, all.Finished, false)
@@ -179,7 +195,9 @@ func (a *apiFlags) listTransactions(ctx context.Context, f operator.Filter, out,
 	return err
 }
 
-// forHistory translates a search by key, name or outcome that has no condition for open transactions only.
+// forHistory converts f to a history filter. ok is true if the history should be searched: f must select by a final
+// outcome, or by key, search text or name without any status. It must also have no condition that applies only to open
+// transactions, such as Stuck.
 func forHistory(f *operator.Filter) (_ operator.HistoryFilter, ok bool) {
 	common := operator.Filter{
 		Key: f.Key, Search: f.Search, Name: f.Name, Application: f.Application, Group: f.Group, Statuses: f.Statuses, Limit: f.Limit,

@@ -47,8 +47,8 @@ reaches. A transaction must match all the filters that you give. See docs/histor
 	})
 }
 
-// mentionOpen points to an open transaction that a search matches. It gives up quickly and silently, because the
-// history must stay readable without a leader.
+// mentionOpen prints a hint if an open transaction also matches a history search. It gives up silently after a second,
+// because the history must stay readable while the cluster has no leader.
 func mentionOpen(ctx context.Context, c *operator.Client, f operator.HistoryFilter, out io.Writer) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -115,7 +115,7 @@ func timeSetter(at *time.Time) func(string) error {
 	}
 }
 
-// searchHistory asks for pages until it has f.Limit transactions.
+// searchHistory requests pages of finished transactions until it has f.Limit matches or there are no more pages.
 func searchHistory(ctx context.Context, c *operator.Client, f operator.HistoryFilter, progress io.Writer) (operator.History, error) {
 	var coverage operator.Coverage
 	all, err := collect(f.Limit, f.Cursor, progress, func(limit int, cursor string) (operator.Page[operator.Finished], error) {
@@ -127,7 +127,8 @@ func searchHistory(ctx context.Context, c *operator.Client, f operator.HistoryFi
 	return operator.History{Items: all.Items, Next: all.Next, Coverage: coverage}, err
 }
 
-// updateCoverage keeps the gaps of earlier pages, since damage is reported only by the page that meets it.
+// updateCoverage replaces all with the coverage of the latest page, but keeps the gaps that earlier pages reported. A
+// gap caused by damage is reported only with the page that encounters it.
 func updateCoverage(all *operator.Coverage, latest operator.Coverage) {
 	for _, g := range all.Gaps {
 		if !slices.ContainsFunc(latest.Gaps, func(other operator.Gap) bool { return other.From.Equal(g.From) }) {
@@ -137,6 +138,7 @@ func updateCoverage(all *operator.Coverage, latest operator.Coverage) {
 	*all = latest
 }
 
+// exportHistory writes every matching finished transaction to out as a line of JSON, one page at a time.
 func exportHistory(ctx context.Context, c *operator.Client, f operator.HistoryFilter, out, progress io.Writer) error {
 	buffered := bufio.NewWriter(out)
 	var coverage operator.Coverage

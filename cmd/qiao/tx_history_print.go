@@ -12,6 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
+// printHistory prints a table of finished transactions, followed by the period that the history covers.
 func printHistory(out io.Writer, page *operator.History, withWarnings bool) {
 	var table strings.Builder
 	columns := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
@@ -25,7 +26,7 @@ func printHistory(out io.Writer, page *operator.History, withWarnings bool) {
 		fmt.Fprintf(columns, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", display.Escape(f.XID), outcomeText(f.Status, f.Uncertain),
 			localTime(f.Ended), max(f.Ended.Sub(f.Began), 0), cell(strings.Join(f.Services, ",")), cell(f.Name), cell(f.Key))
 	}
-	_ = columns.Flush() // a strings.Builder takes everything
+	_ = columns.Flush() // writing to a strings.Builder cannot fail
 	i := -1
 	for row := range strings.Lines(table.String()) {
 		if fmt.Fprint(out, row); i >= 0 {
@@ -39,7 +40,8 @@ func printHistory(out io.Writer, page *operator.History, withWarnings bool) {
 	fmt.Fprintln(out, describeCoverage(&page.Coverage))
 }
 
-// printCauses writes the lines below a row.
+// printCauses prints the indented lines below a transaction's row: the cause of its rollback and, if withWarnings is
+// set, its hazards.
 func printCauses(out io.Writer, f *operator.Finished, withWarnings bool) {
 	const width = 400
 	if f.Cause != "" {
@@ -52,6 +54,7 @@ func printCauses(out io.Writer, f *operator.Finished, withWarnings bool) {
 	}
 }
 
+// describeCoverage formats the time range that the history covers, and any gaps in that range.
 func describeCoverage(c *operator.Coverage) string {
 	if c.Off {
 		return "this server keeps no history of finished transactions: see its setting history.enabled"
@@ -67,12 +70,14 @@ func describeCoverage(c *operator.Coverage) string {
 	return text
 }
 
-// zonedTime has no space before the zone, which would add a column for scripts that split lines.
+// zonedTime is the layout of times in tables. It has no space before the zone, because scripts that split lines at
+// spaces would see an extra column.
 const zonedTime = time.DateTime + "-07:00"
 
 func localTime(at time.Time) string { return at.Local().Format(zonedTime) }
 
-// shownName replaces the protocol's prefix of a saga's name.
+// shownName formats a transaction's name for display. It replaces the protocol's prefix for sagas, so "$Saga_order"
+// becomes "saga order".
 func shownName(name string) string {
 	if machine, ok := strings.CutPrefix(name, "$Saga_"); ok {
 		name = "saga " + machine
@@ -87,7 +92,7 @@ func outcomeText(status string, uncertain bool) string {
 	return display.Escape(status)
 }
 
-// printFinished writes what the history has of a transaction.
+// printFinished prints the details that the history has recorded about a finished transaction.
 func printFinished(out io.Writer, d *operator.Details) {
 	if d.Ended.IsZero() {
 		fmt.Fprint(out, "\tonly its outcome is available: `qiao tx history` says how far back the history reaches, and its gaps\n")

@@ -13,8 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// printTransactions writes a table, and below each row the reason why the transaction has not
-// ended: it would make every column after it useless.
+// printTransactions prints a table of open transactions. If a transaction has a Reason, which explains why it has not
+// ended, that text is printed below its row, because it is too long for a column.
 func printTransactions(out io.Writer, page operator.Page[operator.Transaction]) {
 	if len(page.Items) == 0 {
 		fmt.Fprintln(out, "no open transaction matches")
@@ -32,7 +32,7 @@ func printTransactions(out io.Writer, page operator.Page[operator.Transaction]) 
 		fmt.Fprintf(columns, "%s\t%s\t%s\t%d\t%d\t%s\t%s\n", display.Escape(t.XID), statusOf(t), display.Since(t.Began),
 			t.Branches, t.Locks, cell(t.Application), cell(t.Name)+keyColumn(t.Key))
 	}
-	_ = columns.Flush() // a strings.Builder takes everything
+	_ = columns.Flush() // writing to a strings.Builder cannot fail
 	for i, row := range strings.Split(strings.TrimSuffix(table.String(), "\n"), "\n") {
 		fmt.Fprintln(out, row)
 		if i > 0 && page.Items[i-1].Reason != "" {
@@ -47,7 +47,7 @@ func printTransactions(out io.Writer, page operator.Page[operator.Transaction]) 
 	}
 }
 
-// statusOf is the status, with what an operator changed about it.
+// statusOf returns the transaction's status for display, with "(stopped)" if an operator has stopped its retries.
 func statusOf(t *operator.Transaction) string {
 	if t.Stopped {
 		return display.Escape(t.Status) + " (stopped)"
@@ -55,6 +55,7 @@ func statusOf(t *operator.Transaction) string {
 	return display.Escape(t.Status)
 }
 
+// printChange prints the current time and a short summary of a transaction's state.
 func printChange(out io.Writer, d *operator.Details) {
 	fmt.Fprintf(out, "%s  %s", time.Now().Format(time.TimeOnly), outcomeText(statusOf(&d.Transaction), d.Uncertain))
 	if d.Phase != operator.Ended {
@@ -66,9 +67,10 @@ func printChange(out io.Writer, d *operator.Details) {
 	fmt.Fprintln(out)
 }
 
-// longOpen is when a transaction without a decision has taken so long that somebody may wonder what it waits for.
+// longOpen is the age after which "qiao tx show" suggests that an undecided transaction may be stuck in a call.
 const longOpen = 3 * time.Second
 
+// printDetails prints the text output of "qiao tx show".
 func printDetails(out io.Writer, d *operator.Details) {
 	fmt.Fprintf(out, "%s\n\n", display.Escape(d.XID))
 	fmt.Fprintf(out, "status\t%s (%s)\n", outcomeText(statusOf(&d.Transaction), d.Uncertain), d.Phase)
@@ -108,7 +110,7 @@ func printDetails(out io.Writer, d *operator.Details) {
 	if d.Reason != "" {
 		fmt.Fprintf(out, "reason\t%s\n", visibleLines(d.Reason, "\n\t"))
 	}
-	if d.Progress != nil { // which older servers lack
+	if d.Progress != nil { // older servers do not send it
 		printProgress(out, d.Progress)
 	}
 	for _, saga := range d.Sagas {
@@ -122,7 +124,7 @@ func printDetails(out io.Writer, d *operator.Details) {
 	printAdvice(out, d)
 }
 
-// statesBegun reports how the states of a saga stand that have begun.
+// statesBegun returns "name (status)" for each state of a saga that has run at least once.
 func statesBegun(states []operator.SagaState) (all []string) {
 	for _, s := range states {
 		if s.Runs > 0 {
@@ -132,7 +134,7 @@ func statesBegun(states []operator.SagaState) (all []string) {
 	return all
 }
 
-// visibleLines is visible for a text of several lines; between goes between them.
+// visibleLines escapes each line of text with display.Escape, and joins the lines with the separator between.
 func visibleLines(text, between string) string {
 	lines := strings.Split(text, "\n")
 	for i, line := range lines {
@@ -141,7 +143,7 @@ func visibleLines(text, between string) string {
 	return strings.Join(lines, between)
 }
 
-// in reports how far ahead a moment is.
+// in formats the time remaining until at, such as "in 5s". It returns "now" if that time has passed.
 func in(at time.Time) string {
 	if left := time.Until(at); left > 0 {
 		return "in " + display.Duration(left)
@@ -149,7 +151,8 @@ func in(at time.Time) string {
 	return "now"
 }
 
-// printBranch leaves out an error that is the transaction's reason, which is above.
+// printBranch prints one branch of a transaction. reason is the transaction's reason, which the caller has already
+// printed. If the branch's error is the same text, it is not repeated.
 func printBranch(out io.Writer, b *operator.Branch, reason string) {
 	fmt.Fprintf(out, "\nbranch %d\t%s, %s\n", b.ID, display.Escape(b.Type), display.Escape(b.Status))
 	fmt.Fprintf(out, "  resource\t%s\n", display.Escape(b.Resource))
@@ -157,7 +160,7 @@ func printBranch(out io.Writer, b *operator.Branch, reason string) {
 	switch {
 	case protocol.IsHTTPClient(b.Client):
 		connected = "the server calls its URLs"
-		if b.Service != "" { // which older servers do not say
+		if b.Service != "" { // older servers do not send it
 			service = b.Service + ", enlisted by " + b.Client
 		}
 	case b.Connected && b.Gone:
@@ -213,7 +216,8 @@ func printRecords(out io.Writer, records []operator.Record) {
 	}
 }
 
-// recordLine is one action of an operator, or one change of an account.
+// recordLine formats an audit record as tab-separated columns. A record describes an operator's action or a change to
+// an account.
 func recordLine(r *operator.Record) string {
 	what := string(r.Kind)
 	if r.Branch != 0 {

@@ -54,7 +54,7 @@ func printProblems(out io.Writer, problems operator.Problems) {
 	}
 }
 
-// headline is the first line of a reason, ready to print.
+// headline returns the first line of reason, shortened and escaped for printing.
 func headline(reason string) string {
 	first, _, _ := strings.Cut(reason, "\n")
 	return display.Escape(clip.EllipsisRunes(first, 400))
@@ -126,7 +126,8 @@ if one of its rows has changed since. If that change is harmless, name its colum
 	})
 }
 
-// explainRepair says what comes next, and fails unless the script covers all rows that were reported.
+// explainRepair prints the operator's next steps after a repair script has been generated. It returns an error if there
+// is no script, or if the script does not cover all reported rows.
 func explainRepair(out io.Writer, r *operator.Repair) error {
 	if len(r.Undecided) > 0 {
 		return usageError{fmt.Errorf("say how to keep the other writer's change of %s:\n"+
@@ -150,7 +151,8 @@ func explainRepair(out io.Writer, r *operator.Repair) error {
 	return nil
 }
 
-// printDifferences writes a line for each changed value.
+// printDifferences prints a line for each row that another writer has changed. For each changed column, it shows the
+// values before and after the branch, and the value that the rollback found.
 func printDifferences(out io.Writer, d *operator.BranchDifferences) {
 	if d == nil {
 		return

@@ -9,7 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// printTimeline writes the hazards and events of a finished transaction, and what they leave out.
+// printTimeline prints the hazards and events of a finished transaction, followed by notes on any information that the
+// timeline lacks.
 func printTimeline(out io.Writer, d *operator.Details) {
 	t := d.Timeline
 	if t == nil {

@@ -24,7 +24,9 @@ import (
 	"github.com/qiao-tx/qiao/server/repairsql"
 )
 
-// undoFlags are the flags with which qiao tx sql undoes the lost transactions of a database.
+// undoFlags holds the flags of "qiao tx sql --dsn", which generates a script to undo lost transactions. A transaction
+// is lost if a service's database still has its undo records, but the coordinator no longer knows the transaction or
+// the branch, for example because the coordinator's store has lost writes.
 type undoFlags struct {
 	driver, dsn, javaZone string
 	keep                  []string
@@ -37,7 +39,7 @@ func (u *undoFlags) addTo(flags *pflag.FlagSet) {
 	flags.StringVar(&u.javaZone, "java-zone", "UTC", "with --dsn, the time `zone` of the database's Java services and of Config.JavaZone, in which undo records have their dates")
 }
 
-// config checks the flags, and returns the settings of a data source that only reads undo records.
+// config validates the flags, and returns the configuration of a data source that is used only to read undo records.
 func (u *undoFlags) config(flags *pflag.FlagSet) (cfg datasource.Config, err error) {
 	forOpen := filterFlags(new(operator.Filter))
 	flags.Visit(func(f *pflag.Flag) {
@@ -58,7 +60,8 @@ func (u *undoFlags) config(flags *pflag.FlagSet) (cfg datasource.Config, err err
 	return cfg, err
 }
 
-// resourceCatcher is a coordinator that only keeps the resource of a data source.
+// resourceCatcher is a stub coordinator that captures the *at.Resource that datasource.Open registers. The resource is
+// needed to decode undo records. The embedded Coordinator is nil, so no other method may be called.
 type resourceCatcher struct {
 	rm.Coordinator
 	resource *at.Resource
@@ -69,7 +72,7 @@ func (c *resourceCatcher) RegisterResource(_ context.Context, r rm.Resource) err
 	return nil
 }
 
-// undoScript writes the SQL that undoes the lost transactions whose XIDs begin with prefix.
+// undoScript generates the SQL that undoes the lost transactions whose XIDs begin with prefix.
 func (u *undoFlags) undoScript(ctx context.Context, server *operator.Client, cfg datasource.Config, prefix string, o operator.RepairOptions, progress io.Writer) (operator.Repair, error) {
 	var caught resourceCatcher
 	db, err := datasource.Open(ctx, &caught, cfg)
@@ -98,7 +101,8 @@ func (u *undoFlags) undoScript(ctx context.Context, server *operator.Client, cfg
 	return repair, nil
 }
 
-// readLost reads the records of one transaction. It leaves out those that have been deleted meanwhile.
+// readLost reads the undo records of one lost transaction. It skips records that have been deleted since they were
+// listed.
 func readLost(ctx context.Context, resource *at.Resource, records []dbcheck.Record) repairsql.Lost {
 	first := records[0]
 	t := repairsql.Lost{XID: first.XID, Comment: "written " + first.Written + ", " + statusText(first)}
@@ -113,7 +117,7 @@ func readLost(ctx context.Context, resource *at.Resource, records []dbcheck.Reco
 	return t
 }
 
-// statusText says what the coordinator knows of a record's transaction.
+// statusText describes the status of an undo record's transaction, as the coordinator reports it.
 func statusText(r dbcheck.Record) string {
 	if r.Status == dbcheck.Unknown {
 		return "unknown to the coordinator"
@@ -121,7 +125,8 @@ func statusText(r dbcheck.Record) string {
 	return r.Status + " without this branch"
 }
 
-// explainUndo says what comes next, and fails unless the script covers all transactions that were found.
+// explainUndo prints the operator's next steps after an undo script has been generated. It returns an error if there is
+// no script, or if the script does not cover all lost transactions.
 func explainUndo(out io.Writer, r *operator.Repair) error {
 	if len(r.Undecided) > 0 {
 		return usageError{fmt.Errorf("say how to undo the changes of %s:\n"+

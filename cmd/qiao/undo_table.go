@@ -23,14 +23,16 @@ import (
 	"github.com/qiao-tx/qiao/script/ddl"
 )
 
-// tables makes what a service's database needs.
+// tables implements the commands that create tables in a service's database: undo-table, fence-table, outbox-table and
+// inbox-table.
 type tables struct {
 	driver, dsn   string
 	print, asJSON bool
-	// script returns the statements for a driver, create runs them.
+	// script returns the DDL statements for a driver.
 	script func(driver string) (string, error)
+	// create executes those statements on db.
 	create func(ctx context.Context, db *sql.DB, driver string) error
-	// ready says what the database is good for then.
+	// ready completes the success message "the database is ready for ...".
 	ready string
 }
 
@@ -114,7 +116,7 @@ table is not changed.`,
 	})
 }
 
-// command completes a command whose help is written.
+// command adds the shared flags and the run function to cmd, which already has its name and help text.
 func (f *tables) command(cmd *cobra.Command) *cobra.Command {
 	cmd.Args = noArguments
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return f.run(cmd.Context(), cmd.OutOrStdout()) }
@@ -152,7 +154,7 @@ func (f *tables) run(ctx context.Context, out io.Writer) error {
 	switch {
 	case errors.As(err, new(*net.OpError)):
 		return fmt.Errorf("--dsn: no database server answers there: %w", err)
-	case errors.Is(err, datasource.ErrNoUndoTable), errors.Is(err, ddl.ErrIncomplete): // it says what to do
+	case errors.Is(err, datasource.ErrNoUndoTable), errors.Is(err, ddl.ErrIncomplete): // these errors already include advice
 		return err
 	case err != nil:
 		return fmt.Errorf("%w; does the database exist, and may this user create tables in it?", err)
@@ -166,7 +168,8 @@ func (f *tables) run(ctx context.Context, out io.Writer) error {
 
 const driverUsage = "mysql (MariaDB too), pgx (PostgreSQL) or sqlite (default: pgx for a PostgreSQL DSN, otherwise mysql)"
 
-// defaultDriver never chooses SQLite, because the name of a file can be a DSN of MySQL too.
+// defaultDriver returns the driver to use when --driver is omitted: pgx for a PostgreSQL DSN, and otherwise mysql. It
+// never chooses SQLite, because a file name can also be a valid MySQL DSN.
 func defaultDriver(dsn string) string {
 	if driverOf(dsn) == "pgx" && !strings.Contains(dsn, "tcp(") {
 		return "pgx"
@@ -174,7 +177,8 @@ func defaultDriver(dsn string) string {
 	return "mysql"
 }
 
-// checkDatabase reports whether --driver and --dsn fit together; see also existingFile.
+// checkDatabase returns a usage error if the driver is unknown, or if the DSN is clearly not meant for it. See also
+// existingFile.
 func checkDatabase(driver, dsn string) error {
 	scheme, _, url := strings.Cut(dsn, "://")
 	switch {
@@ -188,7 +192,8 @@ func checkDatabase(driver, dsn string) error {
 	return nil
 }
 
-// existingFile keeps a mistyped file name from becoming a new, empty database of SQLite.
+// existingFile returns an error if dsn names a SQLite file that does not exist. Without this check, a mistyped file
+// name would create a new, empty database.
 func existingFile(driver, dsn string) error {
 	if driver != "sqlite" {
 		return nil

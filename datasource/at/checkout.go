@@ -11,23 +11,27 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// checkout is the hold of a database/sql connection on a physical one. Under MaxConns it lasts from the first use until
-// the connection returns to the application's pool.
+// checkout holds the state of a database/sql connection's use of a physical connection.
+//
+// Without MaxConns, a database/sql connection normally keeps one physical connection for life. Under MaxConns, it
+// borrows (checks out) a physical connection from connPool on first use, and gives it back on returning to the
+// application's pool. It can also give it back while it waits for global locks; see Park.
 type checkout struct {
 	res *Resource
-	// statements counts those since the connection left the application's pool. A second one may depend on the session
-	// of the first, as LAST_INSERT_ID does.
+	// statements counts the statements since the connection left the application's pool. From the second statement on,
+	// the session cannot be replaced, because a statement may depend on an earlier one, as with LAST_INSERT_ID.
 	statements int
-	// stateful means that the application may have changed the session in a way that lasts. Only MaxConns needs it.
+	// stateful is true if the application may have changed the session beyond the end of a transaction, for example
+	// with SET. Only MaxConns needs this field.
 	stateful bool
-	// bound are the application's statements that are prepared on the physical connection.
+	// bound is the set of the application's statements that are prepared on the physical connection.
 	bound  map[*stmt]struct{}
 	closed atomic.Bool
 }
 
 var _ exec.Pooled = (*innerConn)(nil)
 
-// absent stands in for the physical connection between checkouts.
+// absent is a placeholder for the physical connection between checkouts. Any attempt to use it fails with errNoConn.
 type absent struct{}
 
 var errNoConn = errors.New("the connection was given up during a wait for global locks")
@@ -36,8 +40,10 @@ func (absent) Prepare(string) (driver.Stmt, error) { return nil, errNoConn }
 func (absent) Begin() (driver.Tx, error)           { return nil, errNoConn }
 func (absent) Close() error                        { return nil }
 
+// attached reports whether c has a physical connection at the moment.
 func (c *innerConn) attached() bool { return c.opener != nil }
 
+// dial opens a new physical connection. If the server is full, idle side connections are closed to make room.
 func (c *innerConn) dial(ctx context.Context) (*physical, error) {
 	raw, err := c.res.source.Side.YieldTo(ctx, c.res.budget.Displacing(c.res.connector))
 	if err != nil {
@@ -56,9 +62,11 @@ func (c *innerConn) dial(ctx context.Context) (*physical, error) {
 	return p, nil
 }
 
-// attach sees to it that there is a physical connection.
+// attach checks out a physical connection, unless c already has one.
 func (c *innerConn) attach(ctx context.Context) error { return c.Unpark(ctx, wrap.XID(ctx)) }
 
+// Unpark implements exec.Pooled. Unless c has a physical connection, it waits for a slot in the pool, and then reuses
+// the slot's connection or opens a new one. A stateful c needs its former session back instead.
 func (c *innerConn) Unpark(ctx context.Context, xid string) error {
 	if c.attached() {
 		return nil
@@ -83,7 +91,8 @@ func (c *innerConn) Unpark(ctx context.Context, xid string) error {
 	return nil
 }
 
-// reclaim takes a stateful session back. If its slot was needed meanwhile, database/sql must drop the connection too.
+// reclaim checks out the session whose state c has changed. If the pool has closed that session to free its slot,
+// reclaim returns driver.ErrBadConn, so that database/sql drops c too.
 func (c *innerConn) reclaim(ctx context.Context) error {
 	p := c.res.conns.take(func(p *physical) bool { return p.owner == c })
 	if p == nil {
@@ -93,7 +102,7 @@ func (c *innerConn) reclaim(ctx context.Context) error {
 	return p.reset(ctx)
 }
 
-// detach ends the checkout, and reports whether there was one.
+// detach returns the physical connection to the pool, and reports whether it did. Without MaxConns it does nothing.
 func (c *innerConn) detach() bool {
 	if c.res.conns == nil || !c.attached() {
 		return false
@@ -105,7 +114,8 @@ func (c *innerConn) detach() bool {
 	return true
 }
 
-// swap leaves the prepared statements in the cache of the old connection, for whoever runs the same text there.
+// swap replaces the physical connection with next, and returns the old connection. The application's prepared
+// statements move into the old connection's cache, where its next user can reuse them.
 func (c *innerConn) swap(next *physical) (old *physical) {
 	for s := range c.bound {
 		c.putBack(s.cacheKey(), s.inner, nil)
@@ -116,11 +126,16 @@ func (c *innerConn) swap(next *physical) (old *physical) {
 	return old
 }
 
+// Replaceable implements exec.Pooled. The session can be replaced during the first statement of a checkout, unless the
+// application has changed its state.
 func (c *innerConn) Replaceable() bool { return c.statements == 1 && !c.stateful }
 
+// Park implements exec.Pooled. It returns a replaceable connection to the pool, so that other transactions can use it
+// while this one waits for global locks.
 func (c *innerConn) Park() bool { return c.Replaceable() && c.detach() }
 
-// Discard opens another connection at once, because the application may hold this one as a sql.Conn.
+// Discard implements exec.Pooled. It closes the physical connection and opens a replacement at once, because the
+// application may hold c as a sql.Conn and go on using it.
 func (c *innerConn) Discard(ctx context.Context) bool {
 	p, err := c.dial(ctx)
 	if err == nil {
@@ -129,13 +144,17 @@ func (c *innerConn) Discard(ctx context.Context) bool {
 	return err == nil
 }
 
-// revive replaces a connection that was dead when it left the pool, and reports whether to repeat the call that failed
-// with err. database/sql does so for BeginTx and for autocommit statements, but cannot for a deferred BEGIN.
+// revive replaces a connection that was already dead when it left the pool. It reports whether the caller should repeat
+// the call that failed with err.
+//
+// database/sql does this itself for BeginTx and for autocommit statements. But AT defers BEGIN until the first
+// statement, and database/sql does not retry a statement inside of a transaction.
 func (c *conn) revive(ctx context.Context, err error, earlierStatements int) bool {
 	return earlierStatements == 0 && errors.Is(err, driver.ErrBadConn) && c.exec.BeginAgain(func() bool { return c.inner.Discard(ctx) })
 }
 
-// Close ends the connection of database/sql. A session that it still has may be broken or inside of a transaction.
+// Close closes the database/sql connection. If c still has a physical connection, that is closed rather than returned
+// to the pool, because it may be broken or inside of a transaction.
 func (c *innerConn) Close() error {
 	if c.closed.Swap(true) {
 		return nil

@@ -27,21 +27,20 @@ const (
 	DefaultUndoThreshold  = 64 << 10
 )
 
-// closeWait bounds Connector.Close.
+// closeWait is the longest time that Connector.Close waits for connections to close.
 const closeWait = 3 * time.Second
 
-// Config says how a database takes part.
+// Config sets how a database takes part in global transactions under AT.
 type Config struct {
-	// Dialect is the SQL that the database speaks. Required.
+	// Dialect is the kind of database. Required.
 	Dialect schema.Dialect
-	// MySQL is the parser of MySQL's statements. The default is that of package
-	// datasource/sqlparse/tidb.
+	// MySQL is the parser for MySQL statements. The default is the parser in package datasource/sqlparse/tidb.
 	MySQL sqlparse.Parser
 	// Coordinator registers the database and its branches. Required.
 	Coordinator rm.Coordinator
-	// ResourceID names the database to the coordinator. Processes on the same
-	// database must use the same. Required but on SQLite, where the default is
-	// made of the file's path and the id kept in the file.
+	// ResourceID is the name by which the coordinator knows the database. All processes on one database must use the
+	// same ID. It is required, except on SQLite, where the default is built from the file's path and an identifier
+	// stored in the file.
 	ResourceID string
 
 	// Without turns safeguards of the client's preset off; see datasource.Config.
@@ -49,53 +48,58 @@ type Config struct {
 
 	// GlobalLocks makes work outside of global transactions respect global row locks, as WithGlobalLocks does.
 	GlobalLocks bool
-	// Isolation says whether queries in global transactions lock their rows; see datasource.Config. Zero: LockWrites.
+	// Isolation controls whether queries in global transactions lock their rows; see datasource.Config. Zero means
+	// LockWrites.
 	Isolation Isolation
 	// Counters lists the columns whose changes in one direction share a row, such as "stock.n, stock.sold up": see docs/counters.md.
 	Counters string
 
-	// TrustedTriggers names triggers whose effects outside of their row a rollback need not undo, such as those that
-	// write an audit trail: "trigger", "table.trigger" or "table.*", separated by commas. A rollback fires them too.
+	// TrustedTriggers lists triggers whose effects on other rows need not be undone by a rollback, such as triggers
+	// that write an audit trail. Entries are separated by commas, and have the form "trigger", "table.trigger" or
+	// "table.*". A rollback fires these triggers too.
 	TrustedTriggers string
 
-	// CompareChangedOnly lets the rollback of an UPDATE compare only the columns that it assigned or changed. Changes of
-	// other columns by writers outside of global transactions then stay, and do not stop the rollback. Leave it off if
-	// such writers compute their values from columns that a rollback may restore.
+	// CompareChangedOnly makes the rollback of an UPDATE compare only the columns that the UPDATE assigned or changed.
+	// If a writer outside of global transactions has changed other columns, its changes are kept and do not stop the
+	// rollback. Leave it off if those writers compute their values from columns that a rollback may restore.
 	CompareChangedOnly bool
 
 	// BareDeadlockErrors returns the database's deadlock errors as the driver gave them, for type assertions. They
 	// then do not match rm.ErrLockConflict.
 	BareDeadlockErrors bool
 
-	// MaxConns limits the connections that run the application's statements; see datasource.Config. Zero: no limit.
+	// MaxConns limits the connections that run the application's statements; see datasource.Config. Zero means no
+	// limit.
 	MaxConns int
 
-	// LockWait is how long a statement queues for rows that other global transactions hold. Zero: DefaultLockWait.
+	// LockWait is how long a statement queues for rows that other global transactions hold. Zero means DefaultLockWait.
 	LockWait time.Duration
-	// HoldWait is how long an explicit local transaction waits for rows that it has locked in the database; SQLite does
-	// not wait then. If set, it also takes the place of LockWait in such transactions. Zero: DefaultHoldWait.
+	// HoldWait is how long an explicit local transaction waits for global locks on rows that it has already locked in
+	// the database. On SQLite it does not wait in that situation. If set, HoldWait also replaces LockWait in explicit
+	// local transactions. Zero means DefaultHoldWait.
 	HoldWait time.Duration
-	// LockPoll is the initial interval for polling a lock; it grows to ten times as much. Zero: DefaultLockPoll.
+	// LockPoll is the initial interval for polling a lock. The interval grows to ten times this value. Zero means
+	// DefaultLockPoll.
 	LockPoll time.Duration
-	// BusyWait is how long SQLite's write lock is waited for. Zero: DefaultBusyWait.
+	// BusyWait is how long to wait for SQLite's write lock. Zero means DefaultBusyWait.
 	BusyWait time.Duration
 
-	// JavaZone is the time zone of Java services on the same database, in which
-	// they read and write dates of undo records. Nil: UTC.
+	// JavaZone is the time zone in which Java services on the same database read and write the dates in undo records.
+	// Nil means UTC.
 	JavaZone *time.Location
-	// SeataGo: rows are locked under the tables' names in capitals, too, as seata-go does it.
+	// SeataGo makes AT also lock rows under their table's name in upper case, as seata-go does.
 	SeataGo bool
-	// JavaPackage is the package of Java's classes in the undo records that are
-	// written: org.apache.seata, or io.seata when Java services before 2.1.0 must
-	// read them. Both are read. Empty: org.apache.seata.
+	// JavaPackage is the Java package name that new undo records use for Seata's classes. Empty means org.apache.seata.
+	// Set io.seata if Java services before 2.1.0 must read the records. Records with either name can always be read.
 	JavaPackage string
-	// UndoCompressor compresses long undo records: none, zip, gzip, bzip2, lz4, deflater or zstd. Each is read.
-	// Empty: DefaultUndoCompressor.
+	// UndoCompressor is the compression for long undo records: none, zip, gzip, bzip2, lz4, deflater or zstd. Records
+	// in any of these formats can always be read. Empty means DefaultUndoCompressor.
 	UndoCompressor string
-	// UndoThreshold is the length above which a record is compressed, in bytes. Zero: DefaultUndoThreshold.
+	// UndoThreshold is the length above which a record is compressed, in bytes. Zero means DefaultUndoThreshold.
 	UndoThreshold int
 
-	// Log receives problems that cannot be returned to a caller. Nil: nothing is logged.
+	// Log receives problems that cannot be returned to a caller. If it is nil, only a few warnings are logged, to
+	// slog.Default; see datasource.Config.
 	Log *slog.Logger
 }
 

@@ -9,13 +9,16 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// conn is a connection of the application's pool. database/sql lets one goroutine at a time use it.
+// conn is the driver.Conn that the application's database/sql pool holds. It passes statements that need AT's
+// protection to the executor (exec), and all other statements directly to the driver's connection (inner). database/sql
+// lets only one goroutine use it at a time.
 type conn struct {
 	inner *innerConn
 	exec  *exec.Conn
 }
 
-// Begin is for callers without a context. The transaction can still join at its first statement.
+// Begin starts a local transaction without a context. The transaction can still join a global transaction at its first
+// statement.
 func (c *conn) Begin() (driver.Tx, error) { return c.BeginTx(context.Background(), driver.TxOptions{}) }
 
 // BeginTx begins a local transaction, bound to the global transaction that ctx carries.
@@ -30,7 +33,8 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 	return boundTx(func(end func(*exec.Tx, context.Context) error) error { return end(tx, ctx) }), nil
 }
 
-// boundTx commits with the context of BeginTx, as database/sql means it.
+// boundTx is a driver.Tx that commits with the context of BeginTx. database/sql specifies that this context applies
+// until the transaction ends, but does not pass it to Commit.
 type boundTx func(end func(*exec.Tx, context.Context) error) error
 
 func (t boundTx) Commit() error { return t((*exec.Tx).Commit) }
@@ -39,7 +43,8 @@ func (t boundTx) Rollback() error {
 	return t(func(tx *exec.Tx, _ context.Context) error { return tx.Rollback() })
 }
 
-// enter precedes each statement of the application.
+// enter must be called before each statement of the application. It checks out a physical connection, and returns the
+// statement's scope, which says whether AT must protect the statement.
 func (c *conn) enter(ctx context.Context, query string) (exec.Scope, error) {
 	if err := c.inner.attach(ctx); err != nil {
 		return exec.Scope{}, err
@@ -71,6 +76,8 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 	return c.rowsOf(c.execute(ctx, scope, exec.Request{SQL: query, Args: values(args), Query: true}))
 }
 
+// execute runs a protected statement in the executor. If the pooled connection turns out to be dead, it tries once more
+// on a new connection.
 func (c *conn) execute(ctx context.Context, scope exec.Scope, r exec.Request) (exec.Result, error) {
 	if err := c.inner.takePgxOptions(ctx, &r); err != nil {
 		return exec.Result{}, err
@@ -89,6 +96,7 @@ func summaryOf(result exec.Result, err error) (driver.Result, error) {
 	return result.Summary, nil
 }
 
+// rowsOf converts the executor's result to driver.Rows, whether its rows are streamed or buffered.
 func (c *conn) rowsOf(result exec.Result, err error) (driver.Rows, error) {
 	switch stream, _ := result.Stream.(driver.Rows); {
 	case err != nil:
@@ -107,12 +115,13 @@ func (c *conn) rowsOf(result exec.Result, err error) (driver.Rows, error) {
 	return c.inner.withPgxTypes(wrap.Join(sets)), nil
 }
 
-// Prepare is for callers without a context.
+// Prepare calls PrepareContext with a background context.
 func (c *conn) Prepare(query string) (driver.Stmt, error) {
 	return c.PrepareContext(context.Background(), query)
 }
 
-// PrepareContext leaves protection to each execution, which may be inside of a global transaction or not.
+// PrepareContext prepares a statement. Whether AT protects the statement is decided at each execution, because it may
+// run both inside and outside of global transactions.
 func (c *conn) PrepareContext(ctx context.Context, query string) (_ driver.Stmt, err error) {
 	if err := c.inner.attach(ctx); err != nil {
 		return nil, err
@@ -140,7 +149,7 @@ func (c *conn) Lend(ctx context.Context, f func(inner any) error) error {
 	return c.exec.Lend(ctx, func() error { return f(c.inner.conn) })
 }
 
-// Close closes the connection; the database rolls back what is open.
+// Close closes the connection. The database rolls back any open transaction.
 func (c *conn) Close() error { return c.exec.Close(c.inner.Close) }
 
 func (c *conn) Ping(ctx context.Context) error {
@@ -153,7 +162,7 @@ func (c *conn) Ping(ctx context.Context) error {
 	return nil
 }
 
-// ResetSession is called before the connection is used again.
+// ResetSession implements driver.SessionResetter. database/sql calls it before it reuses the connection.
 func (c *conn) ResetSession(ctx context.Context) error {
 	if !c.exec.Idle() {
 		return driver.ErrBadConn
@@ -164,7 +173,8 @@ func (c *conn) ResetSession(ctx context.Context) error {
 	return c.inner.reset(ctx)
 }
 
-// IsValid is called before the connection goes back to the pool.
+// IsValid implements driver.Validator. database/sql calls it before the connection returns to the pool, so this is
+// where a checkout ends.
 func (c *conn) IsValid() bool {
 	v, ok := c.inner.conn.(driver.Validator)
 	if !c.exec.Release() || ok && !v.IsValid() || !c.exec.Idle() {
@@ -178,7 +188,8 @@ func (c *conn) IsValid() bool {
 // CheckNamedValue lets the driver convert an argument.
 func (c *conn) CheckNamedValue(v *driver.NamedValue) error { return c.convert(v, c.converter()) }
 
-// converter returns a connection of the driver. Between checkouts it is any, since conversions depend on no session.
+// converter returns a driver connection that can convert arguments. Between checkouts it returns the resource's closed
+// sample connection, which works because conversions do not depend on a session.
 func (c *conn) converter() driver.Conn {
 	if c.inner.attached() {
 		return c.inner.conn
@@ -186,7 +197,8 @@ func (c *conn) converter() driver.Conn {
 	return c.inner.res.sample
 }
 
-// convert asks the first of the driver's objects that converts arguments, as database/sql would.
+// convert converts an argument with the first of converters that implements driver.NamedValueChecker, as database/sql
+// would.
 func (c *conn) convert(v *driver.NamedValue, converters ...any) error {
 	if xid, bound := c.exec.BoundXID(); wrap.BindXID(v, bound, xid) {
 		return nil

@@ -16,8 +16,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Connector opens connections that take part in global transactions. Close it
-// after the last of them: database/sql does so in DB.Close.
+// Connector opens connections that take part in global transactions. Close it after all of its connections;
+// sql.DB.Close does that for you.
 type Connector struct {
 	inner driver.Connector
 	res   *Resource
@@ -26,8 +26,9 @@ type Connector struct {
 	closeErr error
 }
 
-// Open wraps a driver's connector and registers the database with the coordinator. The connector is closed with the
-// result, if it can be. The error is ErrNoUndoTable, ErrInMemory, the database's, or the coordinator's.
+// Open wraps a driver's connector and registers the database with the coordinator. Closing the result also closes
+// inner, if inner has a Close method. Open can fail with ErrNoUndoTable, ErrInMemory, or an error from the database or
+// the coordinator.
 func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, error) {
 	r, err := newResource(inner, cfg)
 	if err != nil {
@@ -40,11 +41,11 @@ func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, 
 	return &Connector{inner: inner, res: r}, nil
 }
 
-// NewMySQL returns a connector on which AT can send several statements of its own in one text. A text of the
-// application may still hold several only if cfg.MultiStatements allows it.
+// NewMySQL returns a MySQL connector on which AT can send several statements in one round trip. The application's
+// queries may still contain several statements only if cfg.MultiStatements is set.
 func NewMySQL(cfg *mysql.Config) (driver.Connector, error) { return pipeline.NewMySQL(cfg) }
 
-// Resource is what was registered.
+// Resource returns the resource that Open registered with the coordinator.
 func (c *Connector) Resource() *Resource { return c.res }
 
 // Connect opens a connection.
@@ -56,14 +57,15 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	return wrap.ConnAlike(conn, conn.converter()), nil
 }
 
-// UsedBy sets the pool that holds the connections.
+// UsedBy records the sql.DB that pools this connector's connections, so that AT can detect deadlocks in which waiters
+// occupy the whole pool.
 func (c *Connector) UsedBy(db *sql.DB) { c.res.source.Watch.DB.Store(db) }
 
-// Driver is the wrapped driver.
+// Driver returns the wrapped driver.
 func (c *Connector) Driver() driver.Driver { return c.inner.Driver() }
 
-// Close ends phase two here and closes its connections, and with them the wrapped connector. Later phase-two requests
-// go to other processes. It returns within seconds even if the database is blocked.
+// Close stops handling phase two in this process, and closes AT's internal connections and the wrapped connector. Later
+// phase-two requests go to other processes. Close returns within seconds even if the database is blocked.
 func (c *Connector) Close() error {
 	c.closing.Do(func() {
 		c.res.closed.Store(true)
@@ -71,7 +73,7 @@ func (c *Connector) Close() error {
 		go func() { done <- errors.Join(c.res.close(), wrap.CloseConnector(c.inner)) }()
 		select {
 		case c.closeErr = <-done:
-		case <-time.After(closeWait): // not every wait can be cancelled: SQLite's busy_timeout, for one
+		case <-time.After(closeWait): // Some waits cannot be cancelled, such as SQLite's busy_timeout.
 			c.res.cfg.Log.Warn("the database does not answer; the connections of phase two close in the background",
 				"resource", protocol.HideCredentials(c.res.ID()))
 		}

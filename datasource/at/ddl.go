@@ -8,14 +8,14 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// UndoTableDDL is the script of script/client/at/db that creates the tables AT needs. It changes nothing where the
-// tables are.
+// UndoTableDDL returns the SQL script, from script/client/at/db, that creates the tables AT needs. The script leaves
+// existing tables unchanged.
 func UndoTableDDL(d schema.Dialect) (string, error) {
 	return undolog.DDL(d)
 }
 
-// CreateUndoTable creates the tables where they are missing. An undo table that is there stays as it is; the error is
-// ErrNoUndoTable if it lacks columns.
+// CreateUndoTable creates the tables that AT needs, if they are missing. It leaves an existing undo table unchanged,
+// and returns ErrNoUndoTable if that table lacks columns.
 func CreateUndoTable(ctx context.Context, db *sql.DB, d schema.Dialect) error {
 	return undolog.Create(ctx, db, d)
 }

@@ -12,7 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// newDialect is the one place where AT chooses by the name of a database.
+// newDialect returns the implementation of a dialect. This is the only place where AT switches on the kind of database;
+// other code asks the dialect for its capabilities.
 func newDialect(id schema.Dialect, parser sqlparse.Parser) (dialect.Dialect, error) {
 	switch id {
 	case schema.MySQL:

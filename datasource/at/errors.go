@@ -8,28 +8,28 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// Errors of statements and transactions. Match them with errors.Is. None is
-// worth a retry by itself, unless it says so.
+// Errors of statements and transactions. Match them with errors.Is. Retrying does not help, unless the error's comment
+// says so.
 var (
-	// ErrMismatch means that the statement's context carries a global transaction, and the local transaction it runs
-	// in was begun outside of it or in another.
+	// ErrMismatch means that the statement's context carries a global transaction, but its local transaction was begun
+	// outside of any global transaction, or in a different one.
 	ErrMismatch = wrap.ErrMismatch
-	// ErrMustRollBack means that an earlier statement of the local transaction left changes without an image, or the
-	// database gave the transaction up.
+	// ErrMustRollBack means that the local transaction cannot commit. Either an earlier statement made changes that AT
+	// could not record, or the database has aborted the transaction.
 	ErrMustRollBack = wrap.ErrMustRollBack
-	// ErrRowsMoved means that the statement changed other rows than its image showed, because another session changed
-	// them in between. The whole local transaction may be tried again.
+	// ErrRowsMoved means that the statement changed different rows than AT had read beforehand, because another session
+	// changed them in between. The whole local transaction may be tried again.
 	ErrRowsMoved = exec.ErrRowsMoved
 	// ErrPrimaryKeyChanged means that the statement assigns a primary key column.
 	ErrPrimaryKeyChanged = plan.ErrPrimaryKeyChanged
 	// ErrKeyUnknown means that the primary key of an inserted row cannot be determined.
 	ErrKeyUnknown = plan.ErrKeyUnknown
-	// ErrOutcomeUnknown means that the connection broke during COMMIT. If the global transaction rolls back, the
-	// change is undone if there is one.
+	// ErrOutcomeUnknown means that the connection broke during COMMIT, so the change may or may not have been
+	// committed. If it was, a rollback of the global transaction undoes it.
 	ErrOutcomeUnknown = wrap.ErrOutcomeUnknown
 	// ErrNoUndoTable means that the database lacks the tables that AT needs.
 	ErrNoUndoTable = dialect.ErrNoUndoTable
-	// ErrInMemory means that the database is in memory, so its undo records would die with its connection.
+	// ErrInMemory means that the database is in memory, so its undo records would be lost when its connection closes.
 	ErrInMemory = dialect.ErrInMemory
 	// ErrDirty means that rows were changed outside global transactions, so a rollback must not overwrite them. The
 	// error is a *DirtyError.

@@ -48,12 +48,13 @@ func Explain(ctx context.Context, inner driver.Connector, cfg Config, query stri
 	return e, errors.Join(err, c.Close())
 }
 
-// CascadeRefusal says why AT refuses a change that a foreign key would carry on to another table. Its field Table names
-// that table, and its field Err is the refusal.
+// CascadeRefusal describes a change that AT refuses because a foreign key would cascade it to another table. Its field
+// Table names that table, and its field Err is the error with which AT refuses the change.
 type CascadeRefusal = plan.CascadeRefusal
 
-// CascadeRefusals lists the tables whose rows make AT refuse an update of some columns of a table, or, if updated is
-// nil, a DELETE, when foreign keys carry it to them. lookup returns the table that has a foreign key.
+// CascadeRefusals lists the tables that make AT refuse a change of table, because foreign keys would cascade the change
+// to them. The change is an UPDATE of the columns in updated, or a DELETE if updated is nil. lookup must return the
+// table on which a given foreign key is declared.
 func CascadeRefusals(table *schema.Table, updated []string, lookup func(schema.Reference) (*schema.Table, error)) []CascadeRefusal {
 	return plan.CascadeRefusals(table, updated, lookup)
 }

@@ -14,10 +14,12 @@ var (
 	_ ext.Responder = (*Resource)(nil)
 )
 
+// watchServer starts the watcher that notices when the database's address leads to a different server, as after a
+// failover.
 func (r *Resource) watchServer(ctx context.Context) {
 	d := r.source.Dialect
 	if d.Capabilities().Embedded {
-		return // it has neither a server nor an address
+		return // an embedded database has neither a server nor an address
 	}
 	r.server.Start(ctx, failover.Config{
 		Pool: r.pool.DB, Dialect: d.ID(), ResourceID: r.ID(), DatabaseID: r.origin.Server, Log: r.source.Warnings,
@@ -27,8 +29,8 @@ func (r *Resource) watchServer(ctx context.Context) {
 	})
 }
 
-// DatabaseID implements rm.DatabaseTeller: it is made of what the server says of itself and of undo_log, so that services
-// that write the server's address differently have the same.
+// DatabaseID implements rm.DatabaseTeller. The ID is derived from the server's own description of itself and of its
+// undo_log table. So services get the same ID even if they spell the server's address differently.
 func (r *Resource) DatabaseID() string {
 	_, id := r.server.Latest()
 	return id

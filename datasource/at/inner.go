@@ -13,19 +13,23 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// innerConn presents a connection of a database/sql driver to the executor.
+// innerConn adapts a database/sql driver's connection to exec.Driver, the interface through which the executor sends
+// SQL. The physical connection can change during its life; see checkout.
 type innerConn struct {
 	*physical
 	checkout
-	// prefersPrepared means that preparing saves parsing.
+	// prefersPrepared is true if caching prepared statements is worthwhile just to avoid parsing, as in an embedded
+	// database.
 	prefersPrepared bool
-	// textRounds means that the results of a text may be less exact than those of a prepared statement.
+	// textRounds is true if an unprepared query may return rounded floating-point values, where a prepared statement
+	// returns them exactly.
 	textRounds bool
-	// statefulStatements means that arguments may affect later executions of a prepared statement.
+	// statefulStatements is true if the arguments of one execution of a prepared statement may affect its later
+	// executions.
 	statefulStatements bool
 	// running is the application's prepared statement that is being executed, if any.
 	running *stmt
-	// mode holds the pgx.QueryExecMode of the application's last text, if it had one.
+	// mode holds the pgx.QueryExecMode argument of the application's latest statement, or nil if it had none.
 	mode []driver.NamedValue
 }
 
@@ -59,7 +63,8 @@ func (c *innerConn) Begin(ctx context.Context, o exec.TxOptions) (exec.DriverTx,
 
 func (c *innerConn) Pipeline() pipeline.Pipeline {
 	p := pipeline.Of(c.conn)
-	if p != nil && (c.mode != nil || c.tracesQueriesOnly) { // a batch cannot be given a mode
+	if p != nil && (c.mode != nil || c.tracesQueriesOnly) {
+		// A pgx batch cannot take a QueryExecMode, and a tracer of queries only would miss its statements.
 		return pipeline.OneByOne{Pipeline: p}
 	}
 	return p
@@ -93,10 +98,12 @@ func (c *innerConn) Exec(ctx context.Context, query string, args ...any) (int64,
 	return result.RowsAffected()
 }
 
+// Run implements exec.Driver. It sends a statement of the application, and discards, streams or buffers its rows as
+// cmd.Fetch says.
 func (c *innerConn) Run(ctx context.Context, cmd exec.Command) (result exec.Result, err error) {
 	var args []driver.NamedValue
 	if !cmd.Rebuilt {
-		args = namedValues(cmd.Args) // database/sql has converted them
+		args = namedValues(cmd.Args) // database/sql has already converted them
 	} else if args, err = wrap.Bind(c.conn, cmd.Args); err != nil {
 		return result, err
 	}
@@ -118,16 +125,19 @@ func (c *innerConn) Run(ctx context.Context, cmd exec.Command) (result exec.Resu
 	return result, err
 }
 
-// queryForApplication runs a statement in place of the application's. If that is prepared, the results are as exact as its own.
+// queryForApplication runs a query whose rows go to the application. AT may have rewritten the query. If the
+// application's original was a prepared statement, the rewritten query is run so that its results are just as exact.
 func (c *innerConn) queryForApplication(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
 	replacesPrepared := c.running != nil && c.running.text() != query
-	if replacesPrepared && c.readsText { // behind a pooler, a later transaction would not find a cached statement
+	if replacesPrepared && c.readsText {
+		// Do not cache a prepared statement here: behind a connection pooler, a later transaction would not find it.
 		args = inBinary(args)
 	}
 	return c.query(ctx, query, args, c.prefersPrepared || replacesPrepared && c.textRounds)
 }
 
-// boundedRows fail if there are more than left.
+// boundedRows returns exec.ErrTooManyRows if a result has more rows than allowed. left is the number of rows still
+// allowed.
 type boundedRows struct {
 	*wrap.OwnedRows
 	left int
@@ -142,17 +152,21 @@ func (r *boundedRows) Next(dest []driver.Value) error {
 	return err
 }
 
+// bufferedRows implements exec.Rows for a result that has been read into memory.
 type bufferedRows struct{ *wrap.KeptRows }
 
 func (r bufferedRows) Append(more exec.Rows) { r.KeptRows.Append(more.(bufferedRows).KeptRows) }
 
-// isSingleChange reports whether Exec may keep a text prepared. A query whose rows nobody reads would stay open.
+// isSingleChange reports whether query is a single statement other than a SELECT or WITH. Only then may exec prefer a
+// cached prepared statement: a query whose rows nobody reads would stay open.
 func (c *innerConn) isSingleChange(query string) bool {
 	d := c.res.source.Dialect.ID()
 	verb := sqlparse.Verb(d, query)
 	return verb != "SELECT" && verb != "WITH" && exec.IsPlain(d, query)
 }
 
+// exec runs a statement and returns its summary. It uses the application's prepared statement if that has the same
+// text. Otherwise it sends the text directly, or uses the statement cache if the driver requires or prefers preparing.
 func (c *innerConn) exec(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
 	if c.running != nil && c.running.text() == query {
 		return c.running.exec(ctx, args)
@@ -171,6 +185,8 @@ func (c *innerConn) exec(ctx context.Context, query string, args []driver.NamedV
 	return result, err
 }
 
+// query is like exec, but returns rows. If prepare is set, it prefers a cached prepared statement to sending the text
+// directly.
 func (c *innerConn) query(ctx context.Context, query string, args []driver.NamedValue, prepare bool) (driver.Rows, error) {
 	if c.running != nil && c.running.text() == query {
 		return c.running.rows(ctx, args)
@@ -195,7 +211,8 @@ func (c *innerConn) query(ctx context.Context, query string, args []driver.Named
 	}), nil
 }
 
-// prepare returns a statement and its key in the cache, which is empty if the statement must not be used again.
+// prepare takes a statement from the cache, or prepares it. It also returns the cache key to pass to putBack. The key
+// is empty if the statement must not be reused.
 func (c *innerConn) prepare(ctx context.Context, query string, args []driver.NamedValue) (_ driver.Stmt, key string, _ error) {
 	var types string
 	if c.statefulStatements {
@@ -215,12 +232,13 @@ func (c *innerConn) prepare(ctx context.Context, query string, args []driver.Nam
 	return s, key, err
 }
 
-// hasRoomToKeep reports whether the server can spare the room for caching a statement.
+// hasRoomToKeep reports whether the server's limit on prepared statements leaves room to cache a statement under key.
 func (c *innerConn) hasRoomToKeep(key string) bool {
 	return c.rationer == nil || !c.prepared.WouldGrow(key) || c.rationer.MayGrow()
 }
 
-// putBack caches a statement unless it has failed or has no key. Close fails only if the connection is gone, which its next use shows.
+// putBack returns a statement to the cache, or closes it if it has failed or has no key. Errors from Close are ignored:
+// it fails only if the connection is broken, and the connection's next use reports that.
 func (c *innerConn) putBack(key string, s driver.Stmt, failure error) {
 	if failure != nil || key == "" {
 		_ = s.Close()

@@ -1,6 +1,7 @@
 package at
 
-// Isolation says what the queries of a global transaction see of other ones.
+// Isolation controls whether the queries of a global transaction can see the undecided changes of other global
+// transactions.
 type Isolation uint8
 
 // Values of Config.Isolation.

@@ -14,9 +14,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// ofPgx is the connection of pgx under a driver's, nil when there is none.
+// ofPgx returns the pgx connection underneath a driver's connection, or nil if the driver is not pgx.
 func ofPgx(inner driver.Conn) (found *pgx.Conn) {
-	_ = wrap.Lend(context.Background(), inner, func(own any) error { // which cannot fail here
+	_ = wrap.Lend(context.Background(), inner, func(own any) error { // Lend cannot fail here
 		if c, ok := own.(interface{ Conn() *pgx.Conn }); ok {
 			found = c.Conn()
 		}
@@ -25,8 +25,8 @@ func ofPgx(inner driver.Conn) (found *pgx.Conn) {
 	return found
 }
 
-// takePgxOptions does what pgx does with leading arguments that have no placeholder. Some, such as pgx.NamedArgs,
-// rewrite the text.
+// takePgxOptions removes pgx's options from the start of r.Args, and applies them as pgx would. Options are arguments
+// that have no placeholder. Some options, such as pgx.NamedArgs, rewrite r.SQL.
 func (c *innerConn) takePgxOptions(ctx context.Context, r *exec.Request) (err error) {
 	c.mode = nil
 	var rewriter pgx.QueryRewriter
@@ -35,7 +35,8 @@ options:
 		switch v := r.Args[0].(type) {
 		case pgx.QueryExecMode:
 			c.mode = []driver.NamedValue{{Ordinal: 1, Value: v}}
-		case pgx.QueryResultFormats, pgx.QueryResultFormatsByOID: // database/sql shows the same values in all
+		case pgx.QueryResultFormats, pgx.QueryResultFormatsByOID:
+			// Result formats are ignored, because database/sql returns the same values in every format.
 		case pgx.QueryRewriter:
 			rewriter = v
 		default:
@@ -50,7 +51,7 @@ options:
 	return nil
 }
 
-// withMode lets AT's statements run in the mode that the application chose.
+// withMode prepends the application's pgx.QueryExecMode to args, so that AT's statements run in the same mode.
 func (c *innerConn) withMode(args []driver.NamedValue) []driver.NamedValue {
 	if c.mode == nil {
 		return args
@@ -58,12 +59,13 @@ func (c *innerConn) withMode(args []driver.NamedValue) []driver.NamedValue {
 	return slices.Concat(c.mode, args)
 }
 
-// inBinary makes pgx read the results of a text as it would those of a prepared statement.
+// inBinary prepends an option that makes pgx fetch an unprepared query's results in binary format, as it does for a
+// prepared statement.
 func inBinary(args []driver.NamedValue) []driver.NamedValue {
 	return slices.Insert(args, 0, driver.NamedValue{Ordinal: 1, Value: pgx.QueryExecModeDescribeExec})
 }
 
-// withPgxTypes lets the rows be scanned as pgx's own are.
+// withPgxTypes wraps buffered rows so that they can be scanned into the same Go types as pgx's own rows.
 func (c *innerConn) withPgxTypes(rows *wrap.KeptRows) driver.Rows {
 	if c.pgx == nil {
 		return rows

@@ -11,8 +11,11 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// Commit answers when the undo record is deleted, so that a process which is killed leaves none behind: the phase-two
-// request is retried elsewhere. Nobody waits for this answer; the change itself was committed in phase one.
+// Commit handles the phase-two commit of a branch by deleting its undo record. The change itself was committed in phase
+// one.
+//
+// Commit returns only after the record is deleted, so that a killed process leaves no record behind: the coordinator
+// then retries the request on another process. No application waits for this reply.
 func (r *Resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
 	if ext.LocksOnly(b.ApplicationData) {
 		return protocol.BranchPhaseTwoCommitted, nil
@@ -21,9 +24,11 @@ func (r *Resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStat
 	return r.source.UndoLog.Commit(ctx, b)
 }
 
-// Rollback undoes the branch in one local transaction, or proves that there is nothing to undo. It is idempotent. A
-// record that Java alone can read, and any error of the database, is retryable; rows that others changed are not. When
-// ctx ends first, the work goes on, and the next call waits for the same.
+// Rollback undoes the branch in one local transaction, or proves that there is nothing to undo. It is idempotent.
+//
+// Database errors, and undo records that only Java can read, are reported as retryable failures. Rows that another
+// writer has changed are a permanent failure. If ctx ends first, the rollback continues in the background, and the next
+// call for the branch waits for it.
 func (r *Resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
 	if ext.LocksOnly(b.ApplicationData) {
 		return protocol.BranchPhaseTwoRollbacked, nil
@@ -33,8 +38,8 @@ func (r *Resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchSt
 	return r.rollbacks.Rollback(ctx, b, r.origin)
 }
 
-// DeleteUndo deletes the undo records that are older than age, in batches, and logs their transactions. Under
-// preset 2 it keeps them for 90 more days. It may be repeated.
+// DeleteUndo deletes the undo records that are older than age, in batches, and logs their transactions. Under preset 2
+// it keeps records for 90 more days. It is safe to call repeatedly.
 func (r *Resource) DeleteUndo(ctx context.Context, age time.Duration) error {
 	return r.budget.RunJob(ctx, func() error { return r.source.UndoLog.Purge(ctx, age) })
 }

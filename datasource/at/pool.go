@@ -15,27 +15,32 @@ import (
 	"github.com/qiao-tx/qiao/internal/connwait"
 )
 
-// physical is a connection to the database.
+// physical is a real connection to the database, with its cache of prepared statements. Under MaxConns, several
+// database/sql connections take turns using it.
 type physical struct {
-	// epoch counts the calls of ForgetPrepared.
+	// epoch counts the calls of ForgetPrepared. A statement from an earlier epoch was prepared under different session
+	// settings.
 	epoch int
 	conn  driver.Conn
-	// pgx is set if that is the driver.
+	// pgx is the underlying pgx connection, or nil for other drivers.
 	pgx *pgx.Conn
-	// tracesQueriesOnly means that its tracer would miss the statements of a batch.
+	// tracesQueriesOnly is true if the pgx connection has a tracer that would miss the statements of a batch.
 	tracesQueriesOnly bool
-	// readsText means that it reads only the results of prepared statements in binary.
+	// readsText is true if pgx fetches results in text format, except for prepared statements.
 	readsText bool
-	// prepared saves the round trip of preparing, for drivers that take no text with arguments.
+	// prepared caches prepared statements. It saves a round trip with drivers that must prepare every statement that
+	// has arguments.
 	prepared lru.Cache[driver.Stmt]
 	// rationer is set if the server limits prepared statements.
 	rationer pipeline.Rationer
-	// argumentTypes are a part of its keys, where statements are stateful.
+	// argumentTypes describes the types of a statement's arguments. The description is part of the cache key on servers
+	// where arguments affect later executions.
 	argumentTypes pipeline.ArgumentTypes
-	// opener is the connection of database/sql that has opened it. It is closed with that one, so that the lifetimes set
-	// on the sql.DB hold.
+	// opener is the database/sql connection that opened this physical connection. Both are closed together, so that the
+	// connection lifetimes set on the sql.DB still apply.
 	opener *innerConn
-	// owner has changed the session's state, so nobody else may use it.
+	// owner is the database/sql connection that has changed the session's state, or nil. No other connection may use
+	// the session.
 	owner *innerConn
 
 	replicaCheckedAt time.Time
@@ -70,18 +75,21 @@ func (p *physical) reset(ctx context.Context) error {
 	return nil
 }
 
-// connPool enforces Config.MaxConns. It hands out slots, with an idle connection if there is one.
+// connPool enforces Config.MaxConns. It has one slot for each allowed connection. A caller that gets a slot also gets
+// an idle physical connection if one is available, and otherwise opens a connection itself.
 type connPool struct {
 	limit int
 
 	mu    sync.Mutex
 	inUse int
 	idle  []*physical
-	// urgent is the queue of transactions that hold rows, and is served before that of the others. Both are FIFO.
+	// urgent and others are FIFO queues of callers that wait for a slot. urgent has the transactions that hold global
+	// locks. It is served first, because other transactions may be waiting for those locks.
 	urgent, others []chan *physical
 }
 
-// get waits for a slot. Its connection may be nil, dead or owned.
+// get waits for a free slot, and returns the slot's connection. That may be nil, broken, or owned by another
+// database/sql connection; the caller must then open a new one. The caller returns the slot with put.
 func (p *connPool) get(ctx context.Context, xid string, holdsRows bool) (*physical, error) {
 	p.mu.Lock()
 	if p.inUse < p.limit {
@@ -101,7 +109,7 @@ func (p *connPool) get(ctx context.Context, xid string, holdsRows bool) (*physic
 	}
 	*queue = append(*queue, turn)
 	p.mu.Unlock()
-	done := ctx.Done() // before Start: it may end the record of an earlier wait
+	done := ctx.Done() // Call Done before connwait.Start, because Done may clear the record of an earlier wait.
 	if holdsRows {
 		connwait.Start(xid)
 		defer connwait.Stop(xid)
@@ -120,13 +128,14 @@ func (p *connPool) get(ctx context.Context, xid string, holdsRows bool) (*physic
 	return nil, fmt.Errorf("wait for one of the %d connections that MaxConns allows: %w", p.limit, ctx.Err())
 }
 
-// take returns a matching idle connection with its slot, or nil.
+// take claims a matching idle connection and its slot, without waiting. It returns nil if there is none.
 func (p *connPool) take(match func(*physical) bool) *physical {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.takeIdle(match)
 }
 
+// takeIdle is like take, but the caller must hold mu.
 func (p *connPool) takeIdle(match func(*physical) bool) *physical {
 	for i, c := range slices.Backward(p.idle) {
 		if match(c) {
@@ -138,7 +147,7 @@ func (p *connPool) takeIdle(match func(*physical) bool) *physical {
 	return nil
 }
 
-// put returns a slot. c is nil if it has no connection.
+// put returns a slot to the pool, or hands it to the first waiter. c is the slot's connection, or nil if it has none.
 func (p *connPool) put(c *physical) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -159,11 +168,13 @@ func (p *connPool) put(c *physical) {
 	}
 }
 
+// retired reports whether p must be closed, because database/sql has closed its opener or its owner.
 func (p *physical) retired() bool {
 	return p.opener.closed.Load() || p.owner != nil && p.owner.closed.Load()
 }
 
-// closeRetired closes the idle connections whose time is over. put closes the others.
+// closeRetired closes the idle connections that are retired. Retired connections that are in use are closed later, by
+// put.
 func (p *connPool) closeRetired() {
 	for c := p.take((*physical).retired); c != nil; c = p.take((*physical).retired) {
 		p.put(c)

@@ -29,24 +29,29 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// Resource is a database as the coordinator knows it.
+// Resource represents an AT database to the coordinator. It handles the phase-two requests for the database's branches,
+// and holds the state that all connections of a data source share.
 type Resource struct {
-	cfg       Config
-	source    *exec.Source
+	cfg    Config
+	source *exec.Source
+	// origin identifies this database and application. It is stored with each branch, and checked by a rollback.
 	origin    rollback.Origin
 	connector driver.Connector
 	budget    *connbudget.Account
-	// conns is nil without MaxConns. sample shows what the driver's connections can do, and is closed.
-	conns  *connPool
+	// conns enforces MaxConns, and is nil if there is no limit.
+	conns *connPool
+	// sample is a closed driver connection, set only under MaxConns. It stands in between checkouts, to show the
+	// driver's optional interfaces and to convert arguments.
 	sample driver.Conn
-	// spares serves WithSpare.
+	// spares holds the connections that WithSpare lends.
 	spares *sidepool.Pool
 	// pool holds the connections of phase two.
 	pool      *sidepool.Pool
 	rollbacks *rollback.Runner
 	server    *failover.Watcher
 	closed    atomic.Bool
-	// named keeps a later registration from changing the origin while it is in use.
+	// named lets SetApplicationID take effect only once, and only before open has finished. A later registration must
+	// not change origin while it is in use.
 	named sync.Once
 }
 
@@ -58,7 +63,7 @@ var (
 	_ rm.DatabaseTeller   = (*Resource)(nil)
 )
 
-// ID is the resource id.
+// ID returns the resource ID.
 func (r *Resource) ID() string { return r.source.ResourceID }
 
 // SetApplicationID implements rm.ApplicationAware.
@@ -66,13 +71,13 @@ func (r *Resource) SetApplicationID(id string) {
 	r.named.Do(func() { r.origin.Application = rollback.HashApplication(id) })
 }
 
-// BranchType is AT.
+// BranchType returns protocol.TypeAT.
 func (r *Resource) BranchType() protocol.BranchType { return protocol.TypeAT }
 
 // Closed reports whether the data source was closed, so that it may be opened again.
 func (r *Resource) Closed() bool { return r.closed.Load() }
 
-// newResource checks the settings. It does not connect.
+// newResource validates the settings and builds a Resource. It does not connect to the database.
 func newResource(inner driver.Connector, given Config) (*Resource, error) {
 	d, err := newDialect(given.Dialect, given.MySQL)
 	if err != nil {
@@ -99,7 +104,8 @@ func resourceOf(inner driver.Connector, d dialect.Dialect, given Config) *Resour
 		BareDeadlockErrors: cfg.BareDeadlockErrors, LockReads: cfg.Isolation == LockReads || presetReads,
 		PresetReads: presetReads, DecidedAnswers: safeguards.Has(preset.DecidedAnswers),
 		CommittedReads: safeguards.Has(preset.CommittedReads),
-		// It is not synced: a migration that other nodes have committed may wait for the transaction that asks.
+		// Side connections are not Synced, so they do not wait for the commits of other cluster nodes. A migration that
+		// those nodes have committed may itself be waiting for the transaction that uses the side connection.
 		Side: sidepool.New(inner, d, sidepool.Options{Budget: budget, Purpose: connbudget.ForStatements, BusyWait: cfg.BusyWait, Poll: cfg.LockPoll}),
 	}}
 	if c, ok := inner.(interface{ CountsFound() bool }); ok {
@@ -134,7 +140,8 @@ func (r *Resource) prepare(ctx context.Context) (err error) {
 	}
 	r.pool.ReadServerLimit(ctx)
 	s.Watch = poolwatch.New(ctx)
-	if adapter, ok := r.connector.(interface{ ShareSource(*exec.Source) }); ok { // that of datasource/pgx
+	if adapter, ok := r.connector.(interface{ ShareSource(*exec.Source) }); ok {
+		// The connector of datasource/pgx has this method.
 		adapter.ShareSource(s)
 	}
 	if cfg.MaxConns > 0 {
@@ -151,7 +158,8 @@ func (r *Resource) prepare(ctx context.Context) (err error) {
 	}); err != nil {
 		return err
 	}
-	// This saves each of the first callers the question. A missing privilege is reported by the first change.
+	// Check the privileges once now, so that the first callers do not each have to. The error is ignored, because the
+	// first change reports a missing privilege.
 	_ = r.pool.Do(ctx, func(q *sidepool.Session) error { return s.UndoLog.CheckPrivileges(ctx, q) })
 	r.rollbacks = rollback.New(s.Dialect, r.pool, s.UndoLog, s.Dialect.Tables(), rollback.Options{
 		CompareChangedOnly: cfg.CompareChangedOnly, Pipelined: s.Pipelining && s.Dialect.Capabilities().CountChecks,
@@ -160,7 +168,7 @@ func (r *Resource) prepare(ctx context.Context) (err error) {
 	return nil
 }
 
-// probe finds out what the database is, and what it can do.
+// probe identifies the database and detects its capabilities. It fails for a server that is unsafe for AT.
 func (r *Resource) probe(ctx context.Context) error {
 	if err := r.checkShardingProxy(ctx); err != nil {
 		return err
@@ -183,7 +191,7 @@ func (r *Resource) probe(ctx context.Context) error {
 		}
 		err = s.Raw(func(conn any) error { return pipeline.Check(ctx, conn) })
 		if r.source.Pipelining = err == nil; err != nil {
-			s.Discard() // it may be inside of the transaction that the first statement began
+			s.Discard() // The connection may still be inside of the transaction that the test query began.
 			r.cfg.Log.Warn("a query of two statements failed, as it does behind some proxies; AT sends its statements one at a time",
 				"resource", protocol.HideCredentials(r.ID()), "err", err)
 		}
@@ -191,7 +199,8 @@ func (r *Resource) probe(ctx context.Context) error {
 	})
 }
 
-// warn says what the database hides from this user, which writes no rollback undoes, and which counters will not share their rows.
+// warn logs problems that do not prevent opening: a coordinator that lacks optional interfaces, counters that cannot
+// share their rows, schema objects that are hidden from the database user, and writes that a rollback would not undo.
 func (r *Resource) warn(ctx context.Context, log *slog.Logger) {
 	if missing := r.source.Optional.Missing; missing != nil {
 		log.Warn("the coordinator lacks optional interfaces of package rm, so writers may fail where they would queue for a row or share it",
@@ -202,7 +211,7 @@ func (r *Resource) warn(ctx context.Context, log *slog.Logger) {
 			if strings.EqualFold(name, "up") {
 				continue
 			}
-			parts := strings.Split(".."+name, ".") // the schema is optional
+			parts := strings.Split(".."+name, ".") // name is [schema.]table.column; the dots pad a missing schema
 			table, err := r.source.Dialect.Tables().Lookup(ctx, s, "", parts[len(parts)-3], parts[len(parts)-2])
 			if err == nil && table.Unshared != "" {
 				err = errors.New(table.Unshared)
@@ -223,7 +232,8 @@ func (r *Resource) warn(ctx context.Context, log *slog.Logger) {
 	})
 }
 
-// connect makes a connection for database/sql. Under MaxConns it has no physical one yet.
+// connect creates a connection for database/sql. Under MaxConns, the physical connection is not checked out until its
+// first use.
 func (r *Resource) connect(ctx context.Context) (_ *conn, err error) {
 	caps := r.source.Dialect.Capabilities()
 	inner := &innerConn{
@@ -244,7 +254,7 @@ func (r *Resource) close() error {
 	r.budget.Leave()
 	if r.rollbacks != nil {
 		var deleting sync.WaitGroup
-		deleting.Go(r.source.UndoLog.Close) // it may hang, and rollbacks must be cancelled all the same
+		deleting.Go(r.source.UndoLog.Close) // UndoLog.Close may hang, and that must not delay cancelling the rollbacks.
 		deleting.Go(r.server.Close)
 		r.rollbacks.Close()
 		deleting.Wait()

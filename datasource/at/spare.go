@@ -11,7 +11,9 @@ import (
 
 var _ exec.Sparer = (*innerConn)(nil)
 
-// WithSpare lends a connection on which a query of preset 2 sees newer rows than its local transaction's snapshot has.
+// WithSpare implements exec.Sparer. It calls work with a spare connection: a separate connection that has the
+// application's settings. Under preset 2, a query runs there when it needs newer rows than its local transaction's
+// snapshot shows.
 func (c *innerConn) WithSpare(ctx context.Context, work func(exec.Driver) error) error {
 	return c.res.spares.Try(ctx, func(s dialect.Session) error {
 		return s.(*sidepool.Session).Raw(func(raw any) error {

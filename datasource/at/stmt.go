@@ -14,17 +14,19 @@ import (
 // transactions.
 type stmt struct {
 	conn *conn
-	// inner is nil while the statement is not prepared on the physical connection. first converts arguments even then.
+	// inner is the driver's statement on the current physical connection, or nil while it is not prepared there. first
+	// is the driver's statement from PrepareContext, which is kept to convert arguments while inner is nil.
 	inner, first driver.Stmt
 	inputs       int
 	query        string
 	// parsed is nil until the statement first runs in a global transaction.
 	parsed *sqlparse.Statement
-	// epoch is that of the connection when inner was prepared.
+	// epoch is the value of physical.epoch when inner was prepared.
 	epoch int
 }
 
-// text is what the driver is given, which differs where the database itself lacks FOR UPDATE.
+// text returns the SQL that is sent to the driver. It differs from the application's query if the database lacks FOR
+// UPDATE.
 func (s *stmt) text() string {
 	if s.parsed == nil {
 		return s.query
@@ -32,10 +34,11 @@ func (s *stmt) text() string {
 	return cmp.Or(s.parsed.Rewritten, s.query)
 }
 
-// cacheKey differs from the keys of AT's own statements.
+// cacheKey returns the statement's key in the physical connection's cache. The prefix keeps it distinct from the keys
+// of AT's internal statements.
 func (s *stmt) cacheKey() string { return "\xff" + s.text() }
 
-// bind prepares the statement on the physical connection, unless it is.
+// bind prepares the statement on the current physical connection, if that has not been done yet.
 func (s *stmt) bind(ctx context.Context) (err error) {
 	if s.inner != nil {
 		return nil
@@ -79,12 +82,12 @@ func (s *stmt) CheckNamedValue(v *driver.NamedValue) error {
 	return s.conn.convert(v, cmp.Or(s.inner, s.first), s.conn.converter())
 }
 
-// Exec is for callers without a context.
+// Exec calls ExecContext with a background context.
 func (s *stmt) Exec(args []driver.Value) (driver.Result, error) {
 	return s.ExecContext(context.Background(), wrap.Ordinals(args))
 }
 
-// Query is for callers without a context.
+// Query calls QueryContext with a background context.
 func (s *stmt) Query(args []driver.Value) (driver.Rows, error) {
 	return s.QueryContext(context.Background(), wrap.Ordinals(args))
 }
@@ -120,7 +123,9 @@ func (s *stmt) execute(ctx context.Context, scope exec.Scope, args []driver.Name
 }
 
 func (s *stmt) attempt(ctx context.Context, scope exec.Scope, args []driver.NamedValue, query bool) (_ exec.Result, err error) {
-	if s.parsed == nil || s.inner == nil { // it will be prepared under the present settings
+	if s.parsed == nil || s.inner == nil {
+		// If inner is nil, the statement will be prepared under the session's current settings, so it must be parsed
+		// under them too.
 		if s.parsed, err = s.conn.exec.Parse(ctx, s.query); err != nil {
 			return exec.Result{}, err
 		}
@@ -129,6 +134,8 @@ func (s *stmt) attempt(ctx context.Context, scope exec.Scope, args []driver.Name
 	defer func() { s.conn.inner.running = nil }()
 	return s.conn.exec.Execute(ctx, scope, exec.Request{
 		SQL: s.query, Args: values(args), Query: query, Parsed: s.parsed, Prepared: true,
-		Stepwise: s.inner != nil && s.epoch != s.conn.inner.epoch, // its text may mean something else by now
+		// If session settings have changed since it was prepared, the same text may mean something else when it is sent
+		// again.
+		Stepwise: s.inner != nil && s.epoch != s.conn.inner.epoch,
 	})
 }

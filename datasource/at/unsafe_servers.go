@@ -11,8 +11,11 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// checkShardingProxy asks on a connection of its own: Arana cannot reset the session settings of AT's pool, and
-// would then fail the statements of its other clients.
+// checkShardingProxy refuses, or warns about, a sharding proxy, through which a change could commit without its undo
+// record.
+//
+// It uses a separate connection instead of AT's pool. The proxy Arana cannot reset the session settings that the pool
+// applies, and would then fail the statements of its other clients.
 func (r *Resource) checkShardingProxy(ctx context.Context) error {
 	detector, ok := r.source.Dialect.(dialect.ProxyDetector)
 	if !ok {
@@ -40,6 +43,7 @@ func (r *Resource) checkShardingProxy(ctx context.Context) error {
 	return fmt.Errorf("datasource: %w", problem)
 }
 
+// checkSharedLocks refuses, or warns about, a server that lacks the shared row locks that AT needs.
 func (r *Resource) checkSharedLocks(ctx context.Context, s dialect.Session) error {
 	checker, ok := r.source.Dialect.(dialect.LockChecker)
 	if !ok {
@@ -51,8 +55,10 @@ func (r *Resource) checkSharedLocks(ctx context.Context, s dialect.Session) erro
 	return nil
 }
 
-// refuseOrWarn handles a server that earlier releases accepted. Only preset 2, which CommittedReads stands for, refuses it.
-// A check that was interrupted fails under every preset, because it may have missed a server that all presets refuse.
+// refuseOrWarn handles an unsafe server that must still open, for compatibility. It returns an error under preset 2,
+// which it recognizes by CommittedReads, and otherwise logs a warning.
+//
+// An interrupted check is an error under every preset, because it may have missed a server that all presets refuse.
 func (r *Resource) refuseOrWarn(ctx context.Context, problem error) error {
 	if r.source.CommittedReads || ctx.Err() != nil || sqlerr.Transient(problem) {
 		return fmt.Errorf("datasource: %w", problem)

@@ -7,12 +7,13 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Columns lists the columns that an image holds: all that can be written, and read
-// exactly. Those that the database computes are among them where a unique index has them,
-// until the image is recorded.
+// Columns returns the columns that an image of t holds: every column that can be written, and read exactly. Generated
+// columns are included only if they are part of the primary key or a unique index uses them. Written removes the
+// generated columns outside of the key before the image goes into an undo record.
 func Columns(t *schema.Table) []schema.Column { return slices.Clone(SharedColumns(t)) }
 
-// SharedColumns is Columns for callers that do not change the result, which is usually the table's own list.
+// SharedColumns is like Columns, but usually returns the table's own slice instead of a copy. The caller must not
+// modify the result.
 func SharedColumns(t *schema.Table) []schema.Column {
 	leftOut := func(c schema.Column) bool {
 		return (c.Opaque || c.Generated && !decidesUnique(t, c.Name)) && !t.IsKey(c.Name)
@@ -23,13 +24,15 @@ func SharedColumns(t *schema.Table) []schema.Column {
 	return slices.DeleteFunc(slices.Clone(t.Columns), leftOut)
 }
 
-// Written leaves out the columns that the database computes, but for those of the key.
+// Written returns img without its generated columns, which cannot be written back. Primary key columns are kept.
 func Written(t *schema.Table, img Image) Image {
 	return img.withoutColumns(t, func(c *schema.Column) bool { return c.Generated }, notKey)
 }
 
-// Kept leaves out the columns that the table has lost since the images of a statement were taken. all is the one with every column but
-// those that Compared leaves out. If the table has a column that may be one of these under a new name, all stay in.
+// Kept removes, from each of images, the non-key columns that a migration has dropped from t since the images were
+// taken. all is the statement's most complete image: it has every column except those that Compared removes.
+//
+// If t has a new column that could be one of the missing columns under a new name, Kept removes nothing.
 func Kept(t *schema.Table, all Image, images ...*Image) {
 	lost := func(f Field) bool {
 		_, known := t.Column(f.Name)
@@ -48,10 +51,13 @@ func Kept(t *schema.Table, all Image, images ...*Image) {
 	}
 }
 
-// Compared leaves out of rows after a statement what Java's driver reads in another form, unless
-// the statement changed it: before has only what was changed. Java would take these rows for dirty.
+// Compared returns the after image without the columns that Java's driver reads in a different form, such as
+// PostgreSQL's geometric types. A Java service that rolls the branch back would otherwise report the rows as dirty.
+//
+// Key columns and the columns that the statement changed are kept. before must already be narrowed to the changed
+// columns; see Narrow.
 func Compared(t *schema.Table, before, after Image) Image {
-	if len(t.PrimaryKey) == 0 { // all values identify the row, and Java never reads it
+	if len(t.PrimaryKey) == 0 { // Without a key, all values are needed to identify the row, and Java never reads the record.
 		return after
 	}
 	return after.withoutColumns(t, func(c *schema.Column) bool { return otherForJava(*c) }, func(f Field) bool {
@@ -63,22 +69,23 @@ func Compared(t *schema.Table, before, after Image) Image {
 	})
 }
 
-// Unstamped leaves out what triggers set to the time of each update. Undoing one update of a row
-// gives it another time than the update before it had left.
+// Unstamped returns img without the columns that a trigger sets to the current time on each update. Such columns cannot
+// be compared: undoing an update fires the trigger again, so the row does not get back the time that the previous
+// update left.
 func Unstamped(t *schema.Table, img Image) Image {
 	return img.withoutColumns(t, func(c *schema.Column) bool { return c.Stamped }, func(Field) bool { return true })
 }
 
-// Untimed leaves out the time of the latest update as well where the column itself sets it. Who puts
-// a row back by hand changes it, too.
+// Untimed is like Unstamped, and also removes the non-key columns that update their own time, as with ON UPDATE
+// CURRENT_TIMESTAMP. These columns also change when an operator restores a row by hand.
 func Untimed(t *schema.Table, img Image) Image {
 	return Unstamped(t, img).withoutColumns(t, func(c *schema.Column) bool { return c.OnUpdate }, notKey)
 }
 
 func notKey(f Field) bool { return !f.Key }
 
-// withoutColumns leaves out the fields for which both functions report true. Most tables have no such column, and no
-// names are compared then.
+// withoutColumns returns img without the fields for which both column and field report true. For most tables no column
+// matches, and then no names need to be compared.
 func (img Image) withoutColumns(t *schema.Table, column func(*schema.Column) bool, field func(Field) bool) Image {
 	var names []string
 	for i := range t.Columns {
@@ -91,7 +98,7 @@ func (img Image) withoutColumns(t *schema.Table, column func(*schema.Column) boo
 	})
 }
 
-// without leaves out columns. All rows have the same.
+// without returns img without the fields that drop selects. It assumes that all rows have the same columns.
 func (img Image) without(drop func(Field) bool) Image {
 	if len(img.Rows) == 0 || !slices.ContainsFunc(img.Rows[0], drop) {
 		return img

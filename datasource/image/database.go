@@ -4,26 +4,31 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// database is what images need to know about one SQL dialect.
+// database holds the SQL and the value conversions that differ between dialects. The package's exported functions look
+// up the implementation in databases.
 type database interface {
-	// quote is the character around identifiers.
+	// quote returns the character that encloses identifiers.
 	quote() byte
-	// utf8Literal is "" if an argument means the same text.
+	// utf8Literal returns a literal for text that does not depend on the connection's character set. It returns "" if
+	// an ordinary argument is just as good.
 	utf8Literal(text imagedText) string
-	// typed converts a value other than NULL that a driver returned for the column's projection.
+	// typed converts a non-NULL value, which a driver returned for the column's projection, to an image value.
 	typed(c schema.Column, v any) (any, error)
-	// stored converts a value other than NULL that a program writes into the column.
+	// stored converts a non-NULL value, which a program writes into the column, to an image value.
 	stored(c schema.Column, v any) (any, error)
-	// projection returns the pieces of the expression that reads a column exactly. Its name goes between them.
+	// projection returns the SQL expression that reads a column exactly, in pieces. The caller puts the column's name
+	// between the pieces: {"CAST(", " AS CHAR)"} becomes CAST(name AS CHAR).
 	projection(c schema.Column) []string
 	selectArgument(c schema.Column) string
-	// arg and placeholder write an image value; keyArg and keyPlaceholder compare the column with one.
+	// arg and placeholder return the argument and the SQL for writing an image value into the column. keyArg and
+	// keyPlaceholder do the same for comparing the column with an image value.
 	arg(c schema.Column, v any) any
 	placeholder(c schema.Column, n int) string
 	keyArg(c schema.Column, v any) any
 	keyPlaceholder(c schema.Column, n int) string
 	asStored(c schema.Column, v any, n int) (placeholder string, arg any)
-	// whereExactly returns the condition that a column holds exactly v, which is not NULL, and its arguments.
+	// whereExactly returns a condition that the column holds exactly v, and the condition's arguments. v must not be
+	// NULL.
 	whereExactly(c schema.Column, v any, first int) (string, []any)
 	// whereMany returns a condition for several keys that is faster than a disjunction, or "".
 	whereMany(qualifier string, t *schema.Table, keys [][]any, first int) (string, []any)

@@ -9,8 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Difference is the first place where rows are not what an image says. It is
-// the evidence of a dirty write.
+// Difference describes the first place where the rows in the database differ from an image. It is the evidence of a
+// dirty write: a change by another writer that a rollback must not overwrite.
 type Difference struct {
 	Table string
 	// Key names the row, such as "id=5".
@@ -27,22 +27,21 @@ func (d *Difference) String() string {
 	return fmt.Sprintf("table %s, row %s, column %s: expected %s, found %s", d.Table, d.Key, d.Column, d.Expected, d.Found)
 }
 
-// Diff compares the rows found with those expected, by primary key and over
-// the columns that the expected rows have. It returns nil when they are equal.
-// The error says that an image lacks its key.
+// Diff compares the found rows with the expected rows. It matches rows by primary key, and compares only the columns
+// that the expected rows have. It returns nil if they are equal, and an error if a row lacks its key.
 func Diff(t *schema.Table, expected, found Image) (*Difference, error) {
 	return diff(t, expected, found, equalIn)
 }
 
-// DiffAsJava is Diff for rows expected by a Java service: a row also passes
-// when Java would read it as it is expected.
+// DiffAsJava is like Diff, for an expected image that a Java service wrote. A value also counts as equal if Java's
+// driver would read it as the expected value; see AsJavaReads.
 func DiffAsJava(t *schema.Table, expected, found Image) (*Difference, error) {
 	return diff(t, expected, found, func(c schema.Column, expected, found any) bool {
 		return equalIn(c, expected, found) || Equal(expected, AsJavaReads(c.JDBCType, found))
 	})
 }
 
-// equalIn compares values of one column; a year may be a number or a date.
+// equalIn reports whether two values of column c are equal. A YEAR value may be given as a number or as a date.
 func equalIn(c schema.Column, a, b any) bool {
 	if baseType(c.DatabaseType) == "year" {
 		a, b = yearValue(a), yearValue(b)
@@ -97,8 +96,8 @@ func diff(t *schema.Table, expected, found Image, equal equality) (*Difference, 
 	return nil, nil
 }
 
-// Changed counts the rows of before that are missing from after or differ
-// there. The error says that an image lacks its key.
+// Changed counts the rows of before that are missing from after, or have different values there. It returns an error if
+// a row lacks its key.
 func Changed(t *schema.Table, before, after Image) (n int, err error) {
 	if paired(t, before, after) {
 		for i, row := range before.Rows {
@@ -128,7 +127,8 @@ func Changed(t *schema.Table, before, after Image) (n int, err error) {
 	return n, nil
 }
 
-// differingField returns the position of the first field of want that got lacks or has otherwise, or -1.
+// differingField returns the index of the first field of want that is missing from got or has a different value there,
+// or -1.
 func differingField(t *schema.Table, want, got Row, equal equality) int {
 	for i, w := range want {
 		g, ok := got.at(i, w.Name)
@@ -158,8 +158,8 @@ func diffRow(t *schema.Table, want, got Row, equal equality) *Difference {
 	return d
 }
 
-// paired tells that two images have rows with the same keys in the same order. Most have, and
-// need no index then.
+// paired reports whether two images have the same keys in the same order. That is the usual case, and it lets callers
+// compare rows by position instead of building a map.
 func paired(t *schema.Table, a, b Image) bool {
 	return len(t.PrimaryKey) > 0 && slices.EqualFunc(a.Rows, b.Rows, func(x, y Row) bool {
 		for _, name := range t.PrimaryKey {
@@ -184,9 +184,10 @@ func keyName(key []Field) string {
 	return text
 }
 
-// showLimit bounds a value's text within evidence, in bytes.
+// showLimit is the longest text that show returns for a value, in bytes, not counting the ellipsis.
 const showLimit = 64
 
+// show formats a value for a message, and truncates it if it is long.
 func show(v any) string {
 	var text string
 	switch v := v.(type) {
@@ -211,11 +212,11 @@ func show(v any) string {
 	return text[:end] + "…"
 }
 
-// ErrNoRow means that an image lacks a row that another has.
+// ErrNoRow means that an image lacks a row that Matching looked for.
 var ErrNoRow = errors.New("the image has no such row")
 
-// Matching gives the rows of an image whose keys are those of another's rows, in
-// the order of these. The error is ErrNoRow when one is not there.
+// Matching returns the rows of img that have the same keys as the rows of like, in like's order. It returns ErrNoRow if
+// img lacks one of these rows.
 func Matching(t *schema.Table, img, like Image) (Image, error) {
 	if paired(t, img, like) {
 		return img, nil

@@ -9,8 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Fingerprints let the coordinator compare rows that different processes have read and written, without seeing their
-// values. All releases must compute the same ones. None is 0.
+// Fingerprints are hashes that let the coordinator compare rows that different processes have read and written, without
+// seeing the values. All releases must compute the same fingerprints. A fingerprint is never 0.
 
 // Fingerprint returns a hash of an image value.
 func Fingerprint(value any) uint64 {
@@ -21,12 +21,13 @@ func Fingerprint(value any) uint64 {
 	case Moment: // two sessions may have different time zones
 		value = v.UTC
 	}
-	_, text, _ := strings.Cut(canonical(value), " ") // without the type, which one process may know from before a migration
+	// Leave out the type, because one process may still have the column's type from before a migration.
+	_, text, _ := strings.Cut(canonical(value), " ")
 	return xxhash.Sum64String(text) | 1
 }
 
-// KeyFingerprint returns a hash of the values of a primary key or unique index, in any order. Unlike a lock key, it
-// differs for all rows of all tables.
+// KeyFingerprint returns a hash of the values of a primary key or unique index. The order of the fields does not
+// matter. Different rows can share a lock key, but their fingerprints differ, even across tables.
 func KeyFingerprint(t *schema.Table, key []Field) uint64 {
 	table := cmp.Or(t.Root, t.FullName())
 	var sum uint64
@@ -47,7 +48,9 @@ func KeyFingerprint(t *schema.Table, key []Field) uint64 {
 func IndexFingerprint(t *schema.Table, index []schema.UniqueColumn, row Row) uint64 {
 	key := make([]Field, len(index))
 	for i, u := range index {
-		key[i], _ = row.Field(cmp.Or(u.Name, u.Folds)) // it stays empty for any other expression, by which no query names a row
+		// The field stays empty for an index expression other than lower or upper. Queries identify rows only by
+		// columns and by these two functions.
+		key[i], _ = row.Field(cmp.Or(u.Name, u.Folds))
 	}
 	return KeyFingerprint(t, key)
 }

@@ -1,7 +1,11 @@
-// Package image holds rows as they were before and after a statement.
+// Package image represents rows as they were before and after a statement. AT stores these before and after images in
+// an undo record, and restores the rows from them on a rollback.
 //
-// Its typed values survive the round trip through a driver, an undo record and back into the database. It also
-// compares images and formats the keys of global row locks. It does no I/O.
+// Values are typed so that they survive the round trip from a driver into an undo record and back into the database.
+// The package also compares images, and formats the keys of global row locks. It does no I/O.
+//
+// Start with [Image]. [SelectList] and [FromRow] read an image, [Diff] compares two images, and [Locks] collects their
+// lock keys. value.go lists the types of values.
 package image
 
 import (
@@ -14,17 +18,17 @@ import (
 
 // Field is one column of one row.
 type Field struct {
-	// Name is the column's own spelling in the catalogue.
+	// Name is the column's name, spelled as in the catalogue.
 	Name string
 	// Type is the java.sql.Types number of the column.
 	Type int
-	// Key: the column belongs to the primary key.
+	// Key is true if the column is part of the primary key.
 	Key bool
 	// Value is nil or one of the types that Typed returns.
 	Value any
 }
 
-// Row is one row, or as much of it as was imaged.
+// Row holds the fields of one row. It may have only some of the table's columns.
 type Row []Field
 
 // Image is a set of rows of one table.
@@ -33,7 +37,7 @@ type Image struct {
 	Rows  []Row
 }
 
-// Field returns the field of a column, its name in any letter case.
+// Field returns the field with the given column name, ignoring case.
 func (r Row) Field(name string) (Field, bool) {
 	for _, f := range r {
 		if strings.EqualFold(f.Name, name) {
@@ -43,7 +47,7 @@ func (r Row) Field(name string) (Field, bool) {
 	return Field{}, false
 }
 
-// at is Field for a caller who expects the field in place i.
+// at is like Field, but tries position i first.
 func (r Row) at(i int, name string) (Field, bool) {
 	if i < len(r) && r[i].Name == name {
 		return r[i], true
@@ -73,8 +77,8 @@ func (r Row) appendKey(key []Field, t *schema.Table) ([]Field, error) {
 	return key, nil
 }
 
-// identity is text that is equal for equal keys within one table, whatever
-// their values contain.
+// identity encodes a key as a string, for use as a map key. Within one table, two keys have the same identity exactly
+// if they are equal, whatever characters their values contain.
 func identity(key []Field) string {
 	id := make([]byte, 0, 128)
 	for _, f := range key {

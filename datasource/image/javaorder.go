@@ -5,17 +5,17 @@ import (
 	"unicode/utf16"
 )
 
-// javaOrder puts the columns of a key into the order in which Java's clients
-// write them into a lock key. They walk over a HashMap of the columns' names
-// (TableMeta.getPrimaryKeyMap), so the order is that of the names' places in
-// the map: neither the key's nor the table's. In another order, services in Go
-// and Java would not see each other's locks on tables with composite keys.
+// javaOrder returns the fields of a composite key in the order in which Java clients write them into a lock key. With
+// any other order, Go and Java services would not see each other's locks.
+//
+// Java iterates over a HashMap of the column names (TableMeta.getPrimaryKeyMap). So the order is that of the names'
+// hash buckets, not the order of the key or of the table.
 func javaOrder(key []Field) []Field {
 	if len(key) < 2 {
 		return key
 	}
 	ordered := make([]Field, len(key)) // slices.Clone would move every key to the heap
-	copy(ordered, key)                 // in the order of insertion, which stays within a place
+	copy(ordered, key)                 // within a bucket, the map keeps the order of insertion
 	places := uint32(16)
 	for len(key) > int(places/4*3) {
 		places *= 2 // the map grows when it is three quarters full
@@ -26,7 +26,7 @@ func javaOrder(key []Field) []Field {
 	return ordered
 }
 
-// place is where Java's HashMap of so many places has a name.
+// place returns the index of name's bucket in a Java HashMap that has places buckets.
 func place(name string, places uint32) uint32 {
 	h := uint32(0)
 	for _, unit := range utf16.Encode([]rune(name)) {

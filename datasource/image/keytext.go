@@ -8,9 +8,10 @@ import (
 	"strings"
 )
 
-// KeyText is an image value as Java's String.valueOf writes it. Bytes are the
-// exception: Java writes an object's address, which locks nothing; we write
-// them in hexadecimal, so that at least our own services exclude each other.
+// KeyText formats an image value for a lock key, as Java's String.valueOf would.
+//
+// Bytes are the exception. Java writes the array's address, which locks nothing. KeyText writes bytes in hexadecimal,
+// so that at least Qiao's clients exclude each other.
 func KeyText(v any) string {
 	switch v := v.(type) {
 	case string:
@@ -51,8 +52,8 @@ func KeyText(v any) string {
 	return fmt.Sprint(v)
 }
 
-// javaLocalDateTime writes a 'T', leaves out zero seconds, and groups the
-// fraction's digits in threes.
+// javaLocalDateTime formats a DATETIME as Java's LocalDateTime.toString does. It puts a 'T' before the time, omits zero
+// seconds, and pads the fraction to a multiple of three digits.
 func javaLocalDateTime(s string) string {
 	date, clock, ok := strings.Cut(s, " ")
 	if !ok {

@@ -12,14 +12,14 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Locks collects the global locks of one branch, each once, in the order in
-// which its rows were first met. The zero value is empty and ready.
+// Locks collects the global row locks of one branch, without duplicates, in the order in which they were added. String
+// formats them for the coordinator. The zero value is an empty set, ready to use.
 type Locks struct {
-	// Zone is the time zone of Java services on the same database: the text of a
-	// TIMESTAMPTZ key is in it. Nil is UTC.
+	// Zone is the time zone of Java services on the same database. TIMESTAMPTZ keys are formatted in this zone. Nil
+	// means UTC.
 	Zone *time.Location
-	// Capitals: the rows are locked under the tables' names in capitals, too, as seata-go
-	// writes them since its version 2.
+	// Capitals makes Locks also lock each row under its table's name in upper case, which seata-go uses since its
+	// version 2.
 	Capitals bool
 
 	tables       []tableLocks
@@ -33,11 +33,11 @@ type tableLocks struct {
 	seen map[string]bool // the keys after the first fewKeys
 }
 
-// fewKeys is the number up to which searching keys is cheaper than hashing them.
+// fewKeys is the number of keys up to which a linear search is cheaper than a map.
 const fewKeys = 16
 
-// Add takes the rows of an image. Nothing is added when one of them lacks its key. The rows of a partition are those
-// of its partitioned table, too.
+// Add adds the locks of an image's rows. If any row lacks its key, nothing is added. The rows of a partition are also
+// locked under the name of the partitioned table.
 func (l *Locks) Add(t *schema.Table, img Image) error {
 	names, err := l.appendNames(make([]string, 0, 4), t)
 	if err != nil {
@@ -77,21 +77,23 @@ func (l *Locks) appendNames(names []string, t *schema.Table) ([]string, error) {
 	return names, nil
 }
 
-// addKey locks the row with a key of any text.
+// addKey adds the lock for a key that may contain any characters.
 //
-// The protocol cannot escape its separators. Java's client sends such a key as it is, and a coordinator locks the
-// pieces between its commas, except blank ones. Java's coordinator may stop at a semicolon and drop all further locks
-// of the branch, so we send none. Holding one piece that both coordinators lock excludes Java. The longest is the least
-// likely to be a piece of other keys as well.
+// The protocol cannot escape its separators, which are commas and semicolons. Java's client sends a key as it is, and
+// the coordinator then locks each non-blank piece between the commas: the key "a,bcd" locks "a" and "bcd". Java's
+// coordinator may stop at a semicolon and drop all further locks of the branch, so we never send one.
+//
+// To exclude a Java client, it is enough to hold one piece that both Java's and Qiao's coordinators lock. We choose the
+// longest piece, because it is the least likely to occur in other keys too.
 func (l *Locks) addKey(table, key string) {
 	first, rest, _ := strings.Cut(key, ";")
 	if piece := longestPiece(first); piece != "" {
 		l.add(table, piece)
 		return
 	}
-	l.add(table, uniqueMark) // for our own clients: Java's may lock nothing here
+	l.add(table, uniqueMark) // This lock excludes Qiao's clients. A Java client may lock nothing for this key.
 	for piece := range strings.SplitSeq(first, ",") {
-		if strings.Trim(piece, " ") != "" { // the coordinators disagree on what else is blank
+		if strings.Trim(piece, " ") != "" { // the coordinators disagree on which other characters are blank
 			l.add(table, piece)
 		}
 	}
@@ -106,7 +108,7 @@ func (l *Locks) addKey(table, key string) {
 	}
 }
 
-// longestPiece returns the longest text between commas that neither Go nor Java takes for blank, or "".
+// longestPiece returns the longest text between commas that neither Go nor Java considers blank, or "".
 func longestPiece(text string) (longest string) {
 	visible := func(r rune) bool { return !unicode.IsSpace(r) && (r < 0x1c || r > 0x1f) && r != 0x180e }
 	for piece := range strings.SplitSeq(text, ",") {
@@ -155,7 +157,7 @@ func (t *tableLocks) has(key string) bool {
 	return slices.Contains(t.keys[:min(len(t.keys), fewKeys)], key) || t.seen[key]
 }
 
-// Without returns those of the locks that others lacks.
+// Without returns the locks that are in l but not in others.
 func (l *Locks) Without(others *Locks) Locks {
 	rest := Locks{Zone: l.Zone, Capitals: l.Capitals}
 	for _, t := range l.tables {
@@ -169,17 +171,17 @@ func (l *Locks) Without(others *Locks) Locks {
 	return rest
 }
 
-// Size is the number of locks, and the bytes of their keys.
+// Size returns the number of locks, and the total length of their keys in bytes.
 func (l *Locks) Size() (locks, bytes int) { return l.count, l.bytes }
 
-// KeysSize is a number of bytes that the lock keys of rows take at least.
+// KeysSize returns a lower bound for the length of the lock keys of img's rows, in bytes.
 func KeysSize(t *schema.Table, img Image) (bytes int) {
 	for _, row := range img.Rows {
 		for _, name := range t.PrimaryKey {
 			f, _ := row.Field(name)
 			switch v := f.Value.(type) {
 			case string:
-				if !strings.ContainsAny(v, ",;") { // else rows may share a lock
+				if !strings.ContainsAny(v, ",;") { // rows whose keys contain separators may share a lock
 					bytes += len(v)
 				}
 			case int32:
@@ -198,7 +200,7 @@ func digits(n int64) int { return len(strconv.AppendInt(make([]byte, 0, 20), n, 
 // Empty reports whether there is nothing to lock.
 func (l *Locks) Empty() bool { return len(l.tables) == 0 }
 
-// String is the lock key as the coordinator takes it: "table:pk,pk;table2:pk".
+// String returns the locks in the coordinator's format: "table:pk,pk;table2:pk".
 func (l *Locks) String() string {
 	text := make([]byte, 0, 256)
 	for i, t := range l.tables {
@@ -214,14 +216,15 @@ func (l *Locks) String() string {
 	return string(text)
 }
 
-// ErrUnlockable means that the protocol has no form for the locks of a table's rows.
+// ErrUnlockable means that the protocol cannot express locks on a table's rows, because of the table's name.
 var ErrUnlockable = errors.New("AT cannot lock the table's rows; rename the table")
 
-// appendKeys appends the row's key as Java writes it: the columns in Java's order, joined
-// with "_". Java takes 'A' and 'a' for two rows even where the column's
-// collation takes them for one; for such columns the folded spelling is locked
-// as well, so that deleting 'A' conflicts with inserting 'a'. The same holds for blanks and
-// zeros at the end. Other equalities of collations (accents, ß and ss) are not covered.
+// appendKeys appends the row's lock key as Java writes it: the key's values in Java's order, joined with "_".
+//
+// Java treats 'A' and 'a' as different rows, even if the column's collation treats them as equal. For such columns a
+// normalized spelling is locked as well, so that deleting 'A' conflicts with inserting 'a'. Trailing spaces and
+// trailing zeros are handled in the same way. Other equivalences of collations, such as accents or ß and ss, are not
+// covered.
 func (l *Locks) appendKeys(keys []string, t *schema.Table, row Row) ([]string, error) {
 	key, err := row.Key(t)
 	if err != nil {
@@ -241,9 +244,9 @@ func (l *Locks) appendKeys(keys []string, t *schema.Table, row Row) ([]string, e
 		switch {
 		case c.CaseInsensitive:
 			folded[i] = strings.TrimRight(strings.ToLower(text), " ")
-		case strings.HasPrefix(c.DatabaseType, "varchar("): // to most collations of MySQL, blanks at the end make no difference
+		case strings.HasPrefix(c.DatabaseType, "varchar("): // most MySQL collations ignore trailing spaces
 			folded[i] = strings.TrimRight(text, " ")
-		case number != "" && c.Cast == "numeric": // PostgreSQL keeps the zeros of 5.00, and takes it for 5
+		case number != "" && c.Cast == "numeric": // PostgreSQL stores 5.00 with its zeros, but it equals 5
 			folded[i] = KeyText(Decimal(plainDecimal(string(number))))
 		}
 	}

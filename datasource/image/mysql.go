@@ -10,7 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// mysqlDatabase is MySQL and MariaDB.
+// mysqlDatabase implements database for MySQL and MariaDB.
 type mysqlDatabase struct{}
 
 func (mysqlDatabase) quote() byte { return '`' }
@@ -19,13 +19,13 @@ func (mysqlDatabase) quote() byte { return '`' }
 var (
 	mysqlFloat     = []string{"", "+0e0"}           // the text protocol rounds a FLOAT to six digits
 	mysqlTiny      = []string{"", "+0"}             // a driver may turn a TINYINT(1) into a boolean
-	mysqlDate      = []string{"CAST(", " AS CHAR)"} // a driver may turn it into a time of some zone
+	mysqlDate      = []string{"CAST(", " AS CHAR)"} // a driver may convert it to a time.Time in some zone
 	mysqlTimestamp = []string{"CONCAT(", ", '" + momentSeparator + "', UNIX_TIMESTAMP(", "))"}
-	// Bytes are not converted to the client's character set.
+	// Text is read as UTF-8 bytes, because the server does not convert bytes to the client's character set.
 	mysqlText = []string{"CAST(CONVERT(", " USING utf8mb4) AS BINARY)"}
-	// MariaDB's CAST gives NULL for a text beyond max_allowed_packet.
+	// Long text uses CONVERT, because MariaDB's CAST returns NULL for a text longer than max_allowed_packet.
 	mysqlLongText = []string{"CONVERT(CONVERT(", " USING utf8mb4) USING binary)"}
-	// PAD_CHAR_TO_FULL_LENGTH adds blanks that are not stored.
+	// CHAR is trimmed, because PAD_CHAR_TO_FULL_LENGTH adds spaces that are not stored.
 	mysqlChar = []string{"CAST(CONVERT(TRIM(TRAILING ' ' FROM ", ") USING utf8mb4) AS BINARY)"}
 )
 
@@ -57,10 +57,11 @@ func (mysqlDatabase) arg(c schema.Column, v any) any { return driverValue(c, v) 
 
 func (mysqlDatabase) placeholder(schema.Column, int) string { return "?" }
 
-// utf8Literal takes the collation of the column that it is compared with, which CONVERT would not.
+// utf8Literal returns a hexadecimal literal with a character set introducer. Unlike the result of CONVERT, this literal
+// adopts the collation of the column that it is compared with.
 func (mysqlDatabase) utf8Literal(text imagedText) string { return fmt.Sprintf("_utf8mb4 x'%x'", text) }
 
-// keyArg turns a BIT key into a number: in a comparison, MySQL takes bytes for the text of one.
+// keyArg converts a BIT key to a number, because in a comparison MySQL would parse the bytes as the text of a number.
 func (mysqlDatabase) keyArg(c schema.Column, v any) any {
 	b, ok := v.([]byte)
 	if !ok || baseType(c.DatabaseType) != "bit" || len(b) > 8 {
@@ -73,9 +74,9 @@ func (mysqlDatabase) keyArg(c schema.Column, v any) any {
 	return n
 }
 
-// mysqlCasts are the types by which MySQL compares a key as the column stores it. A plain text
-// argument would be compared with a decimal as a double, which cannot tell all keys apart; and
-// a column pads bytes, and cuts a moment or rounds it.
+// mysqlCasts maps a column type to the CAST that makes a key argument compare as the column would store it. Without the
+// cast, MySQL compares a text argument with a decimal as a double, which cannot distinguish all keys. Also, a column
+// pads binary values, and truncates or rounds times.
 var mysqlCasts = map[string]string{
 	"decimal": "DECIMAL", "numeric": "DECIMAL", "binary": "BINARY", "date": "DATE", "time": "TIME", "datetime": "DATETIME", "timestamp": "DATETIME",
 }
@@ -137,13 +138,13 @@ func (m mysqlDatabase) whereExactly(c schema.Column, v any, _ int) (string, []an
 	name, arg := schema.MySQL.Quote(c.Name), m.keyArg(c, v)
 	projected := strings.Join(m.projection(c), name)
 	switch base := baseType(c.DatabaseType); base {
-	case "float", "double": // else a column with a scale is compared with a tolerance
+	case "float", "double": // without +0e0, a column with a scale is compared with a tolerance
 		return name + "+0e0 = ?", []any{arg}
 	case "char", "varchar", "tinytext", "text", "mediumtext", "longtext", "json":
 		text := fmt.Sprint(arg)
 		exactly := projected + " = CAST(? AS BINARY)"
 		if strings.HasSuffix(base, "char") && !strings.ContainsFunc(text, func(r rune) bool { return r > unicode.MaxASCII }) {
-			return name + " = ? AND " + exactly, []any{text, text} // for an index
+			return name + " = ? AND " + exactly, []any{text, text} // the first comparison lets the server use an index
 		}
 		return exactly, []any{[]byte(text)}
 	}
@@ -154,7 +155,7 @@ func (m mysqlDatabase) stored(c schema.Column, v any) (any, error) {
 	switch baseType(c.DatabaseType) {
 	case "enum", "set":
 		if _, number := v.(int64); number {
-			return v, nil // of one of its texts
+			return v, nil // the number selects members by position
 		}
 	case "char":
 		text, err := asText(v)
@@ -229,8 +230,8 @@ func mysqlTemporal(base string, v any) (any, error) {
 	return Timestamp(text), nil
 }
 
-// momentSeparator stands between a TIMESTAMP in the session's zone and its
-// seconds since 1970.
+// momentSeparator separates the two parts of a TIMESTAMP's projection: the time in the session's zone, and the Unix
+// time in seconds.
 const momentSeparator = "@"
 
 func mysqlMoment(local, seconds string) (any, error) {
@@ -246,8 +247,7 @@ func mysqlMoment(local, seconds string) (any, error) {
 	return Moment{Timestamp(local), Timestamp(trimFraction(utc + "." + fraction))}, nil
 }
 
-// mysqlBit reads BIT(1) as a boolean, as Java's driver does, and wider ones as
-// their bytes.
+// mysqlBit converts BIT(1) to a boolean, as Java's driver does, and wider BIT values to bytes.
 func mysqlBit(c schema.Column, v any) (any, error) {
 	b, err := asBytes(v)
 	if err != nil {
@@ -259,7 +259,8 @@ func mysqlBit(c schema.Column, v any) (any, error) {
 	return b, nil
 }
 
-// yearOf cuts the date that stands for a YEAR in undo records.
+// yearOf returns just the year of s if c is a YEAR column, whose values undo records store as dates. For other columns
+// it returns s unchanged.
 func yearOf(c schema.Column, s string) string {
 	if baseType(c.DatabaseType) == "year" && len(s) > 4 {
 		return s[:4]
@@ -267,7 +268,7 @@ func yearOf(c schema.Column, s string) string {
 	return s
 }
 
-// yearValue is the Year that a number or a date of a YEAR column stands for.
+// yearValue converts a YEAR column's value from a number or a date to a Year.
 func yearValue(v any) any {
 	switch v := v.(type) {
 	case int32:
@@ -280,12 +281,11 @@ func yearValue(v any) any {
 	return v
 }
 
-// floatDigits is how many digits of a FLOAT MySQL sends where it sends text.
+// floatDigits is the number of significant digits that MySQL's text protocol sends for a FLOAT.
 const floatDigits = 6
 
-// AsJavaReads is what MySQL Connector/J with its default settings makes of a
-// value of MySQL: a TINYINT(1) is a boolean, a FLOAT has six digits, a TIME no
-// fraction.
+// AsJavaReads returns a MySQL value as Connector/J reads it with default settings: a TINYINT(1) becomes a boolean, a
+// FLOAT is rounded to six digits, and a TIME loses its fraction.
 func AsJavaReads(jdbcType int, v any) any {
 	switch v := v.(type) {
 	case int32:
@@ -304,8 +304,8 @@ func AsJavaReads(jdbcType int, v any) any {
 	return v
 }
 
-// asJavaLocks is a key as Java reads it in MySQL where that is not the value:
-// all numbers of a TINYINT(1) but zero, say, are one key for it.
+// asJavaLocks returns the value from which Java builds the lock key for a MySQL key column. Usually that is v. But Java
+// reads a TINYINT(1) as a boolean, for example, so the keys 1 and 2 get the same lock.
 func asJavaLocks(c schema.Column, v any) any {
 	switch baseType(c.DatabaseType) {
 	case "tinyint", "float":

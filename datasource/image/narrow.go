@@ -7,19 +7,19 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Narrow leaves of rows before an UPDATE what putting them back has to write:
-// the key, the columns that changed in any of the rows, and those that the
-// database itself changes with every UPDATE. What was not changed is not
-// written back, so it need not survive the way through an image. Nor is what a
-// trigger replaces: the user may have no right to write it. All rows keep
-// the same columns, because Java writes one UPDATE for all of them.
+// Narrow reduces the before image of an UPDATE to the columns that a rollback must write. These are the key, the
+// columns that changed in any row, and the columns that the database itself changes on every UPDATE.
+//
+// Unchanged columns are not written back, so their values need not survive the round trip through an image. Columns
+// that a trigger overwrites are left out too, because the user may lack the privilege to write them. All rows keep the
+// same columns, because Java builds one UPDATE for all of them.
 func Narrow(t *schema.Table, before, after Image) (Image, error) {
 	before = Unstamped(t, before)
 	now, err := Matching(t, after, before)
 	if err != nil {
 		return Image{}, err
 	}
-	written := make([]string, 0, 16) // few, so that a search is faster than a map
+	written := make([]string, 0, 16) // there are few columns, so a linear search is faster than a map
 	for i := range t.Columns {
 		if c := &t.Columns[i]; c.OnUpdate && len(before.Rows) > 0 {
 			f, _ := before.Rows[0].Field(c.Name)
@@ -62,7 +62,7 @@ func Identical(t *schema.Table, before, after Image) bool {
 	return true
 }
 
-// identical is stricter than Equal: 9.90 is not 9.9.
+// identical is stricter than Equal: 9.90 and 9.9 are different.
 func identical(a, b any) bool {
 	if x, ok := a.([]byte); ok {
 		y, ok := b.([]byte)

@@ -13,32 +13,31 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Values that only PostgreSQL has. Its TIMESTAMP is a Timestamp here, the class
-// that pgjdbc gives it.
+// Value types that only PostgreSQL has. A PostgreSQL TIMESTAMP is represented as a Timestamp, because that is the class
+// that Java's driver, pgjdbc, gives it.
 type (
-	// Instant is "YYYY-MM-DD HH:MM:SS[.ffffff]" in UTC, of a TIMESTAMPTZ column.
+	// Instant is a TIMESTAMPTZ value, as "YYYY-MM-DD HH:MM:SS[.ffffff]" in UTC.
 	Instant string
-	// UUID is its text, in lower case.
+	// UUID is the text of a UUID, in lower case.
 	UUID string
-	// Object is a value whose type pgjdbc has no class for: JSON, addresses,
-	// ranges. Type is PostgreSQL's own name of the type.
+	// Object is a value of a type for which pgjdbc has no class, such as JSON, a network address or a range. Type is
+	// PostgreSQL's name for the type.
 	Object struct{ Type, Text string }
-	// Array is an array's text, such as {1,NULL,"a,b"}, and the name of its
-	// elements' type.
+	// Array holds an array's text, such as {1,NULL,"a,b"}, and the name of its element type.
 	Array struct{ Elements, Text string }
-	// Interval is what PostgreSQL keeps of an INTERVAL.
+	// Interval holds the three fields in which PostgreSQL stores an INTERVAL.
 	Interval struct {
 		Months, Days int32
 		Micros       int64
 	}
 )
 
-// String is the interval as PostgreSQL reads it under every IntervalStyle.
+// String formats the interval so that PostgreSQL parses it the same way under every IntervalStyle.
 func (i Interval) String() string {
 	return fmt.Sprintf("%+d months %+d days %+d microseconds", i.Months, i.Days, i.Micros)
 }
 
-// in is the instant in a zone's own time.
+// in returns the instant as a local time in zone.
 func (i Instant) in(zone *time.Location) Timestamp {
 	t, err := time.Parse(instantLayout, string(i))
 	if err != nil || zone == nil {
@@ -54,11 +53,11 @@ type postgresDatabase struct{}
 func (postgresDatabase) utf8Literal(imagedText) string { return "" }
 func (postgresDatabase) quote() byte                   { return '"' }
 
-// postgresProjections read columns as texts that no setting of the session changes: DateStyle, TimeZone, IntervalStyle,
-// bytea_output, extra_float_digits. Other types are cast to text.
+// postgresProjections read columns as text that does not depend on session settings such as DateStyle, TimeZone,
+// IntervalStyle, bytea_output and extra_float_digits. Types that are neither here nor in postgresSent are cast to text.
 var (
 	postgresProjections = map[string][]string{
-		"text": bareName, "varchar": bareName, "bpchar": bareName, // a cast would cut the blanks of CHAR
+		"text": bareName, "varchar": bareName, "bpchar": bareName, // a cast would remove CHAR's trailing spaces
 
 		"bytea":       {"encode(", ", 'hex')"},
 		"float4":      {"encode(float4send(", "), 'hex')"},
@@ -82,7 +81,7 @@ func (postgresDatabase) projection(c schema.Column) []string {
 	return postgresAsText
 }
 
-// postgresSelect is the projection of an expression of the column's type.
+// postgresSelect applies the column's projection to an expression of the column's type.
 func postgresSelect(c schema.Column, expression string) string {
 	return strings.Join(postgresDatabase{}.projection(c), expression)
 }
@@ -91,7 +90,8 @@ func (postgresDatabase) selectArgument(c schema.Column) string {
 	return postgresSelect(c, "CAST($1 AS "+c.Cast+")")
 }
 
-// placeholder takes a text, whatever the driver would make of the column's type.
+// placeholder takes its argument as text and casts it on the server, so that the driver's encoding of the column's type
+// does not matter.
 func (postgresDatabase) placeholder(c schema.Column, n int) string {
 	return "CAST(CAST($" + strconv.Itoa(n) + " AS text) AS " + c.Cast + ")"
 }
@@ -109,20 +109,21 @@ func (postgresDatabase) asStored(c schema.Column, v any, n int) (string, any) {
 	return place, v
 }
 
-// whereExactly compares texts, because some types have no equality, and others take 1.0 for 1.00, or a day for 24 hours.
+// whereExactly compares the values as text. Some types have no equality operator, and others treat different values as
+// equal, such as 1.0 and 1.00, or one day and 24 hours.
 func (p postgresDatabase) whereExactly(c schema.Column, v any, n int) (string, []any) {
 	name, place := schema.PostgreSQL.Quote(c.Name), p.placeholder(c, n)
 	where := "(" + postgresSelect(c, name) + `) COLLATE "C" = (` + postgresSelect(c, place) + ")"
 	switch c.DatabaseType {
 	case "int2", "int4", "int8", "uuid", "bool", "date", "timestamp", "timestamptz":
 		where = name + " = " + place
-	case "text", "varchar", "bpchar", "numeric": // for an index
+	case "text", "varchar", "bpchar", "numeric": // the added comparison lets the server use an index
 		where = name + " = " + place + " AND " + where
 	}
 	return where, []any{p.arg(c, v)}
 }
 
-// otherForJava reports whether Java's driver reads the column in another form.
+// otherForJava reports whether Java's driver reads the column in a different form than images hold.
 func otherForJava(c schema.Column) bool {
 	_, sent := postgresSent[c.DatabaseType]
 	return sent || c.DatabaseType == schema.Composed
@@ -161,14 +162,14 @@ func (postgresDatabase) typed(c schema.Column, v any) (any, error) {
 	case "timestamptz":
 		return Instant(trimFraction(strings.Replace(text, "T", " ", 1))), nil
 	case "bit":
-		if c.Cast == "bit(1)" { // pgjdbc takes it for a boolean
+		if c.Cast == "bit(1)" { // pgjdbc reads it as a boolean
 			return text == "1", nil
 		}
 	}
 	return postgresText(c, v)
 }
 
-// postgresBinary takes what the server sent in its binary form, in hexadecimal.
+// postgresBinary decodes a value that the server sent in its binary format, encoded as hexadecimal.
 func postgresBinary(base, text string) (any, error) {
 	b, err := hex.DecodeString(text)
 	width := map[string]int{"float4": 4, "float8": 8, "interval": 16}[base]
@@ -190,7 +191,7 @@ func postgresBinary(base, text string) (any, error) {
 	}, nil
 }
 
-// postgresText takes the values that are texts here.
+// postgresText converts a value of a type that images hold as text. It fails for any other type.
 func postgresText(c schema.Column, v any) (any, error) {
 	text, err := asText(v)
 	if err != nil {
@@ -211,7 +212,7 @@ func postgresText(c schema.Column, v any) (any, error) {
 	return nil, fmt.Errorf("images hold no values of this type")
 }
 
-// arg is the text that Placeholder's casts take.
+// arg formats an image value as the text that placeholder's casts expect.
 func (postgresDatabase) arg(c schema.Column, v any) any {
 	switch v := v.(type) {
 	case nil:
@@ -245,15 +246,16 @@ func (postgresDatabase) arg(c schema.Column, v any) any {
 
 func postgresFloat(f float64, bits int) string {
 	if math.IsInf(f, 0) {
-		return strings.TrimPrefix(fmt.Sprint(f)+"inity", "+") // of +Inf, Infinity
+		return strings.TrimPrefix(fmt.Sprint(f)+"inity", "+") // turns +Inf into Infinity
 	}
 	return strconv.FormatFloat(f, 'g', -1, bits)
 }
 
-// Retyped makes of a value in an undo record what Typed makes of the same value
-// in the column: a record says less of PostgreSQL's types than the catalogue.
-// instant is the value as the record has it in UTC. It fails for a value that
-// does not tell what was in the column.
+// Retyped converts a value decoded from an undo record to the image value that Typed would return for the column. This
+// is needed because a record has less information about PostgreSQL's types than the catalogue has. instant is the same
+// value, decoded in UTC.
+//
+// Retyped fails if the recorded value does not determine the column's content, for example a TIMETZ without its zone.
 func Retyped(c schema.Column, v, instant any) (any, error) {
 	if v == nil {
 		return nil, nil
@@ -270,7 +272,7 @@ func Retyped(c schema.Column, v, instant any) (any, error) {
 		if c.DatabaseType == "timetz" {
 			return nil, fmt.Errorf("column %s (%s): %s is without its time zone", c.Name, c.Cast, text)
 		}
-	case string: // what had no class in Java
+	case string: // a type that has no class in Java
 		if c.DatabaseType != "bool" && c.DatabaseType != "float4" && c.DatabaseType != "float8" && c.DatabaseType != "bytea" && c.DatabaseType != "interval" {
 			return Typed(schema.PostgreSQL, c, text)
 		}
@@ -281,13 +283,13 @@ func Retyped(c schema.Column, v, instant any) (any, error) {
 	return v, nil
 }
 
-// postgresOwn are the types whose values have Go types of their own.
+// postgresOwn is the set of types that typed converts to a dedicated Go type, rather than through postgresText.
 var postgresOwn = map[string]bool{
 	"int2": true, "int4": true, "int8": true, "oid": true, "bool": true, "numeric": true, "float4": true, "float8": true,
 	"interval": true, "bytea": true, "date": true, "time": true, "timestamp": true, "timestamptz": true,
 }
 
-// SelectJSON reads the columns as one text, from which FromJSON builds a row.
+// SelectJSON returns an expression that reads all the columns as one JSON text. FromJSON decodes that text.
 func SelectJSON(qualifier string, columns []schema.Column) string {
 	list := make([]string, len(columns))
 	for i, c := range columns {
@@ -296,9 +298,9 @@ func SelectJSON(qualifier string, columns []schema.Column) string {
 	return "CAST(to_json(ROW(" + strings.Join(list, ", ") + ")) AS text)"
 }
 
-// FromJSON builds an image row from what SelectJSON read.
+// FromJSON builds an image row from the result of a SelectJSON expression.
 func FromJSON(t *schema.Table, columns []schema.Column, text string) (Row, error) {
-	var fields map[string]*string // f1, f2 …
+	var fields map[string]*string // PostgreSQL names a ROW's fields f1, f2 …
 	if err := json.Unmarshal([]byte(text), &fields); err != nil {
 		return nil, fmt.Errorf("the text of a row of table %s: %w", t.Name, err)
 	}

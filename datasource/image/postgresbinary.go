@@ -9,18 +9,19 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// sentType is a type of PostgreSQL whose text depends on settings of the session, such as DateStyle
-// or extra_float_digits. The server sends its values in binary form, of which rewrite makes a text
-// that every session reads alike.
+// sentType describes how to read a PostgreSQL type whose text form depends on session settings, such as DateStyle or
+// extra_float_digits. The server sends the value in binary format instead, and rewrite turns that into a text that
+// every session parses the same way.
 type sentType struct {
-	// send is the server's function for the binary form.
+	// send is the name of the server function that returns the binary format.
 	send    string
 	rewrite rewriter
 }
 
-// rewriter makes such a text of a value in one of pgtype's formats.
+// rewriter converts a value in pgtype's binary or text format to a text that does not depend on session settings.
 type rewriter func(format int16, value []byte) (string, error)
 
+// postgresSent maps type names to their sentType. A leading underscore marks an array type.
 var postgresSent = map[string]sentType{
 	"_float4": {"array_send", rewritten[pgtype.Array[pgtype.Float4]](pgtype.Float4ArrayOID)},
 	"_float8": {"array_send", rewritten[pgtype.Array[pgtype.Float8]](pgtype.Float8ArrayOID)},
@@ -42,10 +43,10 @@ var postgresSent = map[string]sentType{
 	"circle":       {"circle_send", rewritten[pgtype.Circle](pgtype.CircleOID)},
 }
 
-// rewritten reads a value of a type as a T, and writes that as text.
+// rewritten returns a rewriter that decodes a value of the type oid into a T, and encodes the T as text.
 func rewritten[T any](oid uint32) rewriter {
 	return func(format int16, value []byte) (string, error) {
-		m := pgtype.NewMap() // which is not safe for concurrent use
+		m := pgtype.NewMap() // a new Map for each call, because it is not safe for concurrent use
 		var v T
 		if err := m.Scan(oid, format, value, &v); err != nil {
 			return "", err
@@ -55,7 +56,7 @@ func rewritten[T any](oid uint32) rewriter {
 	}
 }
 
-// fromHex takes the binary form of a value, in hexadecimal.
+// fromHex converts a value from its binary format, encoded as hexadecimal, to the normalized text.
 func (s sentType) fromHex(sent string) (string, error) {
 	b, err := hex.DecodeString(sent)
 	if err != nil {
@@ -64,12 +65,13 @@ func (s sentType) fromHex(sent string) (string, error) {
 	return s.rewrite(pgtype.BinaryFormatCode, b)
 }
 
-// fromText takes what another session, or Java's driver, has written.
+// fromText normalizes a text that another session, or Java's driver, has produced.
 func (s sentType) fromText(text string) (string, error) {
 	return s.rewrite(pgtype.TextFormatCode, []byte(text))
 }
 
-// value is what an image holds for the text: arrays whose elements have a class in Java are Arrays.
+// value wraps the normalized text as an image value: an Array if Java has a class for its elements, and otherwise an
+// Object.
 func (s sentType) value(c schema.Column, text string) any {
 	if c.JDBCType == schema.JDBCArray {
 		return Array{c.DatabaseType[1:], text}
@@ -77,7 +79,7 @@ func (s sentType) value(c schema.Column, text string) any {
 	return Object{c.Cast, text}
 }
 
-// retyped is a value of an undo record.
+// retyped implements Retyped for this type.
 func (s sentType) retyped(c schema.Column, v any) (any, error) {
 	text := ""
 	switch v := v.(type) {

@@ -8,10 +8,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// RowSet is a FROM item of PostgreSQL that holds any number of rows in one
-// argument for each column, the first of which is the statement's argument
-// number first. value gives the value of a row's column, which Member casts to
-// the column's type.
+// RowSet returns a PostgreSQL FROM item that yields the given number of rows, and its arguments. Each column is passed
+// as one array argument, so the SQL is the same for any number of rows.
+//
+// first is the number of the first placeholder. The callback value supplies each cell. Use Member to refer to a column
+// of the result.
 func RowSet(columns []schema.Column, rows, first int, value func(row, column int) any) (from string, args []any) {
 	arrays, names := make([]string, len(columns)), make([]string, len(columns))
 	for i, c := range columns {
@@ -28,17 +29,17 @@ func RowSet(columns []schema.Column, rows, first int, value func(row, column int
 	return "unnest(" + strings.Join(arrays, ", ") + ") AS " + rowSetName + " (" + strings.Join(names, ", ") + ")", args
 }
 
-// rowSetName is the name of a RowSet in its statement.
+// rowSetName is the alias of a RowSet within its statement.
 const rowSetName = `"qiao:rows"`
 
 func memberName(i int) string { return `"qiao:` + strconv.Itoa(i) + `"` }
 
-// Member is the i-th column of a RowSet, whose values go into column c.
+// Member returns the expression for the i-th column of a RowSet, cast to the type of column c.
 func Member(c schema.Column, i int) string {
 	return "CAST(" + rowSetName + "." + memberName(i) + " AS " + c.Cast + ")"
 }
 
-// elementSafe escapes what ends an array's element.
+// elementSafe escapes backslashes and quotes within a quoted array element.
 var elementSafe = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 
 func writeElement(b *strings.Builder, v any) {
@@ -48,7 +49,7 @@ func writeElement(b *strings.Builder, v any) {
 		return
 	}
 	b.WriteByte('"')
-	_, _ = elementSafe.WriteString(b, text) // a strings.Builder takes everything
+	_, _ = elementSafe.WriteString(b, text) // writing to a strings.Builder cannot fail
 	b.WriteByte('"')
 }
 
@@ -59,7 +60,8 @@ func (postgresDatabase) whereMany(_ string, t *schema.Table, keys [][]any, first
 		names[i], members[i] = schema.PostgreSQL.Quote(name), Member(columns[i], i)
 	}
 	from, args := RowSet(columns, len(keys), first, func(row, column int) any { return keys[row][column] })
-	if slices.ContainsFunc(columns, func(c schema.Column) bool { return c.OperatorSchema != "" }) { // IN cannot name it
+	if slices.ContainsFunc(columns, func(c schema.Column) bool { return c.OperatorSchema != "" }) {
+		// IN cannot use an equality operator from another schema.
 		for i, c := range columns {
 			names[i] += c.Equals() + members[i]
 		}

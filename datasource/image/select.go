@@ -12,16 +12,18 @@ import (
 // bareName is the projection of a column that is read as it is.
 var bareName = []string{"", ""}
 
-// SelectList is the select list that reads the columns exactly, whatever the settings of the driver and the session.
-// The names stand behind a qualifier unless that is "".
+// SelectList returns a select list that reads the columns exactly, whatever the settings of the driver and the session.
+// Column names are prefixed with qualifier, unless it is "".
 func SelectList(d schema.Dialect, qualifier string, columns []schema.Column) string {
 	return string(appendSelectList(make([]byte, 0, 2048), d, qualifier, columns, ""))
 }
 
-// AppendUnnamed appends "columns FROM table" for the image of a query without ORDER BY whose column names nobody reads.
-// Each column is called x, so that neither the server nor the driver copies its expression as a name.
+// AppendUnnamed appends "columns FROM table" for a query that reads an image of t. Every result column is named x, so
+// that neither the server nor the driver copies its long expression as a name. The query must therefore have no ORDER
+// BY, and the caller must not need the column names.
 func AppendUnnamed(query []byte, d schema.Dialect, t *schema.Table) []byte {
-	query = appendSelectList(query, d, "", SharedColumns(t), " AS x") // for an underscore, MariaDB would search all its character sets
+	// Not "_": for a name that starts with an underscore, MariaDB would search all its character sets.
+	query = appendSelectList(query, d, "", SharedColumns(t), " AS x")
 	query = append(query, " FROM "...)
 	if t.Schema != "" {
 		query = append(appendQuoted(query, d, t.Schema), '.')
@@ -63,15 +65,16 @@ func appendQuoted(b []byte, d schema.Dialect, name string) []byte {
 	return append(b, quote)
 }
 
-// SelectArgument reads the value that the statement's one argument writes into the column.
+// SelectArgument returns an expression with one placeholder. It yields the argument as column c would store it, in a
+// form that Typed accepts.
 func SelectArgument(d schema.Dialect, c schema.Column) string {
 	return databases[d].selectArgument(c)
 }
 
-// ErrValue means that a value does not fit the type that its column has by the table's schema.
+// ErrValue means that a value does not fit the type that the table's schema gives for its column.
 var ErrValue = errors.New("the value does not fit the column's type")
 
-// FromRow builds an image row from what a driver returned for SelectList.
+// FromRow builds an image row from the values that a driver returned for a SelectList.
 func FromRow(d schema.Dialect, t *schema.Table, columns []schema.Column, values []any) (Row, error) {
 	row := make(Row, len(columns))
 	for i, c := range columns {
@@ -84,10 +87,12 @@ func FromRow(d schema.Dialect, t *schema.Table, columns []schema.Column, values 
 	return row, nil
 }
 
-// imagedText is UTF-8, whereas a program's texts are in the character set of its connection.
+// imagedText marks a string that comes from an image, and so is UTF-8. A string from the program is in the character
+// set of its connection instead.
 type imagedText string
 
-// KeyValue returns the field's value for WhereKeys, which then finds it under any character set of the connection.
+// KeyValue returns the field's value for use in WhereKeys. It marks non-ASCII text, so that the condition finds the row
+// whatever the connection's character set is.
 func (f Field) KeyValue() any {
 	if text, ok := f.Value.(string); ok && utf8.RuneCountInString(text) < len(text) {
 		return imagedText(text)
@@ -95,16 +100,14 @@ func (f Field) KeyValue() any {
 	return f.Value
 }
 
-// WhereKeys is a condition that holds for exactly the rows with the given
-// keys, and its arguments, of which the first is the statement's argument
-// number first, from 1. Each key lists the values of the table's primary key in
-// key order.
+// WhereKeys returns a condition that matches exactly the rows with the given keys, and its arguments. Each key lists
+// the values of the table's primary key, in key order. first is the number of the condition's first placeholder,
+// counted from 1.
 func WhereKeys(d schema.Dialect, t *schema.Table, keys [][]any, first int) (string, []any) {
 	return WhereKeysOf(d, "", t, keys, first)
 }
 
-// WhereKeysOf is WhereKeys where the table's columns stand behind a qualifier. PostgreSQL
-// needs none.
+// WhereKeysOf is like WhereKeys, but prefixes the column names with qualifier. PostgreSQL does not need a qualifier.
 func WhereKeysOf(d schema.Dialect, qualifier string, t *schema.Table, keys [][]any, first int) (string, []any) {
 	if qualifier != "" {
 		qualifier = d.Quote(qualifier) + "."
@@ -141,7 +144,8 @@ func WhereKeysOf(d schema.Dialect, qualifier string, t *schema.Table, keys [][]a
 	return b.String(), args
 }
 
-// WhereListed is WhereKeys for thousands of keys, in a query that takes no locks: the server may scan the table for it.
+// WhereListed is like WhereKeys, but stays fast for thousands of keys. Use it only in a query that takes no locks,
+// because the server may scan the table to evaluate it.
 func WhereListed(d schema.Dialect, t *schema.Table, keys [][]any) (string, []any) {
 	if db, ok := databases[d].(keyLister); ok {
 		return db.whereListed(t, keys)
@@ -149,13 +153,14 @@ func WhereListed(d schema.Dialect, t *schema.Table, keys [][]any) (string, []any
 	return WhereKeys(d, t, keys, 1)
 }
 
-// keyLister is a database that evaluates the condition of WhereKeys too slowly for a long list.
+// keyLister is implemented by a database that needs a different condition for long lists of keys, because it evaluates
+// the condition of WhereKeys too slowly.
 type keyLister interface {
 	whereListed(t *schema.Table, keys [][]any) (string, []any)
 }
 
-// WhereRow is a condition that holds for the rows with exactly the values of row, whatever the columns' collations take
-// for equal. The first of its arguments has the number first. The table must have the row's columns.
+// WhereRow returns a condition that matches the rows with exactly the values of row, even where a collation treats
+// other values as equal. first is the number of the first placeholder. The table must have all of the row's columns.
 func WhereRow(d schema.Dialect, t *schema.Table, row Row, first int) (where string, args []any) {
 	conditions := make([]string, len(row))
 	for i, f := range row {
@@ -168,7 +173,7 @@ func WhereRow(d schema.Dialect, t *schema.Table, row Row, first int) (where stri
 	return strings.Join(conditions, " AND "), args
 }
 
-// whereInIntegers is an IN list for keys of one column with integers, and "" for others.
+// whereInIntegers returns an IN list if the keys consist of one integer column, and "" otherwise.
 func whereInIntegers(d schema.Dialect, qualifier string, t *schema.Table, keys [][]any) (string, []any) {
 	if len(t.PrimaryKey) != 1 {
 		return "", nil
@@ -184,14 +189,14 @@ func whereInIntegers(d schema.Dialect, qualifier string, t *schema.Table, keys [
 	return qualifier + d.Quote(t.PrimaryKey[0]) + " IN (?" + strings.Repeat(", ?", len(args)-1) + ")", args
 }
 
-// AsStored compares a column with a value that a program writes into it: place is that of the statement's argument number n,
-// from 1, and arg the argument. The column may round what it is given.
+// AsStored returns the placeholder SQL and the argument for comparing a column with a value that a program writes into
+// it. They allow for the column rounding the value. n is the placeholder's number, counted from 1.
 func AsStored(d schema.Dialect, c schema.Column, value any, n int) (place string, arg any) {
 	return databases[d].asStored(c, value, n)
 }
 
-// Placeholder is the place of a value of the column, which is the statement's
-// argument number n, from 1.
+// Placeholder returns the SQL for an argument that writes an image value into the column. n is the placeholder's
+// number, counted from 1. Arg returns the matching argument.
 func Placeholder(d schema.Dialect, c schema.Column, n int) string {
 	return databases[d].placeholder(c, n)
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Split parts the rows of an image by their keys: those that other has too, and those
-// that it lacks. Each row comes once.
+// Split divides the rows of img by key: shared gets the rows that other also has, and own gets the rest. Rows with a
+// duplicate key are returned only once.
 func Split(t *schema.Table, img, other Image) (shared, own Image, err error) {
 	known := map[string]bool{}
 	for _, row := range other.Rows {
@@ -37,7 +37,7 @@ func Split(t *schema.Table, img, other Image) (shared, own Image, err error) {
 	return shared, own, nil
 }
 
-// Altered leaves out the rows that are the same in both images of a change.
+// Altered returns the before and after images of a change, reduced to the rows that differ between them.
 func Altered(t *schema.Table, before, after Image) (was, is Image, err error) {
 	if before, err = Matching(t, before, after); err != nil {
 		return was, is, err
@@ -53,7 +53,7 @@ func Altered(t *schema.Table, before, after Image) (was, is Image, err error) {
 
 func unaltered(c schema.Column, a, b any) bool { return equalIn(c, a, b) && !respelled(a, b) }
 
-// respelled reports whether two numbers of one type differ in form, as 1.50 and 1.5 or 0 and -0 do.
+// respelled reports whether two equal numbers of the same type differ in form, like 1.50 and 1.5, or 0 and -0.
 func respelled(a, b any) bool {
 	switch x := a.(type) {
 	case Decimal:

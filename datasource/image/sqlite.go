@@ -12,7 +12,7 @@ type sqliteDatabase struct{}
 func (sqliteDatabase) utf8Literal(imagedText) string { return "" }
 func (sqliteDatabase) quote() byte                   { return '`' }
 
-// typed keeps the storage class: SQLite's columns hold values of any.
+// typed keeps the value's storage class, because an SQLite column can hold values of any class.
 func (sqliteDatabase) typed(_ schema.Column, v any) (any, error) {
 	switch v := v.(type) {
 	case int64, float64, string:
@@ -23,7 +23,8 @@ func (sqliteDatabase) typed(_ schema.Column, v any) (any, error) {
 	return nil, fmt.Errorf("the driver returned a %T, which is no storage class of SQLite", v)
 }
 
-// sqliteProjection hides the declared type, by which a driver may convert a plain column.
+// sqliteProjection applies a unary plus, which hides the column's declared type. A driver might otherwise convert the
+// value according to that type.
 var sqliteProjection = []string{"+", ""}
 
 func (sqliteDatabase) projection(schema.Column) []string                    { return sqliteProjection }
@@ -39,7 +40,7 @@ func (sqliteDatabase) whereMany(qualifier string, t *schema.Table, keys [][]any,
 	return whereInIntegers(schema.SQLite, qualifier, t, keys)
 }
 
-// whereExactly compares by the column's own collation as well, for an index.
+// whereExactly compares in binary, and also with the column's own collation so that SQLite can use an index.
 func (sqliteDatabase) whereExactly(c schema.Column, v any, _ int) (string, []any) {
 	name, arg := schema.SQLite.Quote(c.Name), driverValue(c, v)
 	where := name + " = ? AND " + name + " = ? COLLATE BINARY"

@@ -8,15 +8,17 @@ import (
 )
 
 const (
-	// maxStoryColumns caps the columns that Story tells of one row, and maxGoneColumns those of a row that is
-	// gone, which somebody has to insert again. maxStory caps all that it tells, in bytes: the last line may go beyond it.
+	// maxStoryColumns limits the columns that Story shows for a changed row. maxGoneColumns is the higher limit for a
+	// deleted row, which an operator has to insert again. maxStory limits the whole output, in bytes; the last line may
+	// exceed it.
 	maxStoryColumns = 8
 	maxGoneColumns  = 50
 	maxStory        = 6000
 )
 
-// Story returns a diff of the rows that changed after a transaction: one line for each, up to a limit, with its
-// values before the transaction, after it, and now.
+// Story describes, for an operator, the rows that another writer changed after a transaction. It returns one line for
+// each row, up to a size limit. A line has the row's values before the transaction, after it, and as they are found in
+// the database.
 func Story(t *schema.Table, before, after, found Image) ([]string, error) {
 	var images [3]map[string]Row
 	names, order := make(map[string]string), []string(nil)
@@ -58,7 +60,8 @@ func sameRow(t *schema.Table, left, is Row) bool {
 	return diffRow(t, left, is, equalIn) == nil
 }
 
-// tellRow tells the columns that differ.
+// tellRow formats the columns that differ between the after image (left) and the current row (is). was is the row in
+// the before image.
 func tellRow(t *schema.Table, was, left, is Row) string {
 	if left == nil || is == nil {
 		return fmt.Sprintf("before %s, after %s, found %s", thereOr(was), thereOr(left)+values(left), thereOr(is))
@@ -73,7 +76,7 @@ func tellRow(t *schema.Table, was, left, is Row) string {
 			columns = append(columns, "…")
 			break
 		}
-		first := show(f.Value) // Narrow leaves out what the transaction did not change
+		first := show(f.Value) // The before image lacks the columns that the transaction did not change; see Narrow.
 		if old, there := was.Field(f.Name); there {
 			first = show(old.Value)
 		} else if was == nil {
@@ -91,7 +94,7 @@ func thereOr(r Row) string {
 	return "a row"
 }
 
-// values tells all that is in a row, if there is one.
+// values formats the columns of a row, in parentheses. It returns "" for a nil row.
 func values(r Row) string {
 	var columns []string
 	for _, f := range r {

@@ -15,10 +15,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// AddUnique takes the values of unique indexes that a statement took or gave up: another
-// row must not get one before it is certain that the statement is not rolled back. before
-// and after are the whole rows; an UPDATE has the same rows in both. The key of the table's
-// rows is left out, because the rows themselves are locked.
+// AddUnique adds locks for the unique index values that a statement has claimed or released. For example, if a
+// statement changes a user's email, no other row may take the old address until it is certain that the statement will
+// not be rolled back.
+//
+// before and after must hold complete rows, and for an UPDATE the same rows. The primary key is skipped, because the
+// rows themselves are locked by it.
 func (l *Locks) AddUnique(t *schema.Table, before, after Image) error {
 	unique := make([]schema.UniqueKey, 0, 4)
 	for _, key := range t.Unique {
@@ -63,7 +65,8 @@ func (l *Locks) AddUnique(t *schema.Table, before, after Image) error {
 	return nil
 }
 
-// AddValue takes the value that a row has in a unique index with the given columns, as AddUnique locks it.
+// AddValue adds the lock for a row's value in the unique index with the given columns. It is the same lock that
+// AddUnique would add.
 func (l *Locks) AddValue(t *schema.Table, columns []schema.UniqueColumn, row Row) error {
 	names, err := l.appendNames(nil, t)
 	if text := uniqueKey(t, schema.UniqueKey{Columns: columns, NullsEqual: true}, row); text != "" {
@@ -74,8 +77,10 @@ func (l *Locks) AddValue(t *schema.Table, columns []schema.UniqueColumn, row Row
 	return err
 }
 
-// appendUniqueKeys appends the locks of a row's values in all unique indexes. Where an index serves as the key, a
-// migration may make processes choose different ones; they still exclude each other through any that both know.
+// appendUniqueKeys appends the locks for a row's values in all unique indexes, except partial indexes.
+//
+// Add uses it for a table whose rows are identified by a unique index, for lack of a primary key. After a migration,
+// processes may choose different indexes for that. They still exclude each other through any index that both know.
 func appendUniqueKeys(keys []string, t *schema.Table, row Row) []string {
 	for _, key := range t.Unique {
 		if text := uniqueKey(t, key, row); text != "" && key.Where == "" {
@@ -85,9 +90,10 @@ func appendUniqueKeys(keys []string, t *schema.Table, row Row) []string {
 	return keys
 }
 
-// AddKeyless takes rows that a global transaction has inserted into a table without a key. No other can change them,
-// and equal rows must not wait for each other. So it locks only their unique values, and one key of the transaction's
-// own, by which a check of the whole table, such as XA's, sees that rows may yet be removed.
+// AddKeyless adds the locks for rows that the global transaction xid has inserted into a table without a key. No other
+// global transaction can change these rows, and inserts of equal rows must not wait for each other. So only the rows'
+// unique values are locked, and one key derived from xid. That key lets a check of the whole table, such as XA's, see
+// that rows may still be removed.
 func (l *Locks) AddKeyless(t *schema.Table, img Image, xid string) error {
 	names, err := l.appendNames(nil, t)
 	sum := sha256.Sum256([]byte(xid))
@@ -103,8 +109,8 @@ func (l *Locks) AddKeyless(t *schema.Table, img Image, xid string) error {
 	return err
 }
 
-// ownKey tells that the index has a column of which images hold nothing, or that its
-// columns include the primary key.
+// ownKey reports whether AddUnique skips an index. It skips an index that includes the whole primary key, and an index
+// on an expression whose value images do not hold.
 func ownKey(t *schema.Table, key schema.UniqueKey) bool {
 	has := func(name string) bool {
 		return slices.ContainsFunc(key.Columns, func(c schema.UniqueColumn) bool { return c.Prefix == 0 && strings.EqualFold(c.Name, name) })
@@ -113,10 +119,11 @@ func ownKey(t *schema.Table, key schema.UniqueKey) bool {
 	return slices.ContainsFunc(key.Columns, unknown) || !slices.ContainsFunc(t.PrimaryKey, func(name string) bool { return !has(name) })
 }
 
-// word is a name within the condition of a partial index.
+// word matches an identifier in the condition of a partial index.
 var word = regexp.MustCompile(`[\pL_][\pL\pN_$]*`)
 
-// decidesUnique tells that a unique index has a column, or names it in its condition.
+// decidesUnique reports whether column is part of a unique index, or appears in the condition of a partial unique
+// index.
 func decidesUnique(t *schema.Table, column string) bool {
 	for _, key := range t.Unique {
 		if slices.ContainsFunc(key.Columns, func(u schema.UniqueColumn) bool { return strings.EqualFold(u.Name, column) }) ||
@@ -127,7 +134,8 @@ func decidesUnique(t *schema.Table, column string) bool {
 	return false
 }
 
-// entersOrLeaves tells that a column changed which decides whether a partial index has the row.
+// entersOrLeaves reports whether a column in a partial index's condition has changed, so that the row may have entered
+// or left the index.
 func entersOrLeaves(t *schema.Table, key schema.UniqueKey, was, is Row) bool {
 	if key.Where == "" || was == nil || is == nil {
 		return false
@@ -142,13 +150,15 @@ func entersOrLeaves(t *schema.Table, key schema.UniqueKey, was, is Row) bool {
 	return false
 }
 
-// uniqueKey is the lock of a row's values in a unique index; "" if no other row conflicts with them, because one is NULL. It is a hash,
-// so that it fits into the tables of every coordinator and is not taken for a primary key.
-// Texts count as equal if one of the database's collations might take them so.
+// uniqueKey returns the lock key for a row's values in a unique index. It returns "" if a value is NULL and therefore
+// cannot conflict with other rows.
+//
+// The key is a hash, so that it fits into every coordinator's lock table and cannot be mistaken for a primary key. Two
+// texts get the same key if one of the database's collations might treat them as equal.
 func uniqueKey(t *schema.Table, key schema.UniqueKey, row Row) string {
 	hashed := make([]byte, 0, 256)
 	for _, u := range key.Columns {
-		name := u.Name + u.Folds // one of them
+		name := u.Name + u.Folds // only one of the two is set
 		f, found := row.Field(name)
 		if !found || f.Value == nil && !key.NullsEqual {
 			return ""
@@ -167,7 +177,8 @@ func uniqueKey(t *schema.Table, key schema.UniqueKey, row Row) string {
 // lowerBase32 is base32.HexEncoding in lower case.
 var lowerBase32 = base32.NewEncoding("0123456789abcdefghijklmnopqrstuv").WithPadding(base32.NoPadding)
 
-// beginning is the part of a value that an index has: so many bytes, or letters of a text.
+// beginning returns the part of a value that a prefix index covers: the first length bytes, or characters for a text. A
+// length of 0 means the whole value.
 func beginning(value any, length int) any {
 	if length == 0 {
 		return value
@@ -183,10 +194,10 @@ func beginning(value any, length int) any {
 	return value
 }
 
-// uniqueMark begins the locks of unique values.
+// uniqueMark is the prefix of the lock keys for unique values.
 const uniqueMark = "~"
 
-// folded takes accents and the case of letters away.
+// folded removes accents and folds the case of text.
 func folded(text string) string {
 	if !strings.ContainsFunc(text, func(r rune) bool { return r > unicode.MaxASCII }) {
 		return strings.ToLower(text)

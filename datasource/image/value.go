@@ -10,24 +10,23 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Values of an image are nil, bool, int32, int64, uint64, float32, float64,
-// string, []byte, or one of the types below. The Go type stands for the class
-// that Java's driver gives the column (int32 is Integer, int64 Long, uint64
-// BigInteger), so that images of both sides compare equal. Dates and times are
-// the database's own text: no time zone or precision comes between.
+// An image value is nil, a bool, int32, int64, uint64, float32, float64, string or []byte, or one of the types below.
+//
+// The Go type corresponds to the class that Java's driver uses for the column: int32 for Integer, int64 for Long, and
+// uint64 for BigInteger. That way images from Go and from Java compare equal. Dates and times are kept as the
+// database's own text, so that no conversion can change their time zone or precision.
 type (
 	// Decimal is an exact decimal number, with the scale it was written with.
 	Decimal string
 	// Date is "YYYY-MM-DD".
 	Date string
-	// Time is "[-]HH:MM:SS[.ffffff]"; MySQL's reaches from -838 to 838 hours.
+	// Time is "[-]HH:MM:SS[.ffffff]". In MySQL, the hours range from -838 to 838.
 	Time string
-	// DateTime is "YYYY-MM-DD HH:MM:SS[.ffffff]" of a DATETIME column.
+	// DateTime is a DATETIME value, as "YYYY-MM-DD HH:MM:SS[.ffffff]".
 	DateTime string
-	// Timestamp is the same of a TIMESTAMP column, in the session's zone.
+	// Timestamp is a TIMESTAMP value in the session's time zone, in the same format as DateTime.
 	Timestamp string
-	// Moment is a value of a TIMESTAMP column of MySQL as the session shows it, and
-	// the same in UTC.
+	// Moment is a MySQL TIMESTAMP value, both in the session's time zone and in UTC.
 	Moment struct{ Local, UTC Timestamp }
 	// Year is the value of a YEAR column.
 	Year int16
@@ -36,15 +35,13 @@ type (
 // jdbcBlob is the java.sql.Types number of Java's Blob.
 const jdbcBlob = 2004
 
-// Typed turns what a driver returned for a column into an image value.
-// Character data arrives as string or []byte, whatever the driver prefers;
-// MySQL's dates and times, and all of PostgreSQL's values, must arrive as text
-// (see SelectList).
+// Typed converts the value that a driver returned for a column to an image value. Character data may be a string or a
+// []byte. MySQL's dates and times, and all PostgreSQL values, must be text; SelectList ensures that.
 func Typed(d schema.Dialect, c schema.Column, v any) (any, error) {
 	return converted(databases[d].typed, c, v)
 }
 
-// Stored is Typed for a value that a program writes into the column.
+// Stored is like Typed, but for a value that a program writes into the column.
 func Stored(d schema.Dialect, c schema.Column, value any) (any, error) {
 	return converted(databases[d].stored, c, value)
 }
@@ -69,8 +66,8 @@ func IsBinary(c schema.Column) bool {
 	return false
 }
 
-// Arg turns an image value into an argument that writes exactly that value
-// into the column, in a place that Placeholder wrote.
+// Arg converts an image value to an argument that writes exactly that value into the column. Use it with the SQL that
+// Placeholder returns.
 func Arg(d schema.Dialect, c schema.Column, v any) any {
 	return databases[d].arg(c, v)
 }
@@ -109,7 +106,7 @@ func driverValue(c schema.Column, v any) any {
 	return v
 }
 
-// Size is about how many bytes a value takes in a statement.
+// Size estimates how many bytes a value takes in a statement.
 func Size(v any) int {
 	const number = 8
 	switch v := v.(type) {
@@ -121,13 +118,13 @@ func Size(v any) int {
 	return number
 }
 
-// Equal compares two image values by what they mean: 9.90 is 9.9, true is 1,
-// ".500" of a second is ".5". Bytes never equal text.
+// Equal reports whether two image values have the same meaning. For example, 9.90 equals 9.9, true equals 1, and ".500"
+// of a second equals ".5". Bytes never equal text.
 func Equal(a, b any) bool {
 	if a == nil || b == nil {
 		return a == nil && b == nil
 	}
-	switch a := a.(type) { // the most frequent ones
+	switch a := a.(type) { // fast path for the most common types
 	case int32:
 		if b, ok := b.(int32); ok {
 			return a == b
@@ -148,7 +145,8 @@ func Equal(a, b any) bool {
 	return canonical(a) == canonical(b)
 }
 
-// canonical is a text that is the same for values that mean the same.
+// canonical returns a normalized text for a value, such as "number 9.9". Values with the same meaning have the same
+// text.
 func canonical(v any) string {
 	switch v := v.(type) {
 	case nil:
@@ -200,16 +198,16 @@ func canonical(v any) string {
 
 func canonicalFloat(f float64) string {
 	if f == 0 {
-		f = 0 // takes away the sign of a negative zero, which databases take as equal
+		f = 0 // removes the sign of a negative zero, which databases treat as equal to zero
 	}
 	return "float " + strconv.FormatFloat(f, 'g', -1, 64)
 }
 
-// maxExponent bounds the digits that a decimal's exponent can unfold into.
+// maxExponent is the largest exponent that plainDecimal expands into digits.
 const maxExponent = 400
 
-// plainDecimal writes a decimal number without exponent, superfluous zeros, or
-// the sign of zero. Text that is no such number is returned as it is.
+// plainDecimal formats a decimal number without an exponent, superfluous zeros, or a sign on zero. It returns s
+// unchanged if s is not a decimal number.
 func plainDecimal(s string) string {
 	mantissa, exponent := s, 0
 	if i := strings.IndexAny(s, "eE"); i >= 0 {
@@ -276,7 +274,8 @@ func asText(v any) (string, error) {
 	return "", fmt.Errorf("the value %v is a %T, not text", v, v)
 }
 
-// textValue is asText for an image value. It keeps a string in its interface, which saves an allocation.
+// textValue is like asText, but returns an image value. It returns a string in its existing interface value, which
+// saves an allocation.
 func textValue(v any) (any, error) {
 	if _, ok := v.(string); ok {
 		return v, nil
@@ -353,8 +352,7 @@ func asFloat(v any) (float64, error) {
 	return 0, fmt.Errorf("the value %v is a %T, not a number", v, v)
 }
 
-// baseType is the declared type without length and attributes: "bigint" of
-// "bigint(20) unsigned".
+// baseType strips the length and attributes from a declared type: "bigint(20) unsigned" becomes "bigint".
 func baseType(declared string) string {
 	for i := range len(declared) {
 		if declared[i] == '(' || declared[i] == ' ' {

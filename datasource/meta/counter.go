@@ -36,7 +36,8 @@ func (c *Cache) DeclareCounters(list string) error {
 	return nil
 }
 
-// markCounters applies DeclareCounters to a table that has just been read.
+// markCounters sets the counter fields of a table that has just been read, according to DeclareCounters. If the table's
+// definition rules out shared locks for debits, it stores the reason in t.Unshared.
 func (c *Cache) markCounters(ctx context.Context, conn Queryer, n name, t *schema.Table) error {
 	bare, qualified := strings.ToLower(t.Name), strings.ToLower(t.Schema+"."+t.Name)
 	t.Counters = slices.Concat(c.counters[bare], c.counters[qualified])
@@ -66,7 +67,8 @@ func (c *Cache) markCounters(ctx context.Context, conn Queryer, n name, t *schem
 // exactType matches the types of integers and decimals.
 var exactType = regexp.MustCompile(`^((tiny|small|medium|big)?int(eger|[248])?|decimal|numeric)\b`)
 
-// unsharedTable returns why the table's columns or triggers keep debits from commuting, or "".
+// unsharedTable checks whether debits (updates such as n = n - 1) of a table's counters commute, judging by its columns
+// and triggers. It returns the reason if they do not, and "" otherwise.
 func unsharedTable(t *schema.Table) string {
 	for _, name := range t.Counters {
 		switch c, found := t.Column(name); {
@@ -86,9 +88,11 @@ func unsharedTable(t *schema.Table) string {
 	return ""
 }
 
-// survivesRollbacks reports whether a constraint holds whichever pending debits are undone. A bound that they approach
-// holds now, and one that they leave held before the first of them. One that some approach and others leave has neither
-// guarantee.
+// survivesRollbacks reports whether a constraint still holds after any subset of the pending debits is rolled back.
+//
+// A bound that the debits move towards, such as stock >= 0, is safe because it holds now. A bound that they move away
+// from is safe because it held before the first debit. A bound that some debits move towards and others away from has
+// neither guarantee.
 func survivesRollbacks(t *schema.Table, c sqlparse.Condition) bool {
 	has := func(names []string) bool {
 		return slices.ContainsFunc(names, func(name string) bool { return named(t.Counters, name) })

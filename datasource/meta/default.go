@@ -6,10 +6,12 @@ import (
 	"strings"
 )
 
-// constantDefault matches a default value that is a number, a text or a truth value. PostgreSQL writes its type behind it.
+// constantDefault matches a default value that is a number, a string or a boolean. PostgreSQL appends a type cast, as
+// in 'a'::text.
 var constantDefault = regexp.MustCompile(`(?i)^\(*(?:(-?\d+(?:\.\d+)?)|'((?:[^'\\]|'')*)'|(true|false))\)*(?:::[\w ."(),]+)?$`)
 
-// constant is the value of a column's default, as the catalogue has its expression; nil if it is no constant.
+// constant parses the expression of a column's default, as the catalogue shows it. It returns the value, or nil if the
+// expression is not a constant.
 func constant(expression string) any {
 	found := constantDefault.FindStringSubmatch(expression)
 	switch {

@@ -6,26 +6,33 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// catalogue is how the catalogue of one dialect is read. An empty field means that the database has no such thing.
+// catalogue holds the queries and functions that read the system catalogue of one kind of database. A field is empty if
+// the database lacks the feature.
 type catalogue struct {
+	// table reads the definition of a table.
 	table func(context.Context, Queryer, name) (*schema.Table, error)
-	// version is the query for a number that changes with every migration, and is cheap enough for every lookup.
+	// version is a query for a number that changes with every migration. It is cheap enough to run for every lookup.
 	version string
-	// watch chooses the indicators of a migration where there is no such number. With readAhead it announces the
-	// queries of table and rights, behind those of the indicators.
-	watch  func(ctx context.Context, conn *prefetcher, n name, readAhead bool) (*watch, error)
+	// watch chooses the indicators for a table, on databases without a version. An indicator is a cheap query whose
+	// result changes when the table is migrated. If readAhead is set, watch also queues the queries of table and rights
+	// for prefetching, after the indicators.
+	watch func(ctx context.Context, conn *prefetcher, n name, readAhead bool) (*watch, error)
+	// rights returns the hazards that result from privileges that the user lacks on a table.
 	rights func(context.Context, Queryer, name) ([]schema.Hazard, error)
-	// view asks for the query of a view that the database can change by itself.
+	// view returns the defining query of a view that the database can update automatically.
 	view func(context.Context, Queryer, name) ([][]any, error)
-	// functions is the query for the stored functions of a name.
+	// functions is the query for the stored functions with a given name.
 	functions string
-	// bodies is the query for FunctionReads, and allBodies that for EffectsOf.
+	// bodies is the query for function bodies that FunctionReads uses, and allBodies is the query that EffectsOf uses.
 	bodies, allBodies string
-	isSystem          func(ctx context.Context, conn Queryer, schemaName, table string) (bool, error)
-	// allFunctions lists each function's name, whether it is allowed to write, whether it does whatever its text says,
-	// and its text. callers lists the Name and Description of each Caller, and a text with its calls.
+	// isSystem reports whether a table belongs to the database system itself.
+	isSystem func(ctx context.Context, conn Queryer, schemaName, table string) (bool, error)
+	// allFunctions is a query that returns, for each stored function, its name, whether it is allowed to write, whether
+	// it must be assumed to write regardless of its text, and its text. callers is a query that returns the Name and
+	// Description of each Caller, and a text that contains its calls.
 	allFunctions, callers string
-	// definitions returns, in its last column, texts for sqlparse.Constraints; no rows if the user may not read them.
+	// definitions returns the definitions of a table's constraints for sqlparse.Constraints, in the last column of each
+	// row. It returns no rows if the user may not read them.
 	definitions func(context.Context, Queryer, name, *schema.Table) ([][]any, error)
 }
 

@@ -10,19 +10,21 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Effects says how an application could notice that a function has run twice.
+// Effects describes how an application could notice that a SQL function has been run twice, for example when AT repeats
+// a statement.
 type Effects struct {
-	// SideEffects means that it takes a lock, advances a sequence, sleeps or notifies.
+	// SideEffects is set if the function takes a lock, advances a sequence, sleeps or sends a notification.
 	SideEffects bool
-	// Random means that each run may have another result.
+	// Random is set if each call may return a different result.
 	Random bool
 }
 
-// statementWithEffects finds the side effects of a stored function that are not written as calls.
+// statementWithEffects matches the statements in a stored function that have side effects but are not function calls.
 var statementWithEffects = regexp.MustCompile(`(?i)\b(NOTIFY\s|LOCK\s+TABLE\b|NEXT\s+VALUE\s+FOR\b)`)
 
-// EffectsOf returns the effects of a call. A stored function is judged by the calls in its text, whatever it declares.
-// Built-in functions, and those whose text is hidden, are judged by the words of their names.
+// EffectsOf returns the effects of a function call. For a stored function, it examines the body and, recursively, the
+// functions that the body calls, regardless of how the function is declared. For built-in functions and functions whose
+// body is hidden, it guesses from the words in the name.
 func EffectsOf(ctx context.Context, conn Queryer, d schema.Dialect, call sqlparse.Call) (e Effects, err error) {
 	for i, calls := 0, []sqlparse.Call{call}; i < len(calls); i++ {
 		var bodies [][]any
@@ -37,7 +39,7 @@ func EffectsOf(ctx context.Context, conn Queryer, d schema.Dialect, call sqlpars
 			body := (&record{values: row}).text(0)
 			opaque = opaque || body == ""
 			e.SideEffects = e.SideEffects || statementWithEffects.MatchString(body)
-			e.Random = e.Random || strings.Contains(strings.ToLower(body), "uuid()") // which Body does not list
+			e.Random = e.Random || strings.Contains(strings.ToLower(body), "uuid()") // sqlparse.Body does not list this call
 			_, inner := sqlparse.Body(d, body)
 			calls = append(calls, slices.DeleteFunc(inner, func(c sqlparse.Call) bool { return slices.Contains(calls, c) })...)
 		}
@@ -48,7 +50,8 @@ func EffectsOf(ctx context.Context, conn Queryer, d schema.Dialect, call sqlpars
 	return e, nil
 }
 
-// addName finds the effects of pg_advisory_lock and gen_random_uuid, but none in clock_timestamp or grand_total.
+// addName adds the effects that the words of a function name suggest. It matches by word, so it finds effects for
+// pg_advisory_lock and gen_random_uuid, but none for clock_timestamp or grand_total.
 func (e *Effects) addName(name string) {
 	for i, word := range strings.Split(strings.ToLower(name), "_") {
 		switch word {

@@ -6,18 +6,20 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Function is a function that is stored in the database.
+// Function describes a stored function, so that the caller can decide whether it changes rows.
 type Function struct {
-	// Writes: it is declared to change rows, or in another language than SQL. Hidden: the user may not see its text, and
-	// nothing says that it is harmless.
+	// Writes is set if the function is declared to change rows, or is written in a language that AT cannot analyze.
+	// Hidden is set if the user may not read its body, and nothing in its declaration suggests that it is harmless.
 	Writes, Hidden bool
-	Body           string
-	// Presumed: its text is hidden too, but it is declared DETERMINISTIC, which suggests that it is harmless.
+	// Body is the function's source text, or "" if the user may not read it.
+	Body string
+	// Presumed is set if the body is hidden but the function is declared DETERMINISTIC, so that it is presumed to be
+	// harmless.
 	Presumed bool
 }
 
-// Functions are those of a name that may change rows: several may have it, with other
-// parameters.
+// Functions returns the stored functions with the given name whose declaration allows them to change rows. There may be
+// several, because functions can be overloaded.
 func Functions(ctx context.Context, conn Queryer, d schema.Dialect, schemaName, function string) (all []Function, err error) {
 	query := catalogues[d].functions
 	if query == "" {

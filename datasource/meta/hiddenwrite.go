@@ -11,23 +11,24 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// HiddenWrite is a stored function that may change rows, and that runs although no statement names it: from a column's
-// default or a view, for example. AT does not refuse that, because it may be a wanted sequence or access log.
+// HiddenWrite is a stored function that may change rows and that is called indirectly, for example by a column default
+// or a view. A rollback does not restore these rows. AT nevertheless accepts the statements, because the function may
+// intentionally implement a sequence or an access log.
 type HiddenWrite struct {
 	Function string
 	Callers  []Caller
 }
 
-// Caller is an object of the schema that calls a function.
+// Caller is a schema object that calls a function.
 type Caller struct {
-	// Name is the table, view or function by which a statement reaches it.
+	// Name is the table, view or function through which a statement reaches the caller.
 	Name        string
 	Description string
 }
 
-// Hazard describes the write for people.
+// Hazard returns a human-readable description of the write, with advice.
 func (h HiddenWrite) Hazard() schema.Hazard {
-	const shown = 3 // a schema for each tenant repeats them all
+	const shown = 3 // with a schema per tenant, every caller appears many times
 	var callers []string
 	for _, c := range h.Callers[:min(shown, len(h.Callers))] {
 		callers = append(callers, c.Description)
@@ -41,7 +42,7 @@ func (h HiddenWrite) Hazard() schema.Hazard {
 	}
 }
 
-// HiddenWrites lists those of a database, as far as the user may read its definitions.
+// HiddenWrites returns the hidden writes of a database, as far as the user may read its definitions.
 func HiddenWrites(ctx context.Context, conn Queryer, d schema.Dialect) (found []HiddenWrite, err error) {
 	if catalogues[d].callers == "" {
 		return nil, nil
@@ -79,8 +80,9 @@ func RefusedFunctions(ctx context.Context, conn Queryer, d schema.Dialect) ([]st
 	return slices.Sorted(maps.Keys(writers)), err
 }
 
-// writingFunctions returns the names, in lower case, of the functions that may change rows, also through others.
-// Those that are declared to read only count if withReaders is set.
+// writingFunctions returns the lower-case names of the functions that may change rows, directly or by calling other
+// functions. A function that is declared read-only can still call a function that writes, but is included only if
+// withReaders is set.
 func writingFunctions(ctx context.Context, conn Queryer, d schema.Dialect, withReaders bool) (map[string]bool, error) {
 	rows, err := conn.Query(ctx, catalogues[d].allFunctions)
 	if err != nil {

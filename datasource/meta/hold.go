@@ -13,10 +13,12 @@ func (p Probe) Holdable() bool {
 	return p.watch != nil && slices.ContainsFunc(p.watch.indicators, func(s *indicator) bool { return s.locked })
 }
 
-// HoldTables keeps migrations out of tables while during runs. The probes of other transactions meanwhile leave out
-// what cannot change. conn must be in a new transaction, which the caller ends afterwards.
+// HoldTables locks the tables against migrations, and calls during. While it runs, the probes of other transactions
+// skip the checks whose results cannot change under that lock. conn must be in a new transaction, which the caller ends
+// afterwards.
 //
-// Holds that overlap also keep out LOCK TABLES, and so mysqldump. For that reason AT itself takes none.
+// Overlapping calls also block LOCK TABLES indefinitely, and therefore mysqldump. For that reason AT itself does not
+// call HoldTables.
 func (c *Cache) HoldTables(ctx context.Context, conn Queryer, tables []*schema.Table, during func()) error {
 	return c.HoldTablesWhile(ctx, conn, tables, func() bool {
 		during()
@@ -24,10 +26,11 @@ func (c *Cache) HoldTables(ctx context.Context, conn Queryer, tables []*schema.T
 	})
 }
 
-// HoldTablesWhile is HoldTables for a longer time. It calls wait, which should take no more than 100 ms, until that
-// returns false. ctx bounds only the time until the first call.
+// HoldTablesWhile is like HoldTables, but can hold the locks for longer. It calls wait repeatedly until wait returns
+// false. Each call should take no more than 100 ms. ctx applies only until the first call of wait.
 func (c *Cache) HoldTablesWhile(ctx context.Context, conn Queryer, tables []*schema.Table, wait func() bool) error {
-	// All locks come first: waiting for one can lose the others in a deadlock, and a check can start the snapshot.
+	// Take all locks before any check. Waiting for one lock can lose the earlier locks in a deadlock, and a check can
+	// start the transaction's snapshot.
 	watches := map[*schema.Table]*watch{}
 	for _, t := range tables {
 		if p := c.Probe(t, NeedTable); p.Holdable() {
@@ -45,7 +48,7 @@ func (c *Cache) HoldTablesWhile(ctx context.Context, conn Queryer, tables []*sch
 			}
 			if same, err := o.agrees(ctx, t, s); err != nil {
 				return err
-			} else if !same { // the next probe will find that too, and read the table again
+			} else if !same { // The next probe will detect the change too, and reload the table.
 				delete(watches, t)
 			}
 		}
@@ -66,7 +69,8 @@ func (c *Cache) HoldTablesWhile(ctx context.Context, conn Queryer, tables []*sch
 	return nil
 }
 
-// renew shows that the session which holds the locks was alive at a time, so that what it has seen still holds.
+// renew pings the session that holds the locks. If the session is alive, the locked indicators cannot have changed, so
+// renew marks them as confirmed at the given time.
 func renew(ctx context.Context, conn Queryer, watches map[*schema.Table]*watch, at time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, holdersTrusted)
 	defer cancel()

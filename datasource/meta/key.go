@@ -8,9 +8,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// adoptKey makes a unique index of NOT NULL columns the key of a table that declares none. The choice depends on the
-// columns alone, not on the names or the ages of indexes. It prefers what programs are least likely to update:
-// generated values, then few columns, then early ones.
+// adoptKey chooses a unique index on NOT NULL columns as the key of a table that has no primary key. The choice depends
+// only on the columns, not on the names or ages of the indexes.
+//
+// It prefers the index that programs are least likely to update: first an auto-increment column, then the index with
+// the fewest columns, then the index whose columns come first in the table.
 func adoptKey(t *schema.Table, candidates []schema.UniqueKey) {
 	if len(t.PrimaryKey) > 0 {
 		return
@@ -30,8 +32,8 @@ func adoptKey(t *schema.Table, candidates []schema.UniqueKey) {
 	}
 }
 
-// keyRank returns what adoptKey sorts by, or nil if the index does not identify every row for as long as no statement
-// assigns its columns.
+// keyRank returns the sort key by which adoptKey ranks an index, where lower is better. It returns nil if the index
+// cannot serve as a key. A key must identify every row, and its values must not change unless a statement assigns them.
 func keyRank(t *schema.Table, index schema.UniqueKey) []int {
 	rank := []int{1, len(index.Columns)}
 	for _, part := range index.Columns {
@@ -54,7 +56,8 @@ func position(t *schema.Table, column string) int {
 	return slices.IndexFunc(t.Columns, func(c schema.Column) bool { return strings.EqualFold(c.Name, column) })
 }
 
-// keepDefaults reduces Table.Defaults to the columns by which new rows are found.
+// keepDefaults reduces Table.Defaults to the columns by which AT finds inserted rows: the key columns, or all columns
+// if there is no key.
 func keepDefaults(t *schema.Table) {
 	maps.DeleteFunc(t.Defaults, func(column, _ string) bool { return len(t.PrimaryKey) > 0 && !t.IsKey(column) })
 	if len(t.Defaults) == 0 {

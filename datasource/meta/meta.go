@@ -1,7 +1,15 @@
-// Package meta reads table metadata from a database's catalogue, and caches it.
+// Package meta reads table definitions from the system catalogue of MySQL, MariaDB, PostgreSQL or SQLite, and caches
+// them. AT needs a table's columns, keys, foreign keys and triggers to take row images and to undo changes. The package
+// also reports "hazards": reasons why certain changes of a table could not be undone.
 //
-// AT holds one [Cache] for each database. It reads over the caller's connection, and concurrent callers share one read.
-// A transaction learns of migrations by a [Probe].
+// AT holds one [Cache] for each database. The cache reads over the caller's connection, and concurrent callers share
+// one read.
+//
+// A migration can make a cached table stale, so each local transaction checks its tables with a [Probe]. A probe locks
+// the table against migrations and runs its "indicators", which are cheap queries whose results change when the table's
+// definition does.
+//
+// Start reading at [Cache.Table] and [Probe].
 package meta
 
 import (
@@ -17,80 +25,88 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// The reasons for which a table cannot be used. The error names the table and
-// says what to do. None is worth a retry before the schema has changed.
+// These errors mean that AT cannot use a table. The returned error names the table and says what to do. Retrying is
+// pointless until the schema has changed.
 var (
 	// ErrNoTable means that the database has no such table.
 	ErrNoTable = sqlerr.ErrNoTable
 	// ErrNoPrimaryKey means that AT cannot identify a table's rows, because the table has neither a primary key nor a
 	// unique index on NOT NULL columns.
 	ErrNoPrimaryKey = errors.New("the table has no primary key")
-	// ErrNotATable means that the name is that of a view, a sequence, a virtual or a temporary table, or of one whose
-	// rows are in other tables: AT cannot restore them.
+	// ErrNotATable means that the name refers to an object whose rows AT cannot restore: a view, a sequence, a virtual
+	// or temporary table, or a table whose rows are stored in other tables.
 	ErrNotATable = errors.New("not a stored table of this database")
 )
 
 // Limits of a Cache.
 const (
-	// timeToLive bounds how long a change goes unnoticed that no probe shows, such as one of privileges.
+	// timeToLive is how long a table stays cached. It limits how long a change can go unnoticed if no probe detects it,
+	// such as a change of privileges.
 	timeToLive = 15 * time.Minute
-	// recently is the age that RecentIn allows.
+	// recently is the maximum age of a table that RecentIn returns.
 	recently = 10 * time.Second
-	// pauses is for how many times as long as it took to read a schema this is used at least: a server with thousands of
-	// tables may look at all of them for it.
+	// pauses keeps slow reads rare. A table stays cached for at least pauses times as long as reading it took, up to
+	// timeToLive. A server with thousands of tables may have to examine all of them for one read.
 	pauses = 1000
-	// longestRead is how long reading a schema may outlive the caller's context. If no caller has the time that a slow catalogue
-	// takes, no statement would ever succeed. For so long a caller also waits for another one who reads the schema.
+	// longestRead is the minimum time that a read of a table gets, even if the caller's deadline is earlier. Otherwise,
+	// with a slow catalogue and short deadlines, no read would ever finish and no statement would succeed. It is also
+	// how long a caller waits for another caller's read.
 	longestRead = 5 * time.Second
-	// maxTables bounds the memory of a program that touches ever new tables.
+	// maxTables is the maximum number of cached tables. It limits the memory of a program that keeps using new tables.
 	maxTables = 4096
 )
 
-// Queryer runs a query on the connection that the caller is working with.
-// Values come as the driver gives them; text may be string or []byte, numbers
-// may be text.
+// Queryer runs a query on the caller's connection. It returns values as the driver provides them: text may be a string
+// or a []byte, and numbers may arrive as text.
 type Queryer interface {
 	Query(ctx context.Context, sql string, args ...any) (rows [][]any, err error)
 }
 
-// Cache holds the tables of one database. It is safe for concurrent use.
+// Cache holds the table definitions of one database. It is safe for concurrent use.
 type Cache struct {
 	dialect   schema.Dialect
 	catalogue catalogue
-	// counters has the columns of DeclareCounters by table, in lower case, and rising those that go up.
+	// counters holds the columns declared by DeclareCounters, by lower-case table name. rising holds the subset that is
+	// declared "up".
 	counters, rising map[string][]string
-	// budgets limits the costly checks of each need.
+	// budgets limits the time spent on costly checks, separately for each Need.
 	budgets [NeedReferences + 1]budget
-	// trusted is nil without AcceptTriggers.
+	// trusted lists the triggers that were passed to AcceptTriggers. It is nil if that method has not been called.
 	trusted []string
 
 	mu      sync.Mutex
 	entries map[name]*entry
-	// watches has the indicators of each table that is still in use, also if its entry is gone.
+	// watches holds the indicators of each table definition that is still referenced, even if it has been removed from
+	// entries.
 	watches map[weak.Pointer[schema.Table]]*watch
-	// unusable has the names, such as those of views, that were no tables when last read. Each statement reads them again,
-	// which must not scan the catalogue.
+	// unusable holds the names that did not refer to a usable table when they were last read, such as the names of
+	// views. Failures are not cached, so every statement reads these names again. They are read without prefetching, to
+	// avoid scanning the catalogue each time.
 	unusable map[name]bool
 }
 
-// name is a table as statements spell it: two spellings of one table are two
-// entries. So is a name without a schema under another search_path, and a table of SQLite in another version of the file's schema.
+// name is the cache key of a table. It uses the spelling of the statement, so two spellings of one table have two
+// entries.
+//
+// path distinguishes the contexts in which the same name may have different meanings. It identifies the search_path on
+// PostgreSQL, and the schema version on SQLite.
 type name struct{ schema, table, path string }
 
-// entry is one table, read or being read.
+// entry is a cached table, or a read of a table that is in progress.
 type entry struct {
-	// done is closed when table or err is set; they do not change afterwards.
+	// done is closed when table or err has been set. Neither changes afterwards.
 	done   chan struct{}
 	table  *schema.Table
 	watch  *watch
 	err    error
 	readAt time.Time
 	took   time.Duration
-	// former is the entry before this one. While this one is being read, those use it for whom it is new enough.
+	// former is the entry that this entry replaces. While the read is in progress, callers use former if it is recent
+	// enough for them.
 	former *entry
 }
 
-// New makes an empty cache for a database of the dialect.
+// New returns an empty cache for a database of the given dialect.
 func New(d schema.Dialect) *Cache {
 	return &Cache{
 		dialect: d, catalogue: newCatalogue(d),
@@ -98,16 +114,17 @@ func New(d schema.Dialect) *Cache {
 	}
 }
 
-// Table gives a table, from the cache or over conn. An empty schemaName means
-// the connection's current database. The result is shared: it must not be
-// changed. It fails with ErrNoTable, ErrNoPrimaryKey or ErrNotATable, with the
-// context's error, or with what conn returned; failures are not kept.
+// Table returns the definition of a table from the cache, and reads it over conn if necessary. An empty schemaName
+// means the connection's current database. The result is shared and must not be modified.
+//
+// The error is ErrNoTable, ErrNoPrimaryKey, ErrNotATable, the context's error, or an error from conn. Errors are not
+// cached.
 func (c *Cache) Table(ctx context.Context, conn Queryer, schemaName, table string) (*schema.Table, error) {
 	return c.TableIn(ctx, conn, "", schemaName, table)
 }
 
-// TableIn is Table for a connection of PostgreSQL whose search_path is another than that of
-// new connections. Any text that tells one path from others will do.
+// TableIn is like Table, but for a PostgreSQL connection whose search_path differs from that of new connections. path
+// may be any string that distinguishes this search_path from others.
 func (c *Cache) TableIn(ctx context.Context, conn Queryer, path, schemaName, table string) (*schema.Table, error) {
 	return c.keyed(ctx, conn, timeToLive, name{schemaName, table, path})
 }
@@ -117,14 +134,15 @@ func (c *Cache) Lookup(ctx context.Context, conn Queryer, path, schemaName, tabl
 	return c.youngerThan(ctx, conn, timeToLive, name{schemaName, table, path})
 }
 
-// RecentIn is TableIn for a table as it was some seconds ago at most.
+// RecentIn is like TableIn, but reads the table again if the cached definition is more than about ten seconds old.
 //
 // Deprecated: Use [Cache.TableIn].
 func (c *Cache) RecentIn(ctx context.Context, conn Queryer, path, schemaName, table string) (*schema.Table, error) {
 	return c.keyed(ctx, conn, recently, name{schemaName, table, path})
 }
 
-// keyed refuses a table without a key, and forgets it, so that adding a key takes effect at once.
+// keyed is like youngerThan, but returns ErrNoPrimaryKey for a table without a key. It also removes that table from the
+// cache, so that adding a key takes effect immediately.
 func (c *Cache) keyed(ctx context.Context, conn Queryer, age time.Duration, n name) (*schema.Table, error) {
 	t, err := c.youngerThan(ctx, conn, age, n)
 	if err == nil && len(t.PrimaryKey) == 0 {
@@ -134,13 +152,15 @@ func (c *Cache) keyed(ctx context.Context, conn Queryer, age time.Duration, n na
 	return t, err
 }
 
+// youngerThan returns the cached table if it is not older than age. Otherwise it reads the table, or waits for a read
+// that another caller has started.
 func (c *Cache) youngerThan(ctx context.Context, conn Queryer, age time.Duration, n name) (*schema.Table, error) {
 	if c.catalogue.version != "" {
 		rows, err := conn.Query(ctx, c.catalogue.version)
 		if err != nil {
 			return nil, fmt.Errorf("read the version of the schema: %w", err)
 		}
-		n.path = fmt.Sprint(rows) // it is another one after each migration
+		n.path = fmt.Sprint(rows) // each migration changes the version, and so the cache key
 	}
 	for {
 		e, mine := c.entryOf(n, age)
@@ -151,7 +171,8 @@ func (c *Cache) youngerThan(ctx context.Context, conn Queryer, age time.Duration
 		case <-e.done:
 		case <-ctx.Done():
 			return nil, fmt.Errorf("read the schema of table %s: %w", n, ctx.Err())
-		case <-e.overdue(): // the other may be waiting for a migration, and that for a lock of this caller's
+		case <-e.overdue():
+			// The other reader may be waiting for a migration, which in turn waits for a lock that this caller holds.
 			table, _, err := c.readWatched(ctx, conn, n)
 			if err != nil {
 				return nil, fmt.Errorf("read the schema of table %s: %w", n, err)
@@ -161,11 +182,12 @@ func (c *Cache) youngerThan(ctx context.Context, conn Queryer, age time.Duration
 		if e.err == nil || isVerdict(e.err) {
 			return e.table, e.err
 		}
-		// The other caller's connection or context failed; ours may be well.
+		// The other caller's connection or context failed. Ours may still work, so try again.
 	}
 }
 
-// overdue ends a wait for another caller's read. A table that has been read needs no timer.
+// overdue returns a channel that fires when the caller has waited too long for another caller's read. It returns nil if
+// the read has finished, which avoids creating a timer.
 func (e *entry) overdue() <-chan time.Time {
 	select {
 	case <-e.done:
@@ -175,23 +197,22 @@ func (e *entry) overdue() <-chan time.Time {
 	}
 }
 
-// Invalidate forgets a table, by the names that were given to Table, so that
-// the next call reads it anew. It is for the caller who finds that a table has
-// other columns than its schema says.
+// Invalidate removes a table from the cache, so that the next lookup reads it again. The names must be spelled as they
+// were passed to Table. Call it when the table turns out to differ from its cached definition.
 func (c *Cache) Invalidate(schemaName, table string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.entries, func(n name, _ *entry) bool { return n.schema == schemaName && n.table == table })
 }
 
-// Clear forgets all tables.
+// Clear removes all tables from the cache.
 func (c *Cache) Clear() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	clear(c.entries)
 }
 
-// entryOf gives the entry of a table, and whether the caller has to fill it.
+// entryOf returns the entry for a table. mine is true if the entry is new, and the caller must then call fill.
 func (c *Cache) entryOf(n name, age time.Duration) (e *entry, mine bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -210,7 +231,8 @@ func (c *Cache) entryOf(n name, age time.Duration) (e *entry, mine bool) {
 	return e, true
 }
 
-// olderThan reports whether the entry was read too long ago, or before a migration.
+// olderThan reports whether the entry has expired, or has been made stale by a migration. A read in progress never
+// counts as expired.
 func (e *entry) olderThan(age time.Duration) bool {
 	select {
 	case <-e.done:
@@ -220,8 +242,8 @@ func (e *entry) olderThan(age time.Duration) bool {
 	}
 }
 
-// evict makes room by forgetting the table read first. Entries being read stay;
-// there are no more of them than callers.
+// evict removes the entry that was read longest ago. It keeps entries whose read is in progress, whose number is
+// limited by the number of callers.
 func (c *Cache) evict() {
 	var oldest name
 	var readAt time.Time
@@ -237,10 +259,10 @@ func (c *Cache) evict() {
 	delete(c.entries, oldest)
 }
 
-// errAbandoned is what waiters find when the reading connection panicked.
+// errAbandoned is the error that waiting callers see if the reader's connection panicked.
 var errAbandoned = errors.New("reading the schema was abandoned")
 
-// fill reads the table and lets the waiters go on, even if conn panics.
+// fill reads the table into a new entry. It always wakes the waiting callers, even if conn panics.
 func (c *Cache) fill(ctx context.Context, conn Queryer, n name, e *entry) (*schema.Table, error) {
 	e.err = errAbandoned
 	defer func() {
@@ -249,7 +271,7 @@ func (c *Cache) fill(ctx context.Context, conn Queryer, n name, e *entry) (*sche
 		e.former = nil
 		switch {
 		case e.err == nil || c.entries[n] != e:
-		case former != nil && !isVerdict(e.err): // what was known is as good as before
+		case former != nil && !isVerdict(e.err): // The read failed for a transient reason, so keep the previous entry.
 			c.entries[n] = former
 		default:
 			delete(c.entries, n)
@@ -273,7 +295,7 @@ func (c *Cache) fill(ctx context.Context, conn Queryer, n name, e *entry) (*sche
 	return table, nil
 }
 
-// readWatched reads a table with its indicators, if the dialect needs any.
+// readWatched reads a table from the catalogue, together with its indicators if the dialect uses any.
 func (c *Cache) readWatched(ctx context.Context, session Queryer, n name) (t *schema.Table, w *watch, err error) {
 	conn := &prefetcher{conn: session}
 	c.mu.Lock()
@@ -304,6 +326,8 @@ func (c *Cache) readWatched(ctx context.Context, session Queryer, n name) (t *sc
 	return t, w, nil
 }
 
+// read reads a table's definition, and adds the cache's settings for triggers and counters and the hazards of missing
+// privileges.
 func (c *Cache) read(ctx context.Context, conn Queryer, n name) (t *schema.Table, err error) {
 	if c.catalogue.table == nil {
 		return nil, fmt.Errorf("%v has no catalogue", c.dialect)
@@ -321,7 +345,8 @@ func (c *Cache) read(ctx context.Context, conn Queryer, n name) (t *schema.Table
 	return t, err
 }
 
-// isVerdict tells an answer of the catalogue from a failure to read it.
+// isVerdict reports whether err is a definite result from the catalogue (the table is missing or unusable), rather than
+// a failure to read the catalogue.
 func isVerdict(err error) bool {
 	return errors.Is(err, ErrNoTable) || errors.Is(err, ErrNotATable)
 }
@@ -333,7 +358,7 @@ func (n name) String() string {
 	return n.schema + "." + n.table
 }
 
-// noTable, noPrimaryKey and notATable add the remedy.
+// noTable, noPrimaryKey and notATable wrap the corresponding errors with advice on how to fix the problem.
 func noTable() error {
 	return fmt.Errorf("%w: check the name and the current database", ErrNoTable)
 }

@@ -10,31 +10,34 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// inTable is the condition by which the catalogue's views find a table; its
-// arguments are those of tableArgs. Whether letters' case counts is the
-// server's affair (lower_case_table_names): its catalogue compares accordingly.
+// inTable is the WHERE clause that selects one table in a view of information_schema. tableArgs returns its arguments.
+// The server decides whether the comparison is case-sensitive, according to lower_case_table_names.
 const inTable = ` WHERE table_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND table_name = ?`
 
 func tableArgs(n name) []any { return []any{n.schema, n.table} }
 
 const noLimit = " LIMIT 9223372036854775807"
 
-// unlimited gives all rows of a query without a LIMIT, whatever the session's sql_select_limit is.
+// unlimited is a Queryer that appends a huge LIMIT to each query, so that the session's sql_select_limit cannot
+// truncate the result. The queries must not have a LIMIT already.
 type unlimited struct{ Queryer }
 
 func (u unlimited) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
 	return u.Queryer.Query(ctx, query+noLimit, args...)
 }
 
-// mysqlReader reads the tables of one Cache, and holds what they share.
+// mysqlReader reads MySQL and MariaDB tables for one Cache, and holds the state that these reads share.
 type mysqlReader struct {
-	// everywhere finds the foreign keys from all databases, and nearby those from the connection's own.
+	// everywhere finds referencing foreign keys in all databases, and nearby finds them only in the connection's
+	// current database.
 	everywhere, nearby *referrers
-	// manyAt is the mysqlStatements at which the database had more than ManyTables, or nil.
+	// manyAt is the value of mysqlStatements at the time when the database was found to have more than ManyTables
+	// tables, or nil.
 	manyAt atomic.Pointer[string]
 }
 
-// reads lists the queries that reading any table takes, as far as they depend on its name alone.
+// reads returns the queries to prefetch for a table: all queries that every read needs and that depend only on the
+// table's name.
 func (m *mysqlReader) reads(n name) []request {
 	args := tableArgs(n)
 	return slices.Concat([]request{
@@ -168,8 +171,8 @@ func mysqlColumns(ctx context.Context, conn unlimited, n name) ([]schema.Column,
 	return columns, defaults, nil
 }
 
-// mysqlGenerated tells a computed column. MySQL 8 says "DEFAULT_GENERATED" of
-// one whose default is an expression: that one can be written.
+// mysqlGenerated reports whether a column is a generated column, given its EXTRA attribute. It does not match
+// "DEFAULT_GENERATED", with which MySQL 8 marks an ordinary, writable column whose default is an expression.
 func mysqlGenerated(extra string) bool {
 	for _, word := range []string{"virtual generated", "stored generated", "persistent generated"} {
 		if strings.Contains(extra, word) {
@@ -179,9 +182,9 @@ func mysqlGenerated(extra string) bool {
 	return false
 }
 
-// mysqlTypes are the numbers that MySQL Connector/J 8.0 reports with its
-// default settings, and for a VECTOR, which it does not know, those of its version 9. A JSON
-// column of MariaDB is a longtext.
+// mysqlTypes maps type names to the java.sql.Types numbers that MySQL Connector/J 8.0 reports with its default
+// settings. That version does not know VECTOR, so its number comes from version 9. MariaDB reports a JSON column as
+// longtext.
 var mysqlTypes = map[string]int{
 	"bit": schema.JDBCBit, "tinyint": schema.JDBCTinyInt, "smallint": schema.JDBCSmallInt,
 	"mediumint": schema.JDBCInteger, "int": schema.JDBCInteger, "bigint": schema.JDBCBigInt,
@@ -200,10 +203,10 @@ var mysqlTypes = map[string]int{
 	"vector": schema.JDBCLongVarBinary,
 }
 
-// mysqlJDBC is the java.sql.Types number of a column.
+// mysqlJDBC returns the java.sql.Types number of a column.
 func mysqlJDBC(dataType, columnType string) int {
 	if columnType == "tinyint(1)" {
-		return schema.JDBCBit // taken for a boolean; an unsigned one is not
+		return schema.JDBCBit // the driver treats it as a boolean, unless it is unsigned
 	}
 	if number, known := mysqlTypes[dataType]; known {
 		return number

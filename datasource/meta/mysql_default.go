@@ -7,10 +7,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// mysqlDefault is constant for MySQL, which shows a text without its quotes, unlike MariaDB.
+// mysqlDefault returns a column's default value if it is a constant, and nil otherwise. It cannot simply call constant,
+// because MySQL, unlike MariaDB, shows a string default without quotes.
 func mysqlDefault(shown any, text, dataType, extra string, mariaDB bool) any {
 	switch {
-	case text == "b'0'", text == "b'1'": // programs mark rows as deleted by a bit
+	case text == "b'0'", text == "b'1'": // programs often use a bit as a soft-delete flag
 		return int64(text[2] - '0')
 	case mariaDB:
 		return constant(text)
@@ -22,8 +23,9 @@ func mysqlDefault(shown any, text, dataType, extra string, mariaDB bool) any {
 	return text
 }
 
-// mysqlDefaultSQL returns a column's entry of Table.Defaults, and reports whether it needs one. The catalogue shows
-// six digits of a FLOAT, "?" for characters outside of utf8mb3, and only a part of most bytes.
+// mysqlDefaultSQL returns a column's entry for Table.Defaults, and reports whether the column needs an entry. sql is ""
+// if the catalogue does not show the default exactly. The catalogue shows only six digits of a FLOAT, "?" for
+// characters outside of utf8mb3, and only a part of most binary values.
 func mysqlDefaultSQL(c schema.Column, shown, extra string, mariaDB bool) (sql string, needed bool) {
 	switch {
 	case c.Default != nil:
@@ -39,7 +41,7 @@ func mysqlDefaultSQL(c schema.Column, shown, extra string, mariaDB bool) (sql st
 	case c.JDBCType != schema.JDBCTimestamp:
 		return "", true
 	}
-	// What a backslash means depends on the session, and MySQL encodes characters outside of ASCII twice.
+	// The meaning of a backslash depends on the session, and MySQL double-encodes non-ASCII characters.
 	if strings.ContainsFunc(shown, func(r rune) bool { return r == '\\' || r == '?' || r > unicode.MaxASCII }) {
 		return "", true
 	}

@@ -14,10 +14,11 @@ import (
 // easier to read, but lacks the privileges that come from roles.
 var grantLine = regexp.MustCompile("^GRANT (.+?) ON [`\"]?(.+?)[`\"]?\\.[`\"]?(.+?)[`\"]? TO ")
 
-// grants are the privileges of the connection's user in one database.
+// grants holds the privileges of the connection's user in one database.
 type grants struct {
 	mariaDB, oceanBase bool
-	// tables has the privileges for each table, under "*" those for the database, and under "" the global ones.
+	// tables maps each table name to the privileges on that table. The key "*" has the privileges on the whole
+	// database, and the key "" has the global privileges.
 	tables map[string][]string
 }
 
@@ -52,15 +53,15 @@ func (g grants) has(privilege, table string) bool {
 	return slices.Contains(all, privilege) || slices.Contains(all, "ALL PRIVILEGES")
 }
 
-// like reports whether a name matches the pattern of a grant.
+// like reports whether a database name matches the LIKE pattern of a grant.
 func like(name, pattern string) bool {
 	wildcards := strings.NewReplacer(`\\_`, "_", `\\%`, "%", "_", ".", "%", ".*")
 	matches, _ := regexp.MatchString("^"+wildcards.Replace(regexp.QuoteMeta(pattern))+"$", name)
 	return matches
 }
 
-// BlindSpots lists what the catalogue may hide from the connection's user. Only MySQL and MariaDB hide triggers and
-// foreign keys. The hazards are warnings, and concern no statement.
+// BlindSpots describes the triggers and foreign keys that the catalogue may be hiding from the connection's user. Only
+// MySQL and MariaDB hide them. The returned hazards are only warnings, and do not cause any statement to be refused.
 func (c *Cache) BlindSpots(ctx context.Context, conn Queryer) (spots []schema.Hazard, err error) {
 	if c.dialect != schema.MySQL {
 		return nil, nil
@@ -76,7 +77,7 @@ func (c *Cache) BlindSpots(ctx context.Context, conn Queryer) (spots []schema.Ha
 			Remedy: "grant the service's user SELECT on the database, or on every table that refers to one that it changes",
 		})
 	}
-	if g.mariaDB || g.has("TRIGGER", "*") { // MariaDB lists triggers to all who may write to their table
+	if g.mariaDB || g.has("TRIGGER", "*") { // MariaDB lists triggers for every user who may write to their table.
 		return spots, nil
 	}
 	rows, err := unlimited{conn}.Query(ctx, `SELECT table_name FROM information_schema.tables WHERE table_schema = DATABASE()
@@ -89,7 +90,7 @@ func (c *Cache) BlindSpots(ctx context.Context, conn Queryer) (spots []schema.Ha
 	}
 	if len(hidden) > 0 {
 		risk := "AT notices most of their effects, but not all that keep a rollback from restoring a row"
-		if g.oceanBase { // it has no counters of opened tables and written rows
+		if g.oceanBase { // OceanBase has no counters of opened tables and written rows.
 			risk = "on OceanBase, AT neither notices nor undoes what they write to other rows"
 		}
 		spots = append(spots, schema.Hazard{

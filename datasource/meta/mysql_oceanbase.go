@@ -9,21 +9,23 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// oceanBaseTriggerHead matches the part of CREATE TRIGGER that OceanBase's catalogue shows before the body. No body
-// starts with that word.
+// oceanBaseTriggerHead matches the header of CREATE TRIGGER, which OceanBase's catalogue includes before the body. It
+// cannot match a real body, because no body starts with the word TRIGGER.
 var oceanBaseTriggerHead = regexp.MustCompile(`(?i)^trigger\s[^;'"]*?\bfor\s+each\s+row\s+((follows|precedes)\s+\S+\s+)?`)
 
-// oceanBaseExpression is added to a column's EXTRA if its default is an expression. Unlike MySQL's, it is not escaped.
+// oceanBaseExpression is a marker that this package adds to a column's EXTRA attribute if its default is an expression.
+// Unlike MySQL, OceanBase does not escape such an expression.
 const oceanBaseExpression = "default_expression"
 
-// oceanBaseDefinition returns the lines of a table's definition. Only there does a default that is an expression differ
-// from a text.
+// oceanBaseDefinition returns the lines of SHOW CREATE TABLE. On OceanBase, that is the only place where a default
+// expression can be distinguished from a string default.
 func oceanBaseDefinition(ctx context.Context, conn Queryer, n name) ([]string, error) {
 	rows, err := conn.Query(ctx, "SHOW CREATE TABLE "+schema.MySQL.QuoteTable(n.schema, n.table))
 	return strings.Split(firstRow(rows).text(1), "\n"), unlessRefused(err)
 }
 
-// defaultIsExpression reports whether a column has the default shown, in parentheses.
+// defaultIsExpression reports whether the table definition has the column's default, shown, in parentheses, which marks
+// it as an expression.
 func defaultIsExpression(definition []string, column, shown string) bool {
 	return slices.ContainsFunc(definition, func(line string) bool {
 		rest, found := strings.CutPrefix(strings.TrimLeft(line, " `\""), column)
@@ -31,8 +33,9 @@ func defaultIsExpression(definition []string, column, shown string) bool {
 	})
 }
 
-// oceanBaseSetNull returns the hazard of a table with a BEFORE UPDATE trigger. OceanBase then takes every column for
-// assigned, and carries out ON UPDATE SET NULL although the key has kept its value.
+// oceanBaseSetNull checks a table that has a BEFORE UPDATE trigger. With such a trigger, OceanBase treats every column
+// as assigned, and applies ON UPDATE SET NULL even if the referenced value has not changed. It returns a hazard if the
+// server is OceanBase and a foreign key has that action.
 func oceanBaseSetNull(ctx context.Context, conn Queryer, t *schema.Table) ([]schema.Hazard, error) {
 	i := slices.IndexFunc(t.References, func(key schema.Reference) bool { return key.OnUpdate == schema.SetNull })
 	if i < 0 {

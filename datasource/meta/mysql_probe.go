@@ -13,31 +13,36 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// mysqlCounters stands in for queries that are too slow for every transaction, or would start its snapshot.
+// mysqlCounters reads server-wide status counters that change when DDL runs. A probe uses them in place of catalogue
+// queries that are too slow for every transaction, or that would start the transaction's snapshot.
 //
-// DDL evicts a table's definition from the server's cache, and the probe's lock loads it again. So while the numbers
-// of cached and of loaded definitions stand still, no DDL has taken effect. The counters of statements move far less
-// often, but when a statement starts, not when it ends.
+// DDL evicts a table's definition from the server's cache, and the probe's lock loads it again. So as long as the
+// numbers of cached and of loaded definitions stay the same, no DDL has taken effect. The Com_ statement counters
+// change far less often, but they increase when a statement starts, not when it ends.
 const mysqlCounters = `SHOW GLOBAL STATUS WHERE Variable_name IN ('Com_alter_table', 'Com_create_table', 'Com_drop_table',
 	'Com_rename_table', 'Open_table_definitions', 'Opened_table_definitions')`
 
-// mysqlCacheCounters returns the last two of mysqlCounters, from MySQL 8.0 on, for two thirds of the cost. The table needs
-// no privilege, and works while the Performance Schema is off.
+// mysqlCacheCounters reads only the last two counters of mysqlCounters, at two thirds of the cost. It returns them from
+// MySQL 8.0 on. The table global_status needs no privilege, and works even if the Performance Schema is off.
 const mysqlCacheCounters = `SELECT /*!80000 variable_name, variable_value, */ 0 /*!80000 FROM performance_schema.global_status
 	WHERE variable_name IN ('Open_table_definitions', 'Opened_table_definitions') */ LIMIT 2`
 
-// ManyTables is the size of a database from which scanning it may itself move those counters: the server's cache
-// holds 400 definitions at least.
+// ManyTables is the number of tables above which a database counts as large. Scanning a large database may evict
+// definitions from the server's cache, which holds at least 400. The scan itself would then change the status counters
+// by which AT detects migrations.
 const ManyTables = 300
 
+// watch builds the indicators for a MySQL or MariaDB table.
 func (m *mysqlReader) watch(ctx context.Context, conn *prefetcher, n name, readAhead bool) (*watch, error) {
 	table := schema.MySQL.QuoteTable(n.schema, n.table)
 	w := &watch{name: n, lock: "SELECT 1 FROM " + table + " LIMIT 0 FOR UPDATE", imageLocks: true, bySession: true}
 	listings := []string{mysqlListing(n, "triggers", "event_object_schema", "event_object_table",
 		"trigger_name, event_manipulation, action_timing, action_order, UNIX_TIMESTAMP(created), action_statement")}
-	// From 8.0 on, information_schema is in InnoDB. MariaDB skips the comment, and a proxy may make up VERSION().
+	// From MySQL 8.0 on, information_schema is stored in InnoDB. A version comment detects that reliably: MariaDB skips
+	// the comment, whereas a proxy may fake VERSION().
 	version := request{sql: "SELECT 0 /*!80000 + 1 */ LIMIT 1"}
-	// The first query of information_schema may start a snapshot, so it follows the indicators that ignore snapshots.
+	// The first query of information_schema may start a snapshot, so it comes after the indicators that ignore
+	// snapshots.
 	conn.expect(version, request{sql: "SHOW CREATE TABLE " + table}, request{sql: mysqlCounters}, request{sql: mysqlCacheCounters},
 		request{sql: listings[0]})
 	if m.manyAt.Load() == nil {
@@ -59,7 +64,7 @@ func (m *mysqlReader) watch(ctx context.Context, conn *prefetcher, n name, readA
 		s.accept(mysqlDefinition(rows))
 		w.temporary = func(rows [][]any) bool { return strings.HasPrefix(firstRow(rows).text(1), "CREATE TEMPORARY ") }
 		w.indicators = append(w.indicators, s)
-	case mysqlRefused(err): // privileges on columns do not allow it
+	case mysqlRefused(err): // column-level privileges do not allow SHOW CREATE TABLE
 		listings = append(listings,
 			mysqlListing(n, "columns", "table_schema", "table_name",
 				"ordinal_position, column_name, column_type, is_nullable, extra, collation_name, QUOTE(column_default)"),
@@ -71,7 +76,7 @@ func (m *mysqlReader) watch(ctx context.Context, conn *prefetcher, n name, readA
 	counters := mysqlCounters
 	counts, err := conn.Query(ctx, counters)
 	if mysqlRefused(err) || err == nil && mysqlActivity(counts) == "" {
-		counters = "SELECT 1" // proves nothing, so every transaction verifies
+		counters = "SELECT 1" // This query yields an empty digest, so every transaction runs the verifiers.
 	} else if err != nil {
 		return nil, err
 	}
@@ -100,7 +105,8 @@ func (m *mysqlReader) watch(ctx context.Context, conn *prefetcher, n name, readA
 	return w, err
 }
 
-// startCounters gives the indicators that use mysqlCounters their first answer, and the cheaper query where that will do.
+// startCounters records counts as the initial result of the indicators that use mysqlCounters. Where possible, it
+// switches them to the cheaper mysqlCacheCounters.
 func (w *watch) startCounters(ctx context.Context, conn Queryer, counts [][]any) error {
 	cacheCounts, err := conn.Query(ctx, mysqlCacheCounters)
 	if unlessRefused(err) != nil {
@@ -120,7 +126,8 @@ func (w *watch) startCounters(ctx context.Context, conn Queryer, counts [][]any)
 
 const showTables = "SHOW TABLES"
 
-// hasManyTables reports whether the database has more than ManyTables. A large one is listed again only after DDL.
+// hasManyTables reports whether the database has more than ManyTables tables. A positive result is cached until
+// statements, the digest of the DDL counters, changes.
 func (m *mysqlReader) hasManyTables(ctx context.Context, conn Queryer, statements string) (bool, error) {
 	if at := m.manyAt.Load(); at != nil && *at == statements {
 		return true, nil
@@ -135,7 +142,8 @@ func (m *mysqlReader) hasManyTables(ctx context.Context, conn Queryer, statement
 	return many, unlessRefused(err)
 }
 
-// indirectIndicators are the indicators of what no query about the table itself shows.
+// indirectIndicators returns the indicators for changes that no query about the table itself shows: referencing foreign
+// keys, and triggers or cascades that are hidden from the user.
 func (m *mysqlReader) indirectIndicators(ctx context.Context, conn Queryer, w *watch, counters string, manyTables bool) ([]*indicator, error) {
 	n := w.name
 	nearby := &indicator{need: NeedReferences, query: counters, digest: mysqlActivity, verify: m.sameNearby(n)}
@@ -160,11 +168,12 @@ func (m *mysqlReader) indirectIndicators(ctx context.Context, conn Queryer, w *w
 	return indicators, err
 }
 
-// nothingUnseen returns a check that a table has all the effects that the catalogue hides from this user.
+// nothingUnseen returns a verifier that looks for hidden triggers and cascades again, and checks that the cached table
+// already lists all of them.
 func (w *watch) nothingUnseen(g grants) verifier {
 	return func(ctx context.Context, conn Queryer, t *schema.Table) (same bool, err error) {
 		if slices.ContainsFunc(t.Triggers, func(r schema.Trigger) bool { return r.Delete && r.Name != schema.Unseen }) {
-			return true, nil // the tables that it opens cannot be told from those of cascades
+			return true, nil // Tables opened by the DELETE trigger cannot be distinguished from tables opened by cascades.
 		}
 		now := *t
 		now.Triggers = nil
@@ -180,15 +189,17 @@ func subset[T any](some, all []T) bool {
 	})
 }
 
-// mysqlRefused reports whether a server or proxy will not answer a query, rather than having failed this once.
+// mysqlRefused reports whether err means that a server or proxy will never run the query, as opposed to a transient
+// failure.
 func mysqlRefused(err error) bool {
-	const unknownError = 1105 // what proxies say of statements that they do not implement
+	const unknownError = 1105 // returned by proxies for statements that they do not implement
 	const unpreparable = 1295 // behind a wrapper that prepares every query
 	e, ok := errors.AsType[*mysql.MySQLError](err)
 	return ok && (isDenial(err) || unlessHidden(err) == nil || e.Number == unknownError || e.Number == unpreparable)
 }
 
-// mysqlListing is a query for a table's rows in a view of information_schema, in a form that no session setting changes.
+// mysqlListing returns a query that lists a table's rows in a view of information_schema. It encodes the rows in
+// hexadecimal, so that session settings cannot affect the result.
 func mysqlListing(n name, view, schemaColumn, tableColumn, columns string) string {
 	database := "DATABASE()"
 	if n.schema != "" {
@@ -205,7 +216,8 @@ func mysqlLiteral(s string) string {
 	return "'" + s + "'"
 }
 
-// mysqlDefinition is the answer to SHOW CREATE TABLE without the next AUTO_INCREMENT value.
+// mysqlDefinition returns the result of SHOW CREATE TABLE without the next AUTO_INCREMENT value, which changes with
+// every insert.
 func mysqlDefinition(rows [][]any) string {
 	text := firstRow(rows).text(1)
 	_, options, _ := strings.Cut(text, "\n)")
@@ -213,7 +225,7 @@ func mysqlDefinition(rows [][]any) string {
 	return text[:len(text)-len(options)+len(before)] + strings.TrimLeft(after, "0123456789")
 }
 
-// mysqlActivity is all of mysqlCounters, or "" if the server lacks some.
+// mysqlActivity returns a digest of all counters of mysqlCounters, or "" if the server lacks any of them.
 func mysqlActivity(rows [][]any) string {
 	if len(rows) != 6 {
 		return ""
@@ -221,7 +233,8 @@ func mysqlActivity(rows [][]any) string {
 	return digest(rows)
 }
 
-// mysqlCacheActivity is mysqlActivity for the counters of the cache alone, from either query.
+// mysqlCacheActivity is like mysqlActivity, but covers only the two counters of the definition cache. It accepts the
+// result of mysqlCounters or of mysqlCacheCounters.
 func mysqlCacheActivity(rows [][]any) string {
 	var counters [][]any
 	for _, row := range rows {
@@ -235,7 +248,7 @@ func mysqlCacheActivity(rows [][]any) string {
 	return digest(counters)
 }
 
-// mysqlStatements is mysqlActivity for the counters of DDL statements alone.
+// mysqlStatements is like mysqlActivity, but covers only the counters of DDL statements.
 func mysqlStatements(rows [][]any) string {
 	if len(rows) != 6 {
 		return ""
@@ -243,7 +256,7 @@ func mysqlStatements(rows [][]any) string {
 	return digest(rows[:4])
 }
 
-// sameAnswer runs a query, and returns a check that its answer is still the same.
+// sameAnswer runs a query, and returns a verifier that checks whether the query still has the same result.
 func sameAnswer(ctx context.Context, conn Queryer, query string) (verifier, error) {
 	rows, err := conn.Query(ctx, query)
 	first := digest(rows)
@@ -253,7 +266,7 @@ func sameAnswer(ctx context.Context, conn Queryer, query string) (verifier, erro
 	}, err
 }
 
-// sameNearby returns a check of the foreign keys that refer to a table from the connection's database.
+// sameNearby returns a verifier for the foreign keys that reference a table from the connection's current database.
 func (m *mysqlReader) sameNearby(n name) verifier {
 	return func(ctx context.Context, conn Queryer, t *schema.Table) (bool, error) {
 		ahead := prefetching(conn)
@@ -267,7 +280,8 @@ func (m *mysqlReader) sameNearby(n name) verifier {
 	}
 }
 
-// sameEverywhere returns a check of all foreign keys that refer to a table. It shares no scan, so it finds what one has missed.
+// sameEverywhere returns a verifier for the foreign keys that reference a table from any database. It does not use the
+// shared scan, so it also finds keys that the shared scan has missed.
 func (m *mysqlReader) sameEverywhere(n name) verifier {
 	return func(ctx context.Context, conn Queryer, t *schema.Table) (bool, error) {
 		ahead := prefetching(conn)
@@ -280,12 +294,15 @@ func (m *mysqlReader) sameEverywhere(n name) verifier {
 	}
 }
 
-// sameReferences compares the keys of a check with the known ones. If they differ, it prepares for the table to be read again.
+// sameReferences reports whether the foreign keys that a verifier has found match the known keys. If they do not, the
+// table will be read again, so it discards the shared scans.
 func (m *mysqlReader) sameReferences(ctx context.Context, conn Queryer, found, known []schema.Reference, sameHazards bool) (bool, error) {
 	if subset(found, known) && subset(known, found) && sameHazards {
 		return true, nil
 	}
-	for _, key := range known { // waits for DDL that hides a key, which must not be read as dropped
+	for _, key := range known {
+		// Running DDL on a child table can hide its key. Wait for that DDL, so that the key is not mistaken for a
+		// dropped key.
 		if _, err := conn.Query(ctx, "SHOW CREATE TABLE "+schema.MySQL.QuoteTable(key.Schema, key.Table)); err != nil && !mysqlRefused(err) {
 			return false, err
 		}

@@ -12,29 +12,33 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// MariaDB opens all tables to find the foreign keys that refer to one. On a large server, tables therefore share a scan.
-// It only says which tables refer to which: their keys are read anew for each use. It is used while no DDL statement has
-// begun, and the user's privileges are the same.
+// To find the foreign keys that reference one table, MariaDB opens all tables. On a large server, the reads of all
+// tables therefore share one scan. The scan records only which tables reference which; the keys themselves are read
+// again for each use. It remains valid until a DDL statement starts or the user's privileges change.
 //
-// The server counts a statement when it begins, so one that was running during the scan can still add a key. If that
-// key has an action, a DELETE or UPDATE opens one table more than the known keys explain, and the table gets a scan of
-// its own. A key without an action changes no rows, and is left to the table's indicators.
+// The server counts a statement when it starts, so DDL that was already running during the scan can still add a key
+// unnoticed. If that key has an action, a DELETE or UPDATE opens one more table than the known keys explain. The table
+// then gets a separate scan. A key without an action changes no rows, so it is left for the table's indicators to
+// detect.
 
 const (
-	// countTablesEvery is how many scans pass between two counts of the server's tables.
+	// countTablesEvery is the number of scans after which the server's tables are counted again.
 	countTablesEvery = 16
-	// maxReferrers bounds the tables that are asked one by one, which can cost more than a scan.
+	// maxReferrers is the maximum number of child tables whose keys are read individually. Reading more could cost more
+	// than a scan.
 	maxReferrers = 256
 )
 
-// referrers finds the foreign keys that refer to tables from some databases.
+// referrers finds the foreign keys that reference a table, in a given set of databases.
 type referrers struct {
+	// databases is the SQL condition that selects the databases to search.
 	databases string
-	// mariaDB and large are what reading tables has shown so far. A scan is shared if both are set.
+	// mariaDB and large record what earlier reads have found out about the server. Scans are shared only if both are
+	// set.
 	mariaDB, large atomic.Bool
 	scans          atomic.Int64
 
-	// turn is held during a shared scan.
+	// turn is a semaphore that is held while a shared scan runs.
 	turn   chan struct{}
 	shared atomic.Pointer[sharedScan]
 }
@@ -43,23 +47,25 @@ func newReferrers(databases string) *referrers {
 	return &referrers{databases: databases, turn: make(chan struct{}, 1)}
 }
 
-// sharedScan lists the tables that refer to each table.
+// sharedScan is the result of a shared scan. It lists the child tables that reference each table.
 type sharedScan struct {
 	scanState
 	began time.Time
-	// children is nil if the scan has left out a table that DDL had locked.
+	// children is indexed by the mysqlFolded name of the referenced table. It is nil if the scan is incomplete, because
+	// it skipped a table that DDL had locked.
 	children map[string][]tableID
 }
 
-// scanState is what the result of a scan depends on.
+// scanState holds digests of the DDL counters and of the user's grants. A scan is valid while both stay the same.
 type scanState struct{ statements, grants string }
 
-// tableID is a schema and a table in hexadecimal.
+// tableID is a schema name and a table name, both in hexadecimal.
 type tableID [2]string
 
 func (k mysqlForeignKey) tableID() tableID { return tableID{k.id[0], k.id[1]} }
 
-// mysqlFolded is an expression that is the same for all spellings of a table that the catalogue takes for equal.
+// mysqlFolded returns a SQL expression that has the same value for all spellings of a table name that the catalogue
+// treats as equal.
 func mysqlFolded(schemaName, table string) string {
 	const weight = "HEX(WEIGHT_STRING(CONVERT(%s USING utf8mb4) COLLATE utf8mb4_general_ci))"
 	return fmt.Sprintf("CONCAT("+weight+", '.', "+weight+")", schemaName, table)
@@ -67,7 +73,7 @@ func mysqlFolded(schemaName, table string) string {
 
 func (r *referrers) sharing() bool { return r.mariaDB.Load() && r.large.Load() }
 
-// reads lists the first queries of references.
+// reads returns the first queries that references will run, for prefetching.
 func (r *referrers) reads(n name) []request {
 	if r.sharing() {
 		return scanStateReads(n)
@@ -80,7 +86,8 @@ func scanStateReads(n name) []request {
 	return append([]request{folded, {sql: mysqlCounters}}, grantQueries(n.schema)...)
 }
 
-// references reads the foreign keys that refer to a table, from a shared scan if that can be trusted.
+// references reads the foreign keys that reference a table. It uses the shared scan if that is known to be complete,
+// and otherwise scans for this table alone.
 func (r *referrers) references(ctx context.Context, session Queryer, n name, t *schema.Table) ([]schema.Reference, []schema.Hazard, error) {
 	conn, own := prefetching(session), mysqlReferenceReads(n, r.databases)
 	if r.sharing() && !conn.announced(own[0]) {
@@ -96,7 +103,7 @@ func (r *referrers) references(ctx context.Context, session Queryer, n name, t *
 	}
 	references, hazards, err := mysqlReferencesFrom(ctx, conn, n, t, r.databases)
 	if err == nil && r.mariaDB.Load() && !r.large.Load() && r.scans.Add(1)%countTablesEvery == 0 {
-		var rows [][]any // names alone need no table to be opened
+		var rows [][]any // listing only the names does not open any table
 		rows, err = unlimited{conn}.Query(ctx, "SELECT COUNT(*) FROM information_schema.tables WHERE "+r.databases)
 		r.large.Store(len(rows) > 0 && firstRow(rows).number(0) > ManyTables)
 		err = unlessRefused(err)
@@ -104,7 +111,8 @@ func (r *referrers) references(ctx context.Context, session Queryer, n name, t *
 	return references, hazards, err
 }
 
-// sharedKeys reads the keys of the tables that the shared scan names, and reports whether there can be no others with an action.
+// sharedKeys reads the foreign keys of the child tables that the shared scan lists for t. complete is true if no other
+// key with an action can exist.
 func (r *referrers) sharedKeys(ctx context.Context, conn *prefetcher, n name, t *schema.Table) (keys []mysqlForeignKey, complete bool, _ error) {
 	var answers [][][]any
 	for _, read := range scanStateReads(n) {
@@ -137,7 +145,8 @@ func (r *referrers) sharedKeys(ctx context.Context, conn *prefetcher, n name, t 
 	return keys, complete, err
 }
 
-// scan returns the shared scan for a state, and runs it if there is none. It returns nil if another caller takes too long.
+// scan returns a shared scan that is valid for the given state, and runs a new scan if there is none. It returns nil if
+// another caller's scan takes too long.
 func (r *referrers) scan(ctx context.Context, conn Queryer, state scanState) (*sharedScan, error) {
 	asked := time.Now()
 	usable := func(s *sharedScan) bool {
@@ -152,7 +161,8 @@ func (r *referrers) scan(ctx context.Context, conn Queryer, state scanState) (*s
 	select {
 	case r.turn <- struct{}{}:
 		defer func() { <-r.turn }()
-	case <-time.After(longestRead): // the other may be waiting for a migration, and that for this transaction
+	case <-time.After(longestRead):
+		// The other caller may be waiting for a migration, which in turn waits for this transaction.
 		return nil, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
@@ -182,7 +192,8 @@ func (r *referrers) scan(ctx context.Context, conn Queryer, state scanState) (*s
 	return s, nil
 }
 
-// keysOf reads the keys by which some tables refer to n, and reports whether each of them still has one.
+// keysOf reads the foreign keys from the given child tables to n. all is true if every child table still has at least
+// one such key.
 func keysOf(ctx context.Context, conn *prefetcher, n name, children []tableID) (keys []mysqlForeignKey, all bool, _ error) {
 	reads := make([]request, len(children))
 	for i, child := range children {
@@ -203,14 +214,14 @@ func keysOf(ctx context.Context, conn *prefetcher, n name, children []tableID) (
 		keys = append(keys, found...)
 		all = all && len(found) > 0
 	}
-	slices.SortFunc(keys, func(a, b mysqlForeignKey) int { // as mysqlForeignKeyQuery does
+	slices.SortFunc(keys, func(a, b mysqlForeignKey) int { // the order of mysqlForeignKeyQuery
 		return cmp.Or(cmp.Compare(a.id[0], b.id[0]), cmp.Compare(a.id[2], b.id[2]), cmp.Compare(a.id[1], b.id[1]))
 	})
 	return keys, all, nil
 }
 
-// explainOpenedTables reports whether a DELETE and an UPDATE of t open only t and the tables that the keys change.
-// Triggers, and cascades that go further, open more.
+// explainOpenedTables reports whether a DELETE and an UPDATE of t open only t and the child tables that the actions of
+// the given keys change. Triggers and multi-level cascades open additional tables, so the result is false for them too.
 func explainOpenedTables(ctx context.Context, conn *prefetcher, n name, t *schema.Table, keys []mysqlForeignKey) (bool, error) {
 	onDelete, onUpdate := map[tableID]bool{}, map[tableID]bool{}
 	for _, key := range keys {

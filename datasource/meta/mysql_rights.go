@@ -50,22 +50,23 @@ func mysqlRights(ctx context.Context, conn Queryer, n name) (hazards []schema.Ha
 	return hazards, nil
 }
 
-// rightsTrials returns queries that fail without a right. The catalogue shows neither the right to delete nor columns
-// without any right. The conditions satisfy sql_safe_updates.
+// rightsTrials returns queries that fail if the user lacks the SELECT or DELETE privilege. They are needed because the
+// catalogue shows neither the DELETE privilege nor columns on which the user has no privilege at all. Their WHERE and
+// LIMIT clauses are there to satisfy sql_safe_updates.
 func rightsTrials(n name, column string) (maySelect, mayDelete request) {
 	from := " FROM " + schema.MySQL.QuoteTable(n.schema, n.table) + " WHERE " + schema.MySQL.Quote(column) + " IS NULL LIMIT 1"
 	return request{sql: "EXPLAIN SELECT *" + from}, request{sql: "EXPLAIN DELETE" + from}
 }
 
-// expectRights announces the trials of mysqlRights.
+// expectRights queues the trial queries of mysqlRights for prefetching.
 func expectRights(conn *prefetcher, n name) {
 	if rows := conn.peek(request{mysqlRightsQuery, tableArgs(n)}); rows != nil {
 		conn.expect(rightsTrials(n, firstRow(rows).text(3)))
 	}
 }
 
-// isDenial tells the server's refusal from a question that was not answered, because its
-// context ended or the connection broke: that says nothing about the user's rights.
+// isDenial reports whether the server has rejected a query with a syntax or access error. Other errors, such as a
+// cancelled context or a broken connection, say nothing about the user's privileges.
 func isDenial(err error) bool {
 	const syntaxOrAccess = "42000"
 	var e *mysql.MySQLError

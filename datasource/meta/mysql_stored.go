@@ -2,7 +2,8 @@ package meta
 
 import "context"
 
-// mysqlFunction lists the functions of a name that may change rows, with the text of each.
+// mysqlFunction lists the stored functions with a given name that may change rows. Its columns are the fields of
+// Function.
 const mysqlFunction = `SELECT IF(sql_data_access = 'MODIFIES SQL DATA', 1, 0), IF(routine_definition IS NULL AND is_deterministic = 'NO', 1, 0), routine_definition,
 		IF(routine_definition IS NULL AND is_deterministic = 'YES', 1, 0)
 		FROM information_schema.routines WHERE routine_type = 'FUNCTION' AND sql_data_access IN ('MODIFIES SQL DATA', 'CONTAINS SQL')
@@ -12,7 +13,7 @@ const (
 	mysqlAllFunctions = `SELECT routine_name, IF(sql_data_access IN ('MODIFIES SQL DATA', 'CONTAINS SQL'), 1, 0),
 		IF(sql_data_access = 'MODIFIES SQL DATA', 1, 0), routine_definition
 		FROM information_schema.routines WHERE routine_type = 'FUNCTION' AND routine_schema = DATABASE()`
-	// Defaults and constraints cannot call stored functions there.
+	// mysqlCallers lists only views, because defaults and constraints cannot call stored functions in MySQL.
 	mysqlCallers = `SELECT table_name, CONCAT('view ', table_name), view_definition FROM information_schema.views
 		WHERE table_schema = DATABASE() ORDER BY 1`
 )

@@ -17,7 +17,7 @@ var mysqlLanguage = &language{
 		json_extract json_unquote json_valid json_length json_object json_array`),
 }
 
-// Functions and words that give the time.
+// Functions and keywords that return the current time.
 var (
 	mysqlClocks = strings.Fields(`now( sysdate( current_timestamp( localtimestamp( localtime( utc_timestamp( curdate(
 		current_date( utc_date( unix_timestamp(`)
@@ -27,6 +27,8 @@ var (
 const mysqlTriggerQuery = `SELECT trigger_name, event_manipulation, action_timing, action_statement FROM information_schema.triggers
 	WHERE event_object_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND event_object_table = ?`
 
+// mysqlHazards reads the triggers of a table, and looks for hidden triggers and cascades. It adds the triggers to t,
+// and returns the hazards.
 func mysqlHazards(ctx context.Context, conn unlimited, n name, t *schema.Table) ([]schema.Hazard, error) {
 	rows, err := conn.Query(ctx, mysqlTriggerQuery, tableArgs(n)...)
 	if err != nil {
@@ -43,7 +45,9 @@ func mysqlHazards(ctx context.Context, conn unlimited, n name, t *schema.Table) 
 		}
 		onDelete = onDelete || found.Delete && !found.Local
 		beforeUpdate = beforeUpdate || before && found.Update
-		if !strings.HasPrefix(found.Name, "pt_osc_") { // pt-online-schema-change copies each change, and so what a rollback does
+		if !strings.HasPrefix(found.Name, "pt_osc_") {
+			// Ignore the triggers of pt-online-schema-change. They copy every change, including the changes of a
+			// rollback.
 			triggers = append(triggers, found)
 		}
 	}
@@ -55,7 +59,9 @@ func mysqlHazards(ctx context.Context, conn unlimited, n name, t *schema.Table) 
 		}
 		hazards = append(hazards, cleared...)
 	}
-	if onDelete { // the user sees triggers, and the tables that this one opens cannot be told from those of cascades
+	if onDelete {
+		// The user can see triggers. Hidden cascades cannot be detected, because the tables that they open cannot be
+		// distinguished from the tables that the DELETE trigger opens.
 		return hazards, nil
 	}
 	g, err := readGrants(ctx, conn.Queryer, n.schema)
@@ -66,7 +72,7 @@ func mysqlHazards(ctx context.Context, conn unlimited, n name, t *schema.Table) 
 	return append(hazards, unseen...), err
 }
 
-// mysqlTrigger analyzes a trigger. MariaDB shows no text to a user without the TRIGGER privilege.
+// mysqlTrigger analyzes a trigger. text is empty on MariaDB if the user lacks the TRIGGER privilege.
 func mysqlTrigger(t *schema.Table, name, event string, before bool, text string) trigger {
 	r := trigger{Trigger: schema.Trigger{
 		Name: name, Insert: event == "INSERT", Update: event == "UPDATE", Delete: event == "DELETE", Hidden: text == "",
@@ -81,12 +87,13 @@ func mysqlTrigger(t *schema.Table, name, event string, before bool, text string)
 	return r
 }
 
+// mysqlClock consumes an expression for the current time.
 func (b *body) mysqlClock() bool {
 	switch {
 	case b.take("("):
 		return b.mysqlClock() && b.take(")")
 	case b.oneOf(mysqlClocks...):
-		if len(b.rest) > 0 && isNumber(b.rest[0]) { // the digits of a second
+		if len(b.rest) > 0 && isNumber(b.rest[0]) { // the fractional-second precision
 			b.rest = b.rest[1:]
 		}
 		return b.take(")")
@@ -94,7 +101,8 @@ func (b *body) mysqlClock() bool {
 	return b.oneOf(mysqlWords...)
 }
 
-// mysqlStamp lists the columns that a trigger of MySQL sets to the time, if it does nothing else.
+// mysqlStamp returns the columns that a MySQL trigger sets to the current time. It returns nil if the trigger does
+// anything else.
 func mysqlStamp(text string) (columns []string) {
 	b, ok := newBody(mysqlLanguage, text)
 	if !ok {
@@ -122,7 +130,7 @@ func mysqlStamp(text string) (columns []string) {
 	return columns
 }
 
-// noTransactions is the hazard of storage engines such as MyISAM.
+// noTransactions returns the hazard for a storage engine without transactions, such as MyISAM.
 func noTransactions(engine string) schema.Hazard {
 	return schema.Hazard{
 		Insert: true, Update: true, Delete: true,

@@ -11,11 +11,14 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Before a statement runs, and also for its EXPLAIN, the server opens every table that its triggers could use. MariaDB
-// adds those of cascading foreign keys, and MySQL from 9.6 on those of all foreign keys. The session's counters of the
-// table cache show that to any user.
+// The catalogue hides triggers and foreign keys from users with few privileges. This file detects them indirectly.
+//
+// Before the server runs or explains a statement, it opens every table that the statement's triggers could use. MariaDB
+// also opens the child tables of cascading foreign keys, and MySQL from 9.6 on opens the tables of all foreign keys.
+// Any user can count the opened tables with the session's table cache counters.
 
-// mysqlUnseen looks for triggers and foreign keys that the catalogue hides from this user.
+// mysqlUnseen looks for triggers and foreign keys that the catalogue hides from this user. It adds hidden triggers to
+// t, and returns hidden cascades as hazards.
 func mysqlUnseen(ctx context.Context, conn Queryer, g grants, n name, t *schema.Table) ([]schema.Hazard, error) {
 	p := openCounter{conn: prefetching(conn)}
 	switch {
@@ -34,21 +37,22 @@ func (g grants) hidesCascades() bool {
 
 func (g grants) hidesTriggers(table string) bool { return !g.mariaDB && !g.has("TRIGGER", table) }
 
-// openCounter counts the tables that statements open. It keeps the first error.
+// openCounter counts the tables that statements open. err holds the first error.
 type openCounter struct {
 	conn *prefetcher
 	err  error
-	// countsTriggers is set if the server counts the tables with triggers apart, as MySQL does from 9.1 on, and
-	// metTriggers if there was one.
+	// countsTriggers is set if the server has separate counters for tables with triggers, as MySQL does from 9.1 on.
+	// metTriggers is set if these counters have increased.
 	countsTriggers, metTriggers bool
 }
 
-// triggers returns the entry that stands for hidden triggers, unless the server shows that there are none.
+// triggers returns a placeholder trigger named schema.Unseen, which represents the hidden triggers of t. It returns nil
+// if the server's counters show that there are none.
 func (p *openCounter) triggers(ctx context.Context, n name, t *schema.Table) []schema.Trigger {
 	table := schema.MySQL.QuoteTable(n.schema, n.table)
 	writable := max(slices.IndexFunc(t.Columns, func(c schema.Column) bool { return !c.Generated }), 0)
 	column := schema.MySQL.Quote(t.Columns[writable].Name)
-	opened := p.opens(ctx, "SELECT 1 FROM "+table, // more than one if the server logs to a table
+	opened := p.opens(ctx, "SELECT 1 FROM "+table, // the baseline, above one if the server logs to a table
 		"INSERT IGNORE INTO "+table+" ("+column+") SELECT NULL FROM DUAL", "UPDATE "+table+" SET "+column+" = NULL", "DELETE FROM "+table)
 	more := func(i int) bool { return opened[0] > 0 && opened[i] > opened[0] }
 	r := schema.Trigger{Name: schema.Unseen, Hidden: true, Insert: more(1), Update: more(2), Delete: more(3)}
@@ -57,7 +61,8 @@ func (p *openCounter) triggers(ctx context.Context, n name, t *schema.Table) []s
 			return nil
 		}
 	}
-	if r.Insert && r.Update && r.Delete && p.err == nil { // pt-online-schema-change has three triggers, and this table
+	if r.Insert && r.Update && r.Delete && p.err == nil {
+		// Rule out pt-online-schema-change, which creates three triggers and a table named _<table>_new.
 		var rows [][]any
 		rows, p.err = unlimited{p.conn}.Query(ctx, "SELECT 1 FROM information_schema.tables"+inTable, n.schema, "_"+t.Name+"_new")
 		if len(rows) > 0 {
@@ -95,8 +100,8 @@ func (p *openCounter) cascades(ctx context.Context, n name, t *schema.Table) []s
 	}}
 }
 
-// opens returns how many tables each statement opens, or 0 if that is unknown. A count above one is taken twice more,
-// because the server opens its own tables, too, while its caches are cold.
+// opens returns the number of tables that each statement opens, or 0 if that is unknown. A count above one is measured
+// two more times and the minimum is used, because the server also opens system tables while its caches are cold.
 func (p *openCounter) opens(ctx context.Context, statements ...string) []int64 {
 	least := p.measure(ctx, statements)
 	var again []string
@@ -116,7 +121,7 @@ func (p *openCounter) opens(ctx context.Context, statements ...string) []int64 {
 
 const openCounters = "SHOW SESSION STATUS WHERE Variable_name LIKE 'Table_open_cache%' OR Variable_name = 'Com_show_status'"
 
-// measure counts once for each statement.
+// measure runs EXPLAIN once for each statement, and returns the number of tables that each has opened.
 func (p *openCounter) measure(ctx context.Context, statements []string) []int64 {
 	if len(statements) == 0 {
 		return nil
@@ -156,8 +161,9 @@ func (p *openCounter) counters(ctx context.Context) map[string]int64 {
 	return counters
 }
 
-// unlessRefused drops the error of a server or proxy that will not answer a query. Lock waits, deadlocks and
-// interruptions remain errors.
+// unlessRefused returns nil if err is an error response from a MySQL server or proxy, which is taken to mean that it
+// does not support or allow the query. It returns all other errors unchanged, as well as lock wait timeouts, deadlocks
+// and interruptions.
 func unlessRefused(err error) error {
 	var refusal *mysql.MySQLError
 	if errors.As(err, &refusal) && !slices.Contains([]uint16{1205, 1213, 1317, 1969, 3024}, refusal.Number) {

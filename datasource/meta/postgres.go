@@ -10,7 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// postgresReads lists the queries that reading any table takes.
+// postgresReads returns the queries that every read of a table needs, for prefetching.
 func postgresReads(quoted, oid string) []request {
 	reads := []request{{postgresTableQuery, []any{quoted}}, {postgresRightsQuery, []any{quoted}}}
 	for _, query := range []string{
@@ -22,8 +22,8 @@ func postgresReads(quoted, oid string) []request {
 	return reads
 }
 
-// readPostgres reads a table of PostgreSQL from pg_catalog. A name without a
-// schema is looked up as a statement of the connection would, by search_path.
+// readPostgres reads a PostgreSQL table from pg_catalog. A name without a schema is resolved through the connection's
+// search_path, as in a statement.
 func readPostgres(ctx context.Context, conn Queryer, n name) (*schema.Table, error) {
 	t, err := postgresTable(ctx, conn, n)
 	if err != nil {
@@ -39,7 +39,8 @@ func readPostgres(ctx context.Context, conn Queryer, n name) (*schema.Table, err
 		return nil, err
 	}
 	for _, c := range t.Columns {
-		if c.Opaque && (!c.Generated || t.IsKey(c.Name)) { // what the database computes it computes again
+		if c.Opaque && (!c.Generated || t.IsKey(c.Name)) {
+			// A generated column need not be restored, because the database computes it again.
 			t.Hazards = append(t.Hazards, unknownType(t, c)...)
 		}
 	}
@@ -66,7 +67,7 @@ func readPostgres(ctx context.Context, conn Queryer, n name) (*schema.Table, err
 	return t, postgresSettings(ctx, conn, t)
 }
 
-// postgresKinds names what is no table.
+// postgresKinds describes the values of pg_class.relkind that are not usable tables.
 var postgresKinds = map[string]string{
 	"v": "a view", "m": "a materialized view", "S": "a sequence", "i": "an index", "f": "a foreign table",
 	"c": "a composite type", "t": "a TOAST table", "I": "an index",
@@ -128,7 +129,7 @@ const postgresColumnQuery = `WITH RECURSIVE base AS (
 	JOIN pg_catalog.pg_type AS y ON y.oid = b.typ AND y.typtype <> 'd' JOIN pg_catalog.pg_namespace AS n ON n.oid = y.typnamespace
 	ORDER BY a.attnum`
 
-// postgresColumns fills in the columns. Of a domain it takes the type beneath.
+// postgresColumns reads the columns of t. For a domain, it uses the underlying type.
 func postgresColumns(ctx context.Context, conn Queryer, t *schema.Table) error {
 	rows, err := conn.Query(ctx, postgresColumnQuery, postgresOID(t))
 	if err != nil {
@@ -142,11 +143,11 @@ func postgresColumns(ctx context.Context, conn Queryer, t *schema.Table) error {
 			AutoIncrement: r.text(7) != "" || r.text(9) == "true", Identity: r.text(7) == "a", Generated: r.text(8) != "",
 			CaseInsensitive: r.text(1) == "citext" || r.text(10) == "true", Default: constant(r.text(11)), OperatorSchema: r.text(12),
 		}
-		if c.Default != nil { // the column's type decides what the text means
+		if c.Default != nil { // Keep the default as text, which the column's type will interpret.
 			written := fmt.Sprint(c.Default)
 			c.Default = written
 			if _, err := strconv.ParseInt(written, 10, 64); err != nil && slices.Contains([]string{"int2", "int4", "int8"}, c.DatabaseType) {
-				c.Default = nil // the column rounds 0.5
+				c.Default = nil // the column would round a default such as 0.5
 			}
 		}
 		c.Opaque = !postgresJDBC(&c, r.text(2), r.text(3))
@@ -165,7 +166,7 @@ func postgresColumns(ctx context.Context, conn Queryer, t *schema.Table) error {
 	return nil
 }
 
-// unknownType lists the hazards of a column whose values no image can hold exactly.
+// unknownType returns the hazards of a column whose values an image cannot store exactly.
 func unknownType(t *schema.Table, c schema.Column) []schema.Hazard {
 	h := schema.Hazard{
 		Delete: true,
@@ -181,8 +182,8 @@ func unknownType(t *schema.Table, c schema.Column) []schema.Hazard {
 	return []schema.Hazard{h, update}
 }
 
-// postgresTypes are the types that images hold, with the numbers that pgjdbc
-// 42.7 reports.
+// postgresTypes lists the types that images can store, with the java.sql.Types numbers that pgjdbc 42.7 reports for
+// them.
 var postgresTypes = map[string]int{
 	"int2": schema.JDBCSmallInt, "int4": schema.JDBCInteger, "int8": schema.JDBCBigInt, "oid": schema.JDBCBigInt,
 	"numeric": schema.JDBCNumeric, "float4": schema.JDBCReal, "float8": schema.JDBCDouble, "bool": schema.JDBCBit,
@@ -202,8 +203,7 @@ var postgresTypes = map[string]int{
 	"polygon": schema.JDBCOther, "circle": schema.JDBCOther,
 }
 
-// postgresJDBC sets the java.sql.Types number of a column, and tells whether
-// images hold its type.
+// postgresJDBC sets the java.sql.Types number of a column, and reports whether images can store values of its type.
 func postgresJDBC(c *schema.Column, kind, namespace string) bool {
 	switch {
 	case kind == "e": // an enumeration
@@ -221,9 +221,9 @@ func postgresJDBC(c *schema.Column, kind, namespace string) bool {
 	return known
 }
 
-// postgresComposed finds the columns of other types whose text is exact under all settings of a
-// session: arrays, composite types and ranges, if that holds for everything within them, and
-// some types of extensions.
+// postgresComposed finds the opaque columns that images can store as text after all, and marks them as schema.Composed.
+// This requires a text form that is exact under all session settings. It applies to some extension types, and to
+// arrays, composite types and ranges whose element types all qualify.
 func postgresComposed(ctx context.Context, conn Queryer, t *schema.Table) error {
 	if !slices.ContainsFunc(t.Columns, func(c schema.Column) bool { return c.Opaque }) {
 		return nil
@@ -282,8 +282,8 @@ func postgresKey(ctx context.Context, conn Queryer, t *schema.Table) error {
 	return nil
 }
 
-// postgresAdoptKey leaves out indexes under which rows may be equal: deferrable ones, and those whose build has not
-// finished.
+// postgresAdoptKey calls adoptKey for a table without a primary key. It excludes unique indexes that may contain
+// duplicates: deferrable indexes, and indexes whose build has not finished.
 func postgresAdoptKey(ctx context.Context, conn Queryer, t *schema.Table) error {
 	if len(t.PrimaryKey) > 0 || len(t.Unique) == 0 {
 		return nil
@@ -308,8 +308,8 @@ const postgresUnprovenQuery = `SELECT k.conname::text, a.attname::text, CASE k.c
 	AND (k.contype <> 'f' OR has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT') AND NOT row_security_active(c.oid))
 	ORDER BY k.oid, a.attnum`
 
-// postgresUnproven reads the constraints that were added with NOT VALID. Left out are those of a period, and foreign keys to rows that
-// the user does not see.
+// postgresUnproven reads the constraints that were added with NOT VALID, which existing rows may violate. It skips
+// temporal (PERIOD) constraints, and foreign keys to rows that the user cannot see.
 func postgresUnproven(ctx context.Context, conn Queryer, t *schema.Table) (all []schema.Constraint, err error) {
 	rows, err := conn.Query(ctx, postgresUnprovenQuery, postgresOID(t))
 	if err != nil {
@@ -330,7 +330,8 @@ func postgresUnproven(ctx context.Context, conn Queryer, t *schema.Table) (all [
 	return all, nil
 }
 
-// postgresDefinitions includes partitions and domains. It writes policies as generated columns are written.
+// postgresDefinitions implements catalogue.definitions, including the constraints of partitions and domains. It formats
+// policies like the expressions of generated columns, as "AS (…)".
 func postgresDefinitions(ctx context.Context, conn Queryer, _ name, t *schema.Table) ([][]any, error) {
 	return conn.Query(ctx, `WITH RECURSIVE tree (oid) AS (
 			SELECT $1::text::oid UNION SELECT inhrelid FROM tree JOIN pg_catalog.pg_inherits ON inhparent = tree.oid),

@@ -18,7 +18,8 @@ const (
 	triggerUpdate = 1 << 4
 )
 
-// postgresRules are the rewrite rules by their event.
+// postgresRules maps the event type of a rewrite rule (pg_rewrite.ev_type) to the statements that the rule makes
+// unsafe.
 var postgresRules = map[string]schema.Hazard{"2": {Update: true}, "3": {Insert: true, Delete: true}, "4": {Insert: true, Delete: true}}
 
 const postgresRuleQuery = `SELECT rulename::text, ev_type::text FROM pg_catalog.pg_rewrite
@@ -54,14 +55,17 @@ var postgresLanguage = &language{
 	words: strings.Fields(`[ ] : # ? @ e raise exception notice warning using errcode message detail hint constant record
 		strict tg_op tg_name tg_when tg_level tg_table_name tg_table_schema tg_relname tg_argv pg_catalog public
 		isnull notnull ilike similar to interval date timestamp timestamptz uuid json jsonb tsvector`),
-	// The functions here are not IMMUTABLE for all arguments, but depend only on settings that sessions share.
+	// These functions are not IMMUTABLE for all argument types, but they depend only on settings that all sessions
+	// share.
 	calls: strings.Fields(`return elsif assert from row array any all greatest least format to_tsvector unaccent
 		array_to_string to_json to_jsonb jsonb_build_object json_build_object jsonb_to_tsvector quote_literal`),
 }
 
-// postgresTriggerQuery reads the triggers of a table and of its partitions. The third column says that one runs for all
-// rows, whatever columns a statement assigns. The last two concern the functions that it calls: the names of the
-// IMMUTABLE ones, and whether a user has written another. pg_repack copies each change, and so what a rollback does.
+// postgresTriggerQuery reads the triggers of a table and of its partitions. The third column is true if the trigger
+// fires for all rows, whichever columns a statement assigns. The last two columns describe the functions that the
+// trigger calls: the names of the IMMUTABLE functions, and whether it calls any other user-defined function.
+//
+// The query skips the triggers of pg_repack. They copy every change, including the changes of a rollback.
 const postgresTriggerQuery = `SELECT t.tgname::text, t.tgtype::text, (t.tgenabled IN ('O', 'A') AND t.tgattr::text = '' AND EXISTS
 		(SELECT 1 FROM pg_catalog.pg_trigger AS own WHERE own.tgrelid = $1::text::oid AND own.tgname = t.tgname AND own.tgfoid = t.tgfoid))::text,
 	w.clause, l.lanname::text, p.prosrc, COALESCE(p.probin, '')::text, encode(t.tgargs, 'escape'), t.tgdeferrable::text, f.pure, f.other::text
@@ -113,7 +117,7 @@ func postgresTrigger(t *schema.Table, r *record) trigger {
 	l.calls = slices.Concat(l.calls, strings.Fields(r.text(9)))
 	b, sure := newBody(&l, text+"\n"+when)
 	found.analyze(b, t, always)
-	// A deferred trigger runs at COMMIT, which no trial reaches.
+	// A deferred trigger does not count as row-local, because it runs at COMMIT, where a trial undo cannot test it.
 	found.Local = found.Local && sure && r.text(8) != "true" && r.text(10) != "true"
 	if stamps := stampOf(written, source, r.text(6), args); always && stamps != nil {
 		found.stamps, found.onlyStamps = stamps, true
@@ -121,8 +125,8 @@ func postgresTrigger(t *schema.Table, r *record) trigger {
 	return found
 }
 
-// stampOf lists the columns that a trigger's function sets to the time, if it does nothing else:
-// one in PL/pgSQL, or moddatetime, which comes with PostgreSQL.
+// stampOf returns the columns that a trigger function sets to the current time, or nil if the function does anything
+// else. It understands PL/pgSQL functions and moddatetime, which ships with PostgreSQL.
 func stampOf(language, source, library, args string) []string {
 	if language == "plpgsql" {
 		return postgresStamp(source)

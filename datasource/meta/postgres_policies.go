@@ -9,7 +9,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// policyCommands are the letters of the commands to which a policy applies.
+// policyCommands maps the letters in pg_policy.polcmd to the commands to which a policy applies.
 var policyCommands = map[string]string{"r": "SELECT", "a": "INSERT", "w": "UPDATE", "d": "DELETE"}
 
 const postgresPolicyQuery = `SELECT p.polname::text, COALESCE(p.polcmd, '')::text, COALESCE(p.polpermissive, false)::text,
@@ -21,8 +21,9 @@ const postgresPolicyQuery = `SELECT p.polname::text, COALESCE(p.polcmd, '')::tex
 		AND EXISTS (SELECT 1 FROM unnest(p.polroles) AS r WHERE r = 0 OR pg_has_role(r, 'USAGE'))
 	WHERE row_security_active(t.oid) ORDER BY 1`
 
-// postgresPolicies looks at the row-level security that applies to the connection's user:
-// a rollback runs on another connection, and has to see the same rows there.
+// postgresPolicies analyzes the row-level security policies that apply to the connection's user. A rollback runs on
+// another connection, and must be able to see and change the same rows there. It adds a hazard to t for each policy
+// problem that would prevent that.
 func postgresPolicies(ctx context.Context, conn Queryer, t *schema.Table) error {
 	rows, err := conn.Query(ctx, postgresPolicyQuery, postgresOID(t))
 	if err != nil || len(rows) == 0 {
@@ -59,7 +60,8 @@ func postgresPolicies(ctx context.Context, conn Queryer, t *schema.Table) error 
 			})
 		}
 	}
-	// The policies for SELECT have passed the rows of both images. A rollback locks rows under those for UPDATE.
+	// The SELECT policies need no check, because they have already admitted the rows of both images. The UPDATE
+	// policies also matter for inserts and deletes, because a rollback locks rows under them.
 	t.OneWayUpdates = !maps.Equal(using["w"], check["w"])
 	t.OneWayRows = !maps.Equal(check["a"], using["d"]) || !maps.Equal(check["a"], using["w"])
 	for _, need := range []struct {

@@ -10,46 +10,53 @@ import (
 )
 
 const (
-	// maxProven bounds a generation of proven analyses, of which each connection has one.
+	// maxProven is the maximum number of entries in one generation of preparedCheck.proven. Each connection needs one
+	// entry.
 	maxProven = 1024
-	// maxUseless is how many answers in a row may prove nothing before the check is given up. Some pools prepare no
-	// statements, and some programs use no READ COMMITTED.
+	// maxUseless is the number of consecutive useless results after which probes stop sending the check. It cannot help
+	// with pools that do not prepare statements, or with programs that never use READ COMMITTED.
 	maxUseless = 1000
 )
 
-// preparedCheck lets one look at PostgreSQL's catalogue serve the later transactions of a connection, without any lock
-// in between.
+// preparedCheck is a cheap substitute for the first indicator of a PostgreSQL table. With it, one catalogue query per
+// connection covers that connection's later transactions too, without holding a lock between them.
 //
-// The server analyses a prepared statement again after each DDL on a table that it names, and the literal 'now' is the
-// time of that analysis. So the check is a statement on the table that returns this time. Once the first indicator has
-// agreed behind it, the same answer shows that the table has not changed since.
+// The server analyses a prepared statement again after each DDL statement on a table that it names, and the literal
+// 'now' evaluates to the time of that analysis. The check is a prepared statement on the table that returns this time.
+// Its result becomes "proven" when the first indicator, sent after it, shows an unchanged table. If a later probe gets
+// a proven result, the table has not changed since.
 type preparedCheck struct {
-	// query has the columns of the first indicator.
+	// query is the check. Its result has the same columns as the first indicator's.
 	query string
-	// repeats says whether the latest answer is a proven one.
+	// repeats is set if the latest result was already proven. The next probes then omit the first indicator.
 	repeats atomic.Bool
-	// useless counts answers that can prove nothing. A proven one resets it.
+	// useless counts the results that cannot become proven. A proven result resets it.
 	useless atomic.Int32
 
 	mu     sync.Mutex
 	proven aging.Map[string, bool]
 }
 
-// newPreparedCheck takes the parts of the indicator that can change without DDL on the table itself, with their FROM.
+// newPreparedCheck builds the check for a table. otherParts are the parts of the indicator that can change without DDL
+// on the table itself, so the check must still evaluate them. from is their FROM clause.
 func newPreparedCheck(quoted, oid string, otherParts []string, from, ofSession string) *preparedCheck {
-	const analysed = "'now'::timestamptz" // the start of the transaction that analyses it, which may do so twice
+	// This is the start time of the transaction that analyses the statement. That transaction may analyse it twice, so
+	// the query returns NULL within it.
+	const analysed = "'now'::timestamptz"
 	analysis := "pg_backend_pid(), ' ', " + analysed
 	if len(otherParts) > 0 {
 		analysis += ", (SELECT concat(" + strings.Join(otherParts, ", ") + ")" + from + ")"
 	}
-	// A new table that hides the former one invalidates nothing. With its OID it gets a statement of its own.
+	// A new table that shadows the old name does not invalidate prepared statements. Including the OID in the text
+	// gives the new table a different statement.
 	onTable := "SELECT '" + oid + "'::regclass FROM ONLY " + quoted + " WHERE false"
 	return &preparedCheck{query: "SELECT CASE WHEN " + analysed + " <> now() THEN concat(" + analysis + ") END, " + ofSession +
 		" WHERE NOT EXISTS (" + onTable + ")"}
 }
 
-// Pipelined returns the probe for a connection that sends all its queries in one round trip. On PostgreSQL that is
-// cheaper if the driver keeps its statements prepared. [Cache.Confirm] then needs a further query now and then.
+// Pipelined returns a variant of the probe for a connection that sends all its queries in one round trip. On
+// PostgreSQL, the variant is cheaper if the driver keeps its statements prepared. In exchange, [Cache.Confirm]
+// occasionally needs an additional query.
 func (p Probe) Pipelined() Probe {
 	if p.watch == nil || p.watch.prepared == nil {
 		return p
@@ -63,11 +70,12 @@ func (p Probe) Pipelined() Probe {
 	return p
 }
 
+// isIn reports whether the probe of o included the check. c may be nil.
 func (c *preparedCheck) isIn(o observation) bool {
 	return c != nil && len(o.queries) > 0 && o.queries[0] == c.query
 }
 
-// analysisIn returns what the check has answered, or "" if that can prove nothing.
+// analysisIn returns the result of the check in o, or "" if there is no usable result.
 func (c *preparedCheck) analysisIn(o observation) string {
 	if !c.isIn(o) {
 		return ""
@@ -79,7 +87,7 @@ func (c *preparedCheck) analysisIn(o observation) string {
 	return r.text(0) + " " + r.text(1)
 }
 
-// note decides by an observation what the next probes ask.
+// note updates repeats and useless from an observation. They determine which queries the next probes send.
 func (c *preparedCheck) note(o observation, fromSnapshot func(observation) bool) {
 	if !c.isIn(o) {
 		return

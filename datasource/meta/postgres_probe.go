@@ -8,33 +8,39 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// The indicator on PostgreSQL is the version of each row that describes the table. VACUUM and ANALYZE change these rows in
-// place, which keeps their versions. xmax reveals to an old snapshot that a row has been replaced since.
+// On PostgreSQL, the indicator consists of the row versions (xmin and xmax) of the catalogue rows that describe the
+// table. VACUUM and ANALYZE update these rows in place, so they do not change the versions. xmax lets even an old
+// snapshot see that a row has been replaced.
 const (
 	postgresVersions = `ARRAY(SELECT ARRAY[x.xmin, x.xmax] FROM pg_catalog.`
-	// postgresIndexed is c.oid for a search that must use an index. The planner would scan a catalogue of a few hundred rows,
-	// which doubles the cost of a probe. It charges for the second argument at each row, although that is never evaluated.
+	// postgresIndexed evaluates to c.oid, but makes the planner use an index. The planner would otherwise scan a
+	// catalogue of a few hundred rows, which doubles the cost of a probe. It includes the expensive second argument in
+	// its estimate for each scanned row, although that argument is never evaluated.
 	postgresIndexed = `COALESCE(c.oid, pg_catalog.length(pg_catalog.to_tsvector(c.oid::text))::oid)`
-	// postgresTree lists the partitions without locking them, as pg_partition_tree would.
+	// postgresTree matches the table and its partitions. Unlike pg_partition_tree, it does not lock them.
 	postgresTree = `ANY (ARRAY(WITH RECURSIVE p (oid) AS (SELECT c.oid UNION ALL
 		SELECT i.inhrelid FROM p JOIN pg_catalog.pg_inherits AS i ON i.inhparent = p.oid) SELECT oid FROM p))`
-	// A foreign key has triggers on the table that it refers to, and these are indexed by table.
+	// postgresReferring matches the tables that reference c. It finds them through the triggers that each foreign key
+	// has on the referenced table, because pg_trigger is indexed by table.
 	postgresReferring = `ANY (ARRAY(SELECT tgconstrrelid FROM pg_catalog.pg_trigger WHERE tgrelid = ` + postgresIndexed + `))`
 )
 
-// postgresParts are the parts of the indicator. A table c pays only for those whose condition holds. No condition becomes
-// true without a change in another part.
+// postgresParts are the parts of the indicator. The indicator of a table c includes only the parts whose condition
+// holds, to keep it cheap. This is safe because a condition cannot become true without a change in another part.
 var postgresParts = slices.Concat(postgresOwnParts, postgresOtherParts)
 
+// postgresPart is a SQL expression for one part of the indicator, with the condition under which a table needs it.
 type postgresPart struct{ when, indicator string }
 
-// postgresOwnParts, like postgresClass, change only by DDL that invalidates the prepared statements on the table.
+// postgresOwnParts are the parts that, like postgresClass, change only through DDL that invalidates the prepared
+// statements on the table.
 var postgresOwnParts = []postgresPart{
 	{"true", postgresVersions + `pg_attribute AS x WHERE attrelid = c.oid AND attnum > 0)`},
 	{"true", postgresVersions + `pg_index AS x WHERE indrelid = ` + postgresIndexed + ` AND indisunique)`},
 	{"c.relhastriggers", postgresVersions + `pg_trigger AS x WHERE tgrelid = ` + postgresIndexed + `)`},
 }
 
+// postgresOtherParts are the remaining parts, which preparedCheck must evaluate each time.
 var postgresOtherParts = []postgresPart{
 	{"EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = c.oid AND NOT tgisinternal)", postgresVersions +
 		`pg_proc AS x WHERE oid = ANY (ARRAY(SELECT tgfoid FROM pg_catalog.pg_trigger WHERE tgrelid = ` + postgresIndexed + `)))`},
@@ -42,7 +48,7 @@ var postgresOtherParts = []postgresPart{
 	{"c.relrowsecurity", postgresVersions + `pg_policy AS x WHERE polrelid = c.oid)`},
 	{"EXISTS (SELECT FROM pg_catalog.pg_constraint WHERE conrelid = c.oid AND NOT convalidated)",
 		postgresVersions + `pg_constraint AS x WHERE conrelid = c.oid)`},
-	// The types that come with PostgreSQL have lower numbers, and keep their names.
+	// Built-in types have OIDs below 16384, and are never renamed.
 	{"EXISTS (SELECT FROM pg_catalog.pg_attribute WHERE attrelid = c.oid AND atttypid >= 16384)", postgresVersions +
 		`pg_type AS x WHERE oid = ANY (ARRAY(SELECT atttypid FROM pg_catalog.pg_attribute WHERE attrelid = c.oid AND atttypid >= 16384)))`},
 	{"c.relispartition", postgresVersions + `pg_class AS x WHERE oid = pg_catalog.pg_partition_root(c.oid))`},
@@ -52,15 +58,17 @@ var postgresOtherParts = []postgresPart{
 		FROM pg_catalog.pg_trigger AS x WHERE NOT tgisinternal AND tgrelid = ` + postgresTree + `)`},
 }
 
-// postgresLock writes a statement that takes the lock of an UPDATE. That of SELECT FOR UPDATE lets CREATE TRIGGER and
-// new foreign keys pass. LOCK TABLE needs a privilege on the whole table.
+// postgresLock is an expression that generates a statement which takes the same table lock as an UPDATE. The weaker
+// table lock of SELECT FOR UPDATE would not block CREATE TRIGGER or new foreign keys. LOCK TABLE needs a privilege on
+// the whole table, so EXPLAIN UPDATE is used if the user has only column privileges.
 const postgresLock = `CASE WHEN has_table_privilege(c.oid, 'UPDATE, DELETE') THEN format('LOCK TABLE ONLY %s IN ROW EXCLUSIVE MODE', $1::text)
 	ELSE (SELECT format('EXPLAIN UPDATE ONLY %s SET %I = DEFAULT WHERE false', $1::text, attname) FROM pg_catalog.pg_attribute
 		WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND has_column_privilege(c.oid, attnum, 'UPDATE') LIMIT 1) END`
 
+// postgresWatch builds the indicators for a PostgreSQL table.
 func postgresWatch(ctx context.Context, conn *prefetcher, n name, readAhead bool) (*watch, error) {
 	quoted := schema.PostgreSQL.QuoteTable(n.schema, n.table)
-	// One query takes the conditions and the first answer, so that no migration comes between them.
+	// Evaluate the conditions and the initial result in one query, so that no migration can come between them.
 	columns := []string{"c.oid::text", postgresLock, "concat(" + postgresClass + ")"}
 	for _, part := range postgresParts {
 		columns = append(columns, "CASE WHEN "+part.when+" THEN concat("+part.indicator+") END")
@@ -115,11 +123,12 @@ func postgresWatch(ctx context.Context, conn *prefetcher, n name, readAhead bool
 	}, r.err
 }
 
-// PostgresSession is an expression for the role, search_path and client_encoding, as a JSON array. They decide which
-// policies and privileges apply, and how names are written, so a cached table holds only for sessions like its reader.
+// PostgresSession is a SQL expression that returns the session's role, search_path and client_encoding as a JSON array.
+// These settings determine which policies and privileges apply, and how names are written. A cached table is therefore
+// valid only for sessions with the same values as the session that read it.
 const PostgresSession = "json_build_array(current_setting('role'), current_setting('search_path'), pg_client_encoding())::text"
 
-// Session returns the value of [PostgresSession] among the answers to a probe, or "" on other databases.
+// Session returns the value of [PostgresSession] from the results of the probe's queries, or "" on other databases.
 func (p Probe) Session(answers [][][]any) string {
 	if p.watch == nil || p.watch.session == "" {
 		return ""
@@ -128,8 +137,8 @@ func (p Probe) Session(answers [][][]any) string {
 	return r.text(3)
 }
 
-// Isolation returns PostgreSQL's name of the transaction's isolation level among the answers to a probe, or "" on other
-// databases.
+// Isolation returns PostgreSQL's name for the transaction's isolation level from the results of the probe's queries, or
+// "" on other databases.
 func (p Probe) Isolation(answers [][][]any) string {
 	if p.watch == nil || p.watch.session == "" {
 		return ""
@@ -138,10 +147,11 @@ func (p Probe) Isolation(answers [][][]any) string {
 	return r.text(2)
 }
 
-// postgresClass is the part of the indicator that the table's own row gives.
+// postgresClass is the part of the indicator that comes from the table's row in pg_class.
 const postgresClass = "ARRAY[c.xmin, c.xmax], c.relnamespace::regnamespace"
 
-// postgresDigest is the versions in the first column, whose order depends on the session's plan, and the second if any.
+// postgresDigest returns the digest of an indicator's result: the row versions from the first column, followed by the
+// second column if there is one. It sorts the versions, because their order depends on the session's query plan.
 func postgresDigest(rows [][]any) string {
 	r := firstRow(rows)
 	versions := strings.FieldsFunc(r.text(0), func(c rune) bool { return c == '{' || c == '}' })
@@ -149,12 +159,14 @@ func postgresDigest(rows [][]any) string {
 	return strings.Join(append(versions, r.text(1), "."), " ")
 }
 
-// postgresResolve is an expression for the table that a name means now, whatever the snapshot.
+// postgresResolve returns a SQL expression for the table to which a name currently refers, regardless of the
+// transaction's snapshot.
 func postgresResolve(quoted string) string {
 	return "to_regclass(E'" + strings.NewReplacer(`\`, `\\`, `'`, `''`).Replace(quoted) + "')"
 }
 
-// renaming looks up another name wherever a query looks up a table's name.
+// renaming is a Queryer that replaces the table name from with the name to wherever a query resolves it. It implements
+// watch.pin.
 type renaming struct {
 	conn     Queryer
 	from, to string

@@ -24,7 +24,7 @@ func postgresRights(ctx context.Context, conn Queryer, n name) (hazards []schema
 	}
 	r := record{values: rows[0]}
 	user, mayDelete, mayLock, mayRead, insert := r.text(0), r.text(1) == "true", r.text(2) == "true", r.text(3) == "true", r.text(4)
-	if !mayRead { // system columns need the right on the whole table
+	if !mayRead { // reading system columns needs the privilege on the whole table
 		hazards = append(hazards, denied(user, "SELECT", table, "any change", schema.Hazard{Insert: true, Update: true, Delete: true}))
 	}
 	if !mayDelete {
@@ -39,8 +39,8 @@ func postgresRights(ctx context.Context, conn Queryer, n name) (hazards []schema
 	return hazards, r.err
 }
 
-// Sequences reports that the connection's user may not use a sequence by which PostgreSQL numbers the rows of a
-// table.
+// Sequences returns a hazard if the connection's user may not use a sequence that a column default of the given
+// PostgreSQL table calls.
 func Sequences(ctx context.Context, conn Queryer, table string) ([]schema.Hazard, error) {
 	rows, err := conn.Query(ctx, `SELECT current_user::text, s.oid::regclass::text
 		FROM pg_catalog.pg_attrdef AS a JOIN pg_catalog.pg_depend AS d ON d.classid = 'pg_attrdef'::regclass AND d.objid = a.oid

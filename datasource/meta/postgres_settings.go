@@ -15,14 +15,16 @@ var (
 	readsSetting = regexp.MustCompile(`(?i)\bcurrent_setting"?\s*\(`)
 	namesSetting = regexp.MustCompile(`(?i)\bcurrent_setting"?\s*\(\s*'+([^']+)'`)
 	joinsSetting = regexp.MustCompile(`(?i)\bcurrent_setting"?\s*\(\s*'[^']*'\s*\|\|`)
-	// namePart is a literal from which a function might build the name of a setting.
+	// namePart matches a string literal from which a function might build the name of a setting.
 	namePart = regexp.MustCompile(`'([A-Za-z_][\w.]*)%?s?'`)
-	// identifier has the dot that follows a qualifier in its last group. Quotes in comments and literals need not be
-	// paired, so quotedIdentifier is searched separately.
+	// identifier and quotedIdentifier match names. Their last group captures the dot that follows a qualifier. They are
+	// separate expressions because quotes in comments and literals may be unpaired.
 	identifier       = regexp.MustCompile(`([\pL_][\pL\d_$]*)"?(\.?)`)
 	quotedIdentifier = regexp.MustCompile(`"((?:[^"\n]|"")+)"(\.?)`)
 )
 
+// computesSetting reports whether code calls current_setting with an argument that does not start with a string
+// literal.
 func computesSetting(code string) bool {
 	return len(namesSetting.FindAllString(code, -1)) < len(readsSetting.FindAllString(code, -1))
 }
@@ -33,8 +35,8 @@ const (
 		FROM pg_catalog.pg_policy WHERE polrelid = $1::text::oid`
 	postgresTriggerCode = `SELECT pg_get_triggerdef(oid) FROM pg_catalog.pg_trigger WHERE NOT tgisinternal AND tgenabled <> 'D'
 		AND tgrelid = ANY (ARRAY(SELECT relid::oid FROM pg_catalog.pg_partition_tree($1::text::oid)) || $1::text::oid)`
-	// postgresNamedCode reads the functions, views and policies that some names may mean. It takes no lock on the
-	// tables of other tenants' schemas.
+	// postgresNamedCode reads the definitions of the functions, views and policies to which a list of names may refer.
+	// It searches only the named schemas and the search path, so it does not lock tables in other tenants' schemas.
 	postgresNamedCode = `WITH names AS (SELECT json_array_elements_text($1::text::json)::name AS name),
 		schemas AS (SELECT oid FROM pg_catalog.pg_namespace
 			WHERE nspname <> 'pg_catalog' AND (nspname IN (TABLE names) OR nspname = ANY (current_schemas(false)))),
@@ -46,8 +48,9 @@ const (
 			FROM pg_catalog.pg_policy WHERE polrelid IN (SELECT oid FROM relations)`
 )
 
-// postgresSettings finds the settings that policies and triggers read. PostgreSQL cannot list the custom settings of a
-// session, so their names have to come from the code.
+// postgresSettings finds the session settings that the table's policies and triggers read, and stores them in
+// t.Settings. PostgreSQL cannot list the custom settings of a session, so their names have to be extracted from the
+// code.
 func postgresSettings(ctx context.Context, conn Queryer, t *schema.Table) error {
 	var names []string
 	if t.Policies {
@@ -55,7 +58,8 @@ func postgresSettings(ctx context.Context, conn Queryer, t *schema.Table) error 
 		if err != nil {
 			return err
 		}
-		if names = settingNames(code); used[t.Name] { // a change may take away the permission for its own inverse
+		if names = settingNames(code); used[t.Name] {
+			// A policy that reads its own table may forbid the inverse of a change because of that change.
 			t.OneWayUpdates, t.OneWayRows = true, true
 		}
 	}
@@ -69,7 +73,7 @@ func postgresSettings(ctx context.Context, conn Queryer, t *schema.Table) error 
 	if len(names) == 0 {
 		return nil
 	}
-	// Some settings cannot be changed, or not in the middle of a transaction.
+	// Leave out settings that cannot be changed at all, or not in the middle of a transaction.
 	rows, err := conn.Query(ctx, `SELECT DISTINCT name FROM json_array_elements_text($1::text::json) AS n (name)
 		WHERE COALESCE((SELECT s.context = 'user' AND s.name !~ '^transaction_' FROM pg_catalog.pg_settings AS s WHERE lower(s.name) = n.name),
 			name ~ '[.].*[^.]$' OR name = 'role') ORDER BY 1`, jsonList(names))
@@ -79,8 +83,10 @@ func postgresSettings(ctx context.Context, conn Queryer, t *schema.Table) error 
 	return err
 }
 
-// reachableCode returns the texts of a query, and those of everything that they mention, at any depth. It goes by
-// names, because PostgreSQL records no dependencies for the bodies of functions. used is false for mere qualifiers.
+// reachableCode runs query to get some SQL definitions. It returns them together with the definitions of all objects
+// that they mention, recursively. It follows names, because PostgreSQL records no dependencies for function bodies.
+//
+// used has an entry for each name found. The entry is false if the name appears only as a qualifier, like t in t.id.
 func reachableCode(ctx context.Context, conn Queryer, query string, t *schema.Table) (code string, used map[string]bool, err error) {
 	used, texts := map[string]bool{}, map[string]bool{}
 	for arg := postgresOID(t); ; query, arg = postgresNamedCode, jsonList(slices.Collect(maps.Keys(used))) {
@@ -103,8 +109,9 @@ func reachableCode(ctx context.Context, conn Queryer, query string, t *schema.Ta
 	}
 }
 
-// settingNames may list too many. Where a name is computed, it lists each literal that looks like one, by itself or
-// behind a prefix such as 'app.'.
+// settingNames returns the names of the settings that code may read, possibly with false positives. If the code
+// computes a name, the result includes each literal that looks like a setting name, either alone or appended to a
+// prefix such as 'app.'.
 func settingNames(code string) (names []string) {
 	code = strings.ToLower(code)
 	for _, m := range namesSetting.FindAllStringSubmatch(code, -1) {
@@ -127,6 +134,6 @@ func settingNames(code string) (names []string) {
 }
 
 func jsonList(texts []string) string {
-	list, _ := json.Marshal(texts) // strings always can be
+	list, _ := json.Marshal(texts) // strings always encode
 	return string(list)
 }

@@ -2,20 +2,20 @@ package meta
 
 import ()
 
-// Functions and words that give the time.
+// Functions and keywords that return the current time.
 var (
 	postgresClocks = []string{"now", "clock_timestamp", "statement_timestamp", "transaction_timestamp"}
 	postgresWords  = []string{"current_timestamp", "localtimestamp", "current_date"}
 )
 
-// postgresStamp is mysqlStamp for a function in PL/pgSQL. An IF around the assignments may ask
-// whether the row changes at all.
+// postgresStamp returns the columns that a PL/pgSQL trigger function sets to the current time, or nil if it does
+// anything else. The assignments may be inside an IF that tests whether the row has changed.
 func postgresStamp(text string) (columns []string) {
 	b, ok := newBody(postgresLanguage, text)
 	if !ok {
 		return nil
 	}
-	if b.take("declare") { // a copy of the row, as in the functions of Hasura
+	if b.take("declare") { // a copy of the row, as in the functions that Hasura generates
 		copied, ok := b.name()
 		if !ok || copied == "new" || copied == "old" || !b.takes("record ; begin") || !b.take(copied) || !b.oneOf(":=", "=") || !b.takes("new ;") {
 			return nil
@@ -44,7 +44,7 @@ func postgresStamp(text string) (columns []string) {
 	return columns
 }
 
-// postgresClock takes an expression that is the time, whatever the row.
+// postgresClock consumes an expression for the current time that does not depend on the row.
 func (b *body) postgresClock() bool {
 	switch {
 	case b.take("("):
@@ -88,14 +88,14 @@ func (b *body) postgresClock() bool {
 	}
 }
 
-// precision takes the digits of a second, if they come next.
+// precision consumes a fractional-second precision such as (3), if one comes next.
 func (b *body) precision() {
 	if len(b.rest) > 2 && b.rest[0] == "(" && isNumber(b.rest[1]) && b.rest[2] == ")" {
 		b.rest = b.rest[3:]
 	}
 }
 
-// time takes a type that holds a time, or the seconds since 1970.
+// time consumes the name of a date or timestamp type, or of an integer type, which can hold a Unix time.
 func (b *body) time() bool {
 	if b.oneOf("bigint", "int8", "integer", "int") {
 		return true
@@ -110,7 +110,7 @@ func (b *body) time() bool {
 	return true
 }
 
-// changes takes the condition that the new row is not the same as the old one.
+// changes consumes a condition such as NEW IS DISTINCT FROM OLD.
 func (b *body) changes() bool {
 	if b.take("(") {
 		return b.changes() && b.take(")")
@@ -126,7 +126,7 @@ func (b *body) wholeRow(row string) bool {
 	return b.take(row)
 }
 
-// asksForChange reports whether a trigger's WHEN clause only asks whether the row changes.
+// asksForChange reports whether a trigger's WHEN clause tests only whether the row has changed.
 func asksForChange(when string) bool {
 	b, ok := newBody(postgresLanguage, when)
 	return ok && b.take("when") && b.changes() && len(b.rest) == 0

@@ -6,24 +6,27 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// postgresFunction lists the functions of a name that may change rows, which only VOLATILE ones can, with the text of each.
+// postgresFunction lists the stored functions with a given name that may change rows, which only VOLATILE functions can
+// do. Its columns are the fields of Function.
 const postgresFunction = `SELECT CASE WHEN l.lanname IN ('sql', 'plpgsql') THEN 0 ELSE 1 END, 0, ` + postgresBody + `, 0
 		FROM pg_catalog.pg_proc AS p JOIN pg_catalog.pg_namespace AS n ON n.oid = p.pronamespace JOIN pg_catalog.pg_language AS l ON l.oid = p.prolang
 		WHERE p.provolatile = 'v' AND p.prokind = 'f' AND l.lanname NOT IN ('internal', 'c') AND n.nspname <> 'pg_catalog'
 		AND $1::text IN ('', n.nspname::text) AND p.proname = $2::text`
 
 const (
-	// postgresBody is the text of the function p.
+	// postgresBody is an expression for the body of the function p.
 	postgresBody = `CASE WHEN p.prosrc <> '' THEN p.prosrc ELSE substring(pg_catalog.pg_get_functiondef(p.oid) FROM '(?:BEGIN ATOMIC|RETURN ).*') END`
-	// postgresOwnFunctions leaves out those of the server and of its extensions.
+	// postgresOwnFunctions selects the user-defined functions. It excludes trigger functions, and the functions of the
+	// server and of extensions.
 	postgresOwnFunctions = ` FROM pg_catalog.pg_proc AS p JOIN pg_catalog.pg_language AS l ON l.oid = p.prolang
 		WHERE p.oid >= 16384 AND p.prokind = 'f' AND l.lanname NOT IN ('internal', 'c')
 		AND p.prorettype NOT IN ('trigger'::regtype, 'event_trigger'::regtype) AND NOT EXISTS (SELECT 1 FROM pg_catalog.pg_depend AS e
 			WHERE e.classid = p.tableoid AND e.objid = p.oid AND e.deptype = 'e')`
 	postgresAllFunctions = `SELECT p.proname::text, (p.provolatile = 'v')::int, (l.lanname NOT IN ('sql', 'plpgsql'))::int, ` +
 		postgresBody + postgresOwnFunctions
-	// postgresCallers lists what depends on a function, with the relation that owns it or has it as a column's type. A
-	// STABLE function is a caller too: AT trusts it, but the server lets it call one that writes.
+	// postgresCallers lists the objects that depend on a function. With each object it returns the relation that owns
+	// the object or uses it as a column type. STABLE functions count as callers too: AT trusts them, but the server
+	// lets them call a function that writes.
 	postgresCallers = `SELECT COALESCE(c.relname, f.proname, '')::text, pg_catalog.pg_describe_object(d.classid, d.objid, d.objsubid),
 			'"' || replace(called.proname, '"', '""') || '"()'
 		FROM (SELECT p.oid, p.proname` + postgresOwnFunctions + `) AS called
@@ -41,7 +44,8 @@ const (
 )
 
 func postgresView(ctx context.Context, conn Queryer, n name) ([][]any, error) {
-	// 28 has the bits of INSERT, UPDATE and DELETE. A trigger or a further rule would make these changes in its own way.
+	// 28 is the bit mask for INSERT, UPDATE and DELETE. Views with a trigger or an additional rule are excluded,
+	// because these would replace the automatic update.
 	return conn.Query(ctx, `SELECT pg_catalog.pg_get_viewdef(c.oid)::text FROM pg_catalog.pg_class AS c
 		WHERE c.oid = to_regclass($1)::oid AND c.relkind = 'v' AND pg_catalog.pg_relation_is_updatable(c.oid, false) = 28
 		AND NOT EXISTS (SELECT 1 FROM pg_catalog.pg_trigger AS t WHERE t.tgrelid = c.oid)

@@ -6,11 +6,12 @@ import (
 	"slices"
 )
 
-// maxBatch bounds the queries of one round trip, so that they fit into any packet.
+// maxBatch is the maximum number of queries in one round trip. It keeps a batch within any packet size limit.
 const maxBatch = 64
 
-// batcher is a Queryer that can run several queries, in order, in one round trip. With an error it may return the
-// answers to those before the one that failed. errors.ErrUnsupported means that they have to run singly.
+// batcher is implemented by Queryers that can run several queries, in order, in one round trip. Along with an error,
+// QueryBatch may return the results of the queries before the failed query. errors.ErrUnsupported means that the
+// queries must be run individually.
 type batcher interface {
 	QueryBatch(ctx context.Context, queries []string, args [][]any) ([][][]any, error)
 }
@@ -29,6 +30,7 @@ func (r request) run(ctx context.Context, conn Queryer) ([][]any, error) {
 	return conn.Query(ctx, r.sql, r.args...)
 }
 
+// response is the result of a prefetched request.
 type response struct {
 	request
 	rows [][]any
@@ -37,17 +39,19 @@ type response struct {
 
 func (r request) answeredBy(a response) bool { return r.equal(a.request) }
 
-// prefetcher lets code that runs one query at a time share round trips. The code announces its queries with expect,
-// and they all go out when it runs one of them. Each answer is used once. A wrong announcement costs only time.
+// prefetcher is a Queryer that saves round trips for code that runs one query at a time. The code announces its future
+// queries with expect. When it runs one of them, the prefetcher sends the announced queries as a batch, and keeps the
+// other results for later calls. Each result is used once. Announcing a query that is never run costs only time.
 type prefetcher struct {
 	conn     Queryer
 	expected []request
 	fetched  []response
-	// overtaken is set once a query has run after others whose answers were still unused.
+	// overtaken is set once a query has been sent while prefetched results were still unused. Those results are then
+	// older than that query's. See barrier.
 	overtaken bool
 }
 
-// prefetching returns conn itself if it is a prefetcher.
+// prefetching wraps conn in a prefetcher, unless it already is one.
 func prefetching(conn Queryer) *prefetcher {
 	if p, ok := conn.(*prefetcher); ok {
 		return p
@@ -55,6 +59,7 @@ func prefetching(conn Queryer) *prefetcher {
 	return &prefetcher{conn: conn}
 }
 
+// expect announces queries that will be run. It does nothing if the connection cannot send batches.
 func (p *prefetcher) expect(requests ...request) {
 	if _, ok := p.conn.(batcher); ok {
 		p.expected = append(p.expected, requests...)
@@ -79,7 +84,8 @@ func (p *prefetcher) Query(ctx context.Context, query string, args ...any) ([][]
 	}
 }
 
-// fetch sends the next batch. A refusal is kept as the answer to its query, for the code that knows what it means.
+// fetch sends the next batch of expected queries. If the server refuses one query, the error is stored as that query's
+// result, so that the code which runs the query can handle it.
 func (p *prefetcher) fetch(ctx context.Context) error {
 	batch := p.expected[:min(len(p.expected), maxBatch)]
 	queries, args := make([]string, len(batch)), make([][]any, len(batch))
@@ -103,13 +109,13 @@ func (p *prefetcher) fetch(ctx context.Context) error {
 	return nil
 }
 
-// batched runs a query as a batch of one, which saves the round trips of BEGIN or COMMIT.
+// batched runs a query as part of a batch, even if it is the only query. BEGIN or COMMIT can then share its round trip.
 func (p *prefetcher) batched(ctx context.Context, query string, args ...any) ([][]any, error) {
 	p.expect(request{query, args})
 	return p.Query(ctx, query, args...)
 }
 
-// peek returns an answer that has been fetched, or nil, and does not use it up.
+// peek returns the prefetched result of a query without consuming it, or nil if there is none.
 func (p *prefetcher) peek(r request) [][]any {
 	if i := slices.IndexFunc(p.fetched, r.answeredBy); i >= 0 {
 		return p.fetched[i].rows
@@ -117,12 +123,13 @@ func (p *prefetcher) peek(r request) [][]any {
 	return nil
 }
 
-// announced reports whether a query is expected, or has an unused answer.
+// announced reports whether a query is waiting to be fetched, or has an unused result.
 func (p *prefetcher) announced(r request) bool {
 	return slices.ContainsFunc(p.expected, r.equal) || slices.ContainsFunc(p.fetched, r.answeredBy)
 }
 
-// barrier drops the unused answers if a later query has overtaken them.
+// barrier discards the unused results if another query has been sent after them. Results that are used after the
+// barrier are thus never older than results used before it.
 func (p *prefetcher) barrier() {
 	if p.overtaken {
 		p.fetched, p.overtaken = nil, false

@@ -14,17 +14,20 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// Need is how much of a table's schema a statement depends on. A greater one includes the lesser.
+// Need says how much of a table's definition a statement depends on, and so how much a probe must check. A greater Need
+// includes the lesser ones.
 type Need uint8
 
 const (
-	// NeedTable covers which table a name means, and its columns, defaults, keys, unique indexes, triggers and rules.
+	// NeedTable covers the table to which a name refers, and its columns, defaults, keys, unique indexes, triggers and
+	// rules.
 	NeedTable Need = iota + 1
 	// NeedReferences also covers the foreign keys that refer to the table.
 	NeedReferences
 )
 
-// NeedOf returns the need of a statement that may delete rows of t, or assigns columns of existing rows.
+// NeedOf returns the Need of a statement on t. deletes says whether the statement may delete rows, and assigned lists
+// the columns that it updates in existing rows.
 func NeedOf(t *schema.Table, deletes bool, assigned []string) Need {
 	if deletes || len(assigned) > 0 && slices.ContainsFunc(t.Columns, func(c schema.Column) bool {
 		return (c.Generated || c.OnUpdate || named(assigned, c.Name)) && referable(t, c.Name)
@@ -34,34 +37,40 @@ func NeedOf(t *schema.Table, deletes bool, assigned []string) Need {
 	return NeedTable
 }
 
+// referable reports whether a foreign key references the column, or a new foreign key could.
 func referable(t *schema.Table, column string) bool {
 	return t.IsKey(column) || t.IsUnique(column) ||
 		slices.ContainsFunc(t.References, func(key schema.Reference) bool { return named(key.To, column) })
 }
 
-// Probe is what a local transaction sends to learn whether a cached table is up to date: first Lock, then Queries.
-// They take no arguments, lock no rows, fire no triggers and do not start InnoDB's snapshot. If the server refuses
-// one, call [Cache.Invalidate]: the table may be gone, or the user's privileges may call for another probe.
+// Probe holds the statements that a local transaction sends to check that a cached table is up to date. The caller
+// sends Lock, then Queries, and passes the results of Queries to [Cache.Confirm]. It may send them in the same round
+// trip as other statements.
+//
+// The statements take no arguments, lock no rows, fire no triggers and do not start InnoDB's snapshot. If the server
+// rejects one of them, call [Cache.Invalidate]: the table may have been dropped, or the user's privileges may require a
+// different probe.
 type Probe struct {
-	// Lock keeps migrations of the table out until the transaction ends. It may be empty.
+	// Lock is a statement that blocks migrations of the table until the transaction ends. It may be empty.
 	Lock string
-	// ImageLocks reports whether a SELECT FOR UPDATE of the table can take the place of Lock.
+	// ImageLocks is set if a SELECT FOR UPDATE on the table, such as the read of a before image, can replace Lock.
 	ImageLocks bool
-	// AdmitsDDL reports whether migrations pass Lock, as on OceanBase. Then send the probe for each statement, and
-	// use neither [Probe.Hold] nor [Cache.HoldTables].
+	// AdmitsDDL is set if Lock does not block migrations, as on OceanBase. In that case, send the probe for each
+	// statement, and use neither [Probe.Hold] nor [Cache.HoldTables].
 	AdmitsDDL bool
-	// Queries is shared and must not be changed.
+	// Queries are the indicator queries. The slice is shared and must not be modified.
 	Queries []string
-	// Outside, which the caller may set, runs queries on another connection. [Cache.Confirm] uses it if the
-	// transaction sees the catalogue through a snapshot, which may be older than a migration.
-	// It must have the role and search_path of the transaction.
+	// Outside may be set by the caller to a Queryer on another connection, which must have the same role and
+	// search_path as the transaction. [Cache.Confirm] uses it if the transaction sees the catalogue through a snapshot,
+	// which may be older than a migration.
 	Outside Queryer
 
 	watch *watch
 	need  Need
 }
 
-// Probe returns the probe for a table that the cache has returned. Call it anew for each transaction.
+// Probe returns the probe for a table that this cache has returned. Call it again for each transaction, because the
+// queries may vary.
 func (c *Cache) Probe(t *schema.Table, need Need) Probe {
 	c.mu.Lock()
 	w := c.watches[weak.Make(t)]
@@ -72,32 +81,36 @@ func (c *Cache) Probe(t *schema.Table, need Need) Probe {
 	return Probe{Lock: w.lock, ImageLocks: w.imageLocks, AdmitsDDL: w.admitsDDL, Queries: w.queries(need), watch: w, need: need}
 }
 
-// Hold declares that a transaction, for which [Cache.Confirm] has reported a fresh table, still has the probe's lock.
-// No migration can finish meanwhile, so concurrent transactions get cheaper probes. Call release before the lock may
-// be lost: before COMMIT or any ROLLBACK is sent, and when a statement fails. Further calls of it do nothing.
+// Hold declares that a transaction still holds the probe's lock, after [Cache.Confirm] has reported the table as fresh.
+// No migration can finish while the lock is held, so concurrent transactions get cheaper probes.
+//
+// Call release before the lock can be lost: before sending COMMIT or any ROLLBACK, and when a statement fails. release
+// is idempotent.
 func (p Probe) Hold() (release func()) {
 	p.Acquire()
 	return sync.OnceFunc(p.Release)
 }
 
-// Acquire is Hold for a caller that calls Release exactly once.
+// Acquire is like Hold, but the caller must call Release exactly once.
 func (p Probe) Acquire() {
 	if p.watch != nil {
 		p.watch.holders.Add(1)
 	}
 }
 
-// Release ends what Acquire has declared.
+// Release ends the hold that Acquire has declared.
 func (p Probe) Release() {
 	if p.watch != nil {
 		p.watch.holders.Add(-1)
 	}
 }
 
-// Confirm reports whether t still describes its table, given the rows that each of p.Queries returned. It uses conn
-// only if they differ from the known ones. If t is stale, look the table up again and send that one's probe.
+// Confirm reports whether t is still the current definition of its table. answers holds the rows that each of p.Queries
+// returned. Confirm usually runs queries on conn only if these results differ from the known results. If t is stale,
+// look the table up again, and send the probe for the new definition.
 //
-// On MySQL, conn should be outside the transaction, whose snapshot covers information_schema.
+// On MySQL, conn should be outside the transaction, because the transaction's snapshot also applies to
+// information_schema.
 func (c *Cache) Confirm(ctx context.Context, conn Queryer, t *schema.Table, p Probe, answers [][][]any) (fresh bool, err error) {
 	switch {
 	case c.catalogue.watch == nil:
@@ -113,7 +126,8 @@ func (c *Cache) Confirm(ctx context.Context, conn Queryer, t *schema.Table, p Pr
 	o := observation{conn: conn, need: p.need, at: time.Now(), queries: p.Queries, answers: answers}
 	p.watch.prepared.note(o, p.watch.fromSnapshot)
 	if p.Outside != nil && p.watch.fromSnapshot(o) {
-		// Another connection may be unavailable, or wait for a migration that waits for this transaction.
+		// Limit the wait, because the other connection may be unavailable, or may wait for a migration that waits for
+		// this transaction.
 		brief, cancel := context.WithTimeout(ctx, longestRead)
 		defer cancel()
 		outside := observation{conn: p.watch.pin(p.Outside, t), need: o.need, at: o.at}
@@ -127,7 +141,8 @@ func (c *Cache) Confirm(ctx context.Context, conn Queryer, t *schema.Table, p Pr
 	return fresh, err
 }
 
-// confirm finds a version of the table that agrees with o, or was read after it, and compares t with that.
+// confirm reports whether t is current as of the observation o. first is the watch of t. confirm reloads the table
+// until it has a version whose indicators agree with o, or that was read after o. It then compares t with that version.
 func (c *Cache) confirm(ctx context.Context, t *schema.Table, first *watch, o observation) (bool, error) {
 	current, w := t, first
 	for !w.readAt.After(o.at) {
@@ -145,7 +160,8 @@ func (c *Cache) confirm(ctx context.Context, t *schema.Table, first *watch, o ob
 		w = c.Probe(current, o.need).watch
 	}
 	same := reflect.DeepEqual(current, t)
-	if !w.bySession { // it may have been read through another transaction's old snapshot
+	if !w.bySession {
+		// The table may have been read through another transaction's old snapshot, so check the indicators anyway.
 		agrees, err := w.agrees(ctx, current, o)
 		return same && agrees, err
 	}
@@ -156,15 +172,15 @@ func (c *Cache) confirm(ctx context.Context, t *schema.Table, first *watch, o ob
 	return same, nil
 }
 
-// Current returns a table as it is now, with or without a key, and keeps migrations of it out. conn must be within a
-// transaction.
+// Current returns the up-to-date definition of a table, even if the table has no key. It also locks the table against
+// migrations until the transaction ends. conn must be in a transaction.
 func (c *Cache) Current(ctx context.Context, conn Queryer, schemaName, table string, need Need) (*schema.Table, error) {
 	return c.CurrentIn(ctx, conn, "", schemaName, table, need)
 }
 
-// CurrentIn is Current with the path of [Cache.TableIn].
+// CurrentIn is like Current, but takes a path as [Cache.TableIn] does.
 func (c *Cache) CurrentIn(ctx context.Context, conn Queryer, path, schemaName, table string, need Need) (*schema.Table, error) {
-	const attempts = 5 // from the second on, the lock is held
+	const attempts = 5 // the lock is held from the second attempt on
 	for range attempts {
 		t, err := c.Lookup(ctx, conn, path, schemaName, table)
 		if err != nil {

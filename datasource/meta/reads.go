@@ -10,7 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// IsSystem reports whether a name is that of a table or view of the server's own catalogue.
+// IsSystem reports whether a name refers to a table or view of the server's system catalogue.
 func IsSystem(ctx context.Context, conn Queryer, d schema.Dialect, schemaName, table string) (bool, error) {
 	return catalogues[d].isSystem(ctx, conn, schemaName, table)
 }
@@ -23,7 +23,7 @@ func postgresSystem(ctx context.Context, conn Queryer, schemaName, table string)
 	if schemaName != "" || !strings.HasPrefix(table, "pg_") {
 		return schemaName == "pg_catalog" || schemaName == "information_schema", nil
 	}
-	// The prefix is not reserved.
+	// User tables may also have the prefix pg_, so look the name up.
 	rows, err := conn.Query(ctx, "SELECT 1 FROM pg_catalog.pg_class WHERE relname = $1 AND relnamespace = 'pg_catalog'::regnamespace", table)
 	return len(rows) > 0, err
 }
@@ -36,21 +36,22 @@ func sqliteSystem(ctx context.Context, conn Queryer, _, table string) (bool, err
 	return len(rows) == 0, err
 }
 
-// These queries return the texts of the stored functions of a name, or "" for a hidden one.
+// These queries return the bodies of the stored functions with a given name. A hidden body is returned as "".
 const (
 	mysqlAllBodies = `SELECT COALESCE(routine_definition, '') FROM information_schema.routines WHERE routine_type = 'FUNCTION'
 		AND routine_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND routine_name = ?`
 	postgresAllBodies = `SELECT ` + postgresBody + postgresOwnFunctions + ` AND p.proname = $2
 		AND p.pronamespace IN (SELECT oid FROM pg_catalog.pg_namespace WHERE $1::text IN ('', nspname::text))`
 
-	// These leave out the functions that are declared to read no table.
+	// These variants omit functions that are declared not to read tables.
 	mysqlBodies    = mysqlAllBodies + ` AND sql_data_access <> 'NO SQL'`
 	postgresBodies = postgresAllBodies + ` AND p.provolatile <> 'i'`
 )
 
+// mayQuery matches a function body that may read tables. It also matches the empty text of a hidden body.
 var mayQuery = regexp.MustCompile(`(?is)^$|\b(SELECT|PERFORM)\b.*\bFROM\b|\b(EXECUTE|CALL|TABLE)\b`)
 
-// FunctionReads reports whether a stored function, or one that it calls, may read tables.
+// FunctionReads reports whether a stored function may read tables, either directly or by calling other functions.
 func FunctionReads(ctx context.Context, conn Queryer, d schema.Dialect, call sqlparse.Call) (bool, error) {
 	for i, calls := 0, []sqlparse.Call{call}; i < len(calls) && catalogues[d].bodies != ""; i++ {
 		rows, err := conn.Query(ctx, catalogues[d].bodies, calls[i].Schema, calls[i].Name)

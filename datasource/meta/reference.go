@@ -8,18 +8,23 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Queries for the foreign keys that refer to a table: name, schema and table of each,
-// its rules for DELETE and UPDATE, its column, the column to which that refers ("" on
-// SQLite for one of the primary key), why rows may be hidden ("privileges", "policies" or ""), and "deferrable" or "".
-// There is a row for each column, in the key's order.
+// These queries return the foreign keys that reference a table, with one row for each column of a key, in the key's
+// order. The result columns are:
+//   - an id of the key
+//   - the schema and the name of the child table
+//   - the ON DELETE and the ON UPDATE action
+//   - the referencing column
+//   - the referenced column (on SQLite, "" means the corresponding primary key column)
+//   - why child rows may be hidden: "privileges", "policies" or ""
+//   - "deferrable" or ""
 const (
 	sqliteReferences = `SELECT m.name || '.' || f.id, '', m.name, f.on_delete, f.on_update, f."from", f."to", '',
 		CASE WHEN m.sql LIKE '%INITIALLY%DEFERRED%' THEN 'deferrable' ELSE '' END
 		FROM main.sqlite_schema AS m, pragma_foreign_key_list(m.name, 'main') AS f
 		WHERE m.type = 'table' AND f."table" = ? COLLATE NOCASE
 		ORDER BY m.name, f.id, f.seq`
-	// The key that a partition has from its partitioned table is left out, and so is one that is NOT ENFORCED, which PostgreSQL
-	// knows since version 18.
+	// postgresReferences omits keys that a partition inherits from its partitioned table, and keys that are NOT
+	// ENFORCED (since PostgreSQL 18).
 	postgresReferences = `SELECT k.oid::text, n.nspname::text, c.relname::text,
 		CASE k.confdeltype WHEN 'c' THEN 'CASCADE' WHEN 'n' THEN 'SET NULL' WHEN 'd' THEN 'SET DEFAULT' ELSE '' END,
 		CASE k.confupdtype WHEN 'c' THEN 'CASCADE' WHEN 'n' THEN 'SET NULL' WHEN 'd' THEN 'SET DEFAULT' ELSE '' END,
@@ -36,7 +41,7 @@ const (
 		ORDER BY 2, 3, k.conname, f.place`
 )
 
-// references reads the foreign keys that refer to a table with one of those queries.
+// references reads the foreign keys that reference t. query is sqliteReferences or postgresReferences.
 func references(ctx context.Context, conn Queryer, query string, t *schema.Table, args ...any) (keys []schema.Reference, err error) {
 	rows, err := conn.Query(ctx, query, args...)
 	if err != nil {
@@ -65,7 +70,7 @@ func references(ctx context.Context, conn Queryer, query string, t *schema.Table
 	return keys, nil
 }
 
-// action reads a foreign key's rule.
+// action parses the ON DELETE or ON UPDATE action of a foreign key.
 func action(rule string) schema.Action {
 	switch strings.ToUpper(rule) {
 	case "CASCADE":

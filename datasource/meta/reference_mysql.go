@@ -14,30 +14,32 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// mysqlForeignKey is a foreign key with the name of its constraint. Names are compared in
-// hexadecimal, because MariaDB's catalogue ignores case and accents, and a connection's character set may lack characters.
+// mysqlForeignKey is a foreign key together with its constraint name. Names are compared in hexadecimal, because
+// MariaDB's catalogue ignores case and accents, and because the connection's character set may not be able to represent
+// them.
 type mysqlForeignKey struct {
 	schema.Reference
 	name string
-	// id is its schema, table and name in hexadecimal.
+	// id holds the key's schema, table and constraint name in hexadecimal.
 	id [3]string
-	// known means that its rules have been read.
+	// known is set once the key's rules (its ON DELETE and ON UPDATE actions) have been read.
 	known bool
 }
 
-// Conditions for the databases in which referring tables are looked for.
+// SQL conditions that select the databases in which to look for child tables.
 const (
 	ownDatabase = "table_schema = DATABASE()"
 	anyDatabase = "table_schema NOT IN ('information_schema', 'performance_schema', 'sys')"
 )
 
-// mysqlReferenceReads lists the first queries of mysqlReferencesFrom.
+// mysqlReferenceReads returns the first queries that mysqlReferencesFrom will run, for prefetching.
 func mysqlReferenceReads(n name, databases string) []request {
 	return []request{{mysqlForeignKeyQuery(databases) + noLimit, tableArgs(n)}, {sql: showWarnings}, {mysqlAllRulesQuery, tableArgs(n)}}
 }
 
-// mysqlReferencesFrom reads the foreign keys that refer to a table of MySQL or MariaDB. MariaDB opens all tables of the
-// databases for that, and would do so once more for a join with the rules.
+// mysqlReferencesFrom reads the foreign keys that reference a MySQL or MariaDB table from the given databases. MariaDB
+// opens all tables of these databases for the query. The rules are read separately, because a join would make it open
+// all tables a second time.
 func mysqlReferencesFrom(ctx context.Context, conn Queryer, n name, t *schema.Table, databases string) ([]schema.Reference, []schema.Hazard, error) {
 	rows, _, err := mysqlScan(ctx, conn, mysqlForeignKeyQuery(databases), tableArgs(n)...)
 	if err != nil {
@@ -54,8 +56,9 @@ func mysqlReferencesFrom(ctx context.Context, conn Queryer, n name, t *schema.Ta
 	return references, hazards, nil
 }
 
-// mysqlReferences turns keys into the references of t. A key whose rules or rows cannot be read is a hazard: it may
-// change rows that a rollback would miss, and the rollback of an INSERT could delete rows of others through it.
+// mysqlReferences converts keys to the references of t. A key whose rules or child rows cannot be read becomes a hazard
+// instead. It may change rows that a rollback would miss, and the rollback of an INSERT could delete other
+// transactions' rows through it.
 func mysqlReferences(t *schema.Table, keys []mysqlForeignKey) (references []schema.Reference, hazards []schema.Hazard) {
 	for _, key := range keys {
 		if key.known {
@@ -84,7 +87,7 @@ func mysqlForeignKeyQuery(databases string) string {
 		AND ` + databases + ` ORDER BY 1, 3, 2, ordinal_position`
 }
 
-// mysqlForeignKeys returns the keys in an answer to mysqlForeignKeyQuery, without their rules.
+// mysqlForeignKeys parses the result of mysqlForeignKeyQuery. The returned keys do not have their rules yet.
 func mysqlForeignKeys(rows [][]any) (keys []mysqlForeignKey, _ error) {
 	var last [3]string
 	for _, row := range rows {
@@ -104,9 +107,9 @@ func mysqlForeignKeys(rows [][]any) (keys []mysqlForeignKey, _ error) {
 
 const showWarnings = "SHOW WARNINGS"
 
-// mysqlScan runs a query of information_schema that opens many tables. For a session that holds locks, MariaDB and
-// MySQL 5.7 leave out those that DDL has locked, with a warning. The query is then repeated for a moment, until each
-// table has been in some answer, which whole reports.
+// mysqlScan runs a query of information_schema that opens many tables. If the session holds locks, MariaDB and MySQL
+// 5.7 skip the tables that DDL has locked, and issue a warning. mysqlScan then retries the query briefly and merges the
+// results. whole is true if every table was included in at least one result.
 func mysqlScan(ctx context.Context, conn Queryer, query string, args ...any) (all [][]any, whole bool, _ error) {
 	const tableSkipped, attempts = "1684", 5
 	seen, skips := map[string]bool{}, map[string]int{}
@@ -142,13 +145,15 @@ func mysqlScan(ctx context.Context, conn Queryer, query string, args ...any) (al
 	}
 }
 
-// mysqlAllRulesQuery lists the rules of the keys that refer to a table. It returns nothing before MySQL 8.0 and on
-// MariaDB, which would open all tables for it.
+// mysqlAllRulesQuery lists the rules of all foreign keys that reference a table. It deliberately returns nothing before
+// MySQL 8.0 and on MariaDB, where it would open all tables.
 const mysqlAllRulesQuery = `SELECT HEX(constraint_schema), HEX(table_name), HEX(constraint_name), delete_rule, update_rule
 	FROM information_schema.referential_constraints WHERE 0 /*!80000 + 1 */
 	AND unique_constraint_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND referenced_table_name = ?` + noLimit
 
-// mysqlRules finds what the keys do ON DELETE and ON UPDATE. Each source is asked about all remaining keys at once.
+// mysqlRules fills in the ON DELETE and ON UPDATE actions of the keys. It tries three sources in turn:
+// mysqlAllRulesQuery, a query for each key, and SHOW CREATE TABLE. The queries to one source are sent in one batch for
+// all remaining keys.
 func mysqlRules(ctx context.Context, conn *prefetcher, n name, keys []mysqlForeignKey) error {
 	all := map[[3]string]*record{}
 	for _, row := range conn.peek(request{mysqlAllRulesQuery, tableArgs(n)}) {
@@ -165,7 +170,8 @@ func mysqlRules(ctx context.Context, conn *prefetcher, n name, keys []mysqlForei
 		}
 	}
 	err := askAbout(ctx, conn, unlisted, (*mysqlForeignKey).rulesQuery, func(k *mysqlForeignKey, rows [][]any) {
-		if len(rows) == 0 { // MariaDB shows them there only to users who may write to the whole database
+		if len(rows) == 0 {
+			// MariaDB shows the rules in information_schema only to users who may write to the whole database.
 			hidden = append(hidden, k)
 			return
 		}
@@ -187,11 +193,12 @@ func mysqlRules(ctx context.Context, conn *prefetcher, n name, keys []mysqlForei
 	if err != nil {
 		return err
 	}
-	// Any right shows the definition. A key with an action counts only if the user may read its rows.
+	// Any privilege is enough to see the definition. A key with an action counts as known only if the user may also
+	// read the child rows.
 	return askAbout(ctx, conn, acting, (*mysqlForeignKey).rowsQuery, func(k *mysqlForeignKey, _ [][]any) { k.known = true })
 }
 
-// askAbout runs a query for each key, and passes the rows to use unless the key's table is hidden from the user.
+// askAbout runs a query for each key, and passes the result to use. It skips keys whose table is hidden from the user.
 func askAbout(ctx context.Context, conn *prefetcher, keys []*mysqlForeignKey, query func(*mysqlForeignKey) request, use func(*mysqlForeignKey, [][]any)) error {
 	for _, k := range keys {
 		conn.expect(query(k))
@@ -220,7 +227,8 @@ func (k *mysqlForeignKey) rowsQuery() request {
 	return request{sql: "SELECT * FROM " + schema.MySQL.QuoteTable(k.Schema, k.Table) + " LIMIT 0"}
 }
 
-// unlessHidden drops the errors of a table that the user may not read, or that is not there under its name.
+// unlessHidden returns nil if err says that the user may not read a table, or that no table has that name. It returns
+// other errors unchanged.
 func unlessHidden(err error) error {
 	var refusal *mysql.MySQLError
 	if errors.As(err, &refusal) && slices.Contains([]uint16{1044, 1049, 1103, 1142, 1143, 1146}, refusal.Number) {
@@ -229,7 +237,7 @@ func unlessHidden(err error) error {
 	return err
 }
 
-// parseRules takes the rules from the table's definition, in which each constraint has a line.
+// parseRules extracts the key's rules from the output of SHOW CREATE TABLE, which has one line for each constraint.
 func (k *mysqlForeignKey) parseRules(definition string) (found bool) {
 	// The session's settings decide whether and how the name is quoted.
 	names := []string{schema.MySQL.Quote(k.name), `"` + strings.ReplaceAll(k.name, `"`, `""`) + `"`, k.name}
@@ -238,7 +246,8 @@ func (k *mysqlForeignKey) parseRules(definition string) (found bool) {
 			continue
 		}
 		rules := definedRules.FindStringSubmatch(line)
-		if rules == nil || found { // a second key has a name that reads the same in this character set
+		if rules == nil || found {
+			// Give up if the line cannot be parsed, or if two keys have names that look the same in this character set.
 			return false
 		}
 		k.OnDelete, k.OnUpdate, found = action(rules[1]), action(rules[2]), true
@@ -246,5 +255,5 @@ func (k *mysqlForeignKey) parseRules(definition string) (found bool) {
 	return found
 }
 
-// definedRules is the end of a foreign key's line.
+// definedRules matches the actions at the end of a foreign key's line in SHOW CREATE TABLE.
 var definedRules = regexp.MustCompile(`\)(?: ON DELETE (CASCADE|SET NULL|RESTRICT|NO ACTION))?(?: ON UPDATE (CASCADE|SET NULL|RESTRICT|NO ACTION))?,?\n$`)

@@ -7,8 +7,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Rights lists the changes of a table that a rollback could not undo, because the
-// connection's user lacks a right for the opposite change.
+// Rights returns a hazard for each kind of change to a table that a rollback could not undo because the connection's
+// user lacks a privilege. For example, undoing an INSERT requires the DELETE privilege.
 func Rights(ctx context.Context, conn Queryer, d schema.Dialect, schemaName, table string) ([]schema.Hazard, error) {
 	if rights := catalogues[d].rights; rights != nil {
 		return rights(ctx, conn, name{schema: schemaName, table: table})
@@ -16,7 +16,7 @@ func Rights(ctx context.Context, conn Queryer, d schema.Dialect, schemaName, tab
 	return nil, nil
 }
 
-// denied is the hazard of a missing right.
+// denied completes h with the reason and the remedy for a missing privilege.
 func denied(user, right, table, change string, h schema.Hazard) schema.Hazard {
 	h.Reason = fmt.Sprintf("the user %s lacks the right %s, which a rollback needs after %s", user, right, change)
 	h.Remedy = fmt.Sprintf("GRANT %s ON %s to this user, or make the change outside global transactions", right, table)

@@ -8,9 +8,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// readSQLite reads a table of the connection's main file. Other schemas are
-// refused: temporary and attached ones belong to a connection, and the one that
-// rolls back does not see them.
+// readSQLite reads a table of the connection's main database file. It rejects tables in temporary and attached schemas,
+// because these belong to a single connection, and the connection that runs the rollback would not see them.
 func readSQLite(ctx context.Context, conn Queryer, n name) (*schema.Table, error) {
 	t, err := sqliteTable(ctx, conn, n)
 	if err != nil {
@@ -102,9 +101,8 @@ func sqliteColumns(ctx context.Context, conn Queryer, t *schema.Table) error {
 	return nil
 }
 
-// sqliteKey settles what the key's columns are. A key without an index of its
-// own is the row id, which SQLite generates; elsewhere the index tells the
-// collation.
+// sqliteKey sets the properties of the primary key columns. A primary key without an index is the row id, which SQLite
+// generates. For any other key, the index provides the collation.
 func sqliteKey(ctx context.Context, conn Queryer, t *schema.Table) error {
 	rows, err := conn.Query(ctx, `SELECT x.name, x.coll FROM pragma_index_list(?, 'main') AS l
 		JOIN pragma_index_xinfo(l.name, 'main') AS x WHERE l.origin = 'pk' AND x.key = 1`, t.Name)
@@ -126,7 +124,7 @@ func sqliteKey(ctx context.Context, conn Queryer, t *schema.Table) error {
 			continue
 		}
 		if rowid {
-			c.AutoIncrement, c.Nullable, c.Default = true, false, nil // NULL asks for a generated value, and so does none
+			c.AutoIncrement, c.Nullable, c.Default = true, false, nil // SQLite generates the value if it is NULL or omitted.
 		}
 		collation, indexed := collations[strings.ToLower(c.Name)]
 		c.CaseInsensitive = indexed && !strings.EqualFold(collation, "BINARY")
@@ -134,9 +132,9 @@ func sqliteKey(ctx context.Context, conn Queryer, t *schema.Table) error {
 	return nil
 }
 
-// sqliteJDBC is a java.sql.Types number for a declared type, by SQLite's rules
-// of affinity and in their order; dates and booleans have none of their own. A
-// value may still be of any storage class.
+// sqliteJDBC returns the java.sql.Types number for a declared type. It applies SQLite's type affinity rules, in their
+// documented order. Dates and booleans have no affinity of their own. A value in the column may still be of any storage
+// class.
 func sqliteJDBC(declared string) int {
 	has := func(parts ...string) bool {
 		for _, part := range parts {

@@ -12,12 +12,14 @@ import (
 
 var sqliteLanguage = &language{
 	quotes: "\"`", clock: (*body).sqliteClock,
-	words: strings.Fields("set abort ignore isnull notnull"), // RAISE(FAIL) keeps part of a change, and ROLLBACK ends a trial
+	// FAIL and ROLLBACK are left out: RAISE(FAIL) keeps part of a change, and RAISE(ROLLBACK) would end the transaction
+	// during a trial undo.
+	words: strings.Fields("set abort ignore isnull notnull"),
 	calls: strings.Fields("select where raise glob ifnull iif min max instr hex printf format typeof json_extract json_valid"),
 }
 
-// sqliteOnConflict finds the clauses of CREATE TABLE by which a plain statement
-// replaces or skips rows, or ends the transaction.
+// sqliteOnConflict matches the clauses of CREATE TABLE that make an ordinary statement replace or skip rows, or end the
+// transaction.
 var sqliteOnConflict = regexp.MustCompile(`(?i)\bON\s+CONFLICT\s+(REPLACE|IGNORE|FAIL|ROLLBACK)\b`)
 
 func sqliteHazards(ctx context.Context, conn Queryer, t *schema.Table) (hazards []schema.Hazard, err error) {
@@ -41,7 +43,7 @@ func sqliteHazards(ctx context.Context, conn Queryer, t *schema.Table) (hazards 
 			return nil, r.err
 		}
 	}
-	// A trigger assigns columns with an UPDATE, which fires triggers in turn.
+	// A SQLite trigger assigns columns with an UPDATE statement, so an INSERT can also fire the UPDATE triggers.
 	if slices.ContainsFunc(triggers, func(r trigger) bool { return r.Insert && len(r.Assigns) > 0 }) {
 		for i, r := range triggers {
 			triggers[i].Insert = r.Insert || r.Update
@@ -81,7 +83,8 @@ func sqliteTrigger(t *schema.Table, name, text string) trigger {
 	return r
 }
 
-// ownUpdate takes an UPDATE of the trigger's own row, and returns it in the form SET NEW.a = ….
+// ownUpdate consumes an UPDATE of the row that fired the trigger. It returns the equivalent tokens in the form SET
+// NEW.a = …, which analyze understands.
 func (b *body) ownUpdate(t *schema.Table) (tokens []string, ok bool) {
 	if !b.take("update") {
 		return nil, false
@@ -115,6 +118,7 @@ func (b *body) ownUpdate(t *schema.Table) (tokens []string, ok bool) {
 	return append(tokens, ";"), ok && b.take(";")
 }
 
+// sqliteClock consumes an expression for the current time.
 func (b *body) sqliteClock() bool {
 	switch {
 	case b.take("("):

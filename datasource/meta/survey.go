@@ -6,8 +6,9 @@ import (
 	"strings"
 )
 
-// unindexed has the conditions for which a catalogue scans all tables to find the rows of one, each with the column
-// that it compares. The table is the last argument of their queries.
+// unindexed lists the query conditions for which the catalogue scans all tables to find the rows about one table. It
+// maps each condition to the column that it compares. In each query with such a condition, the table must be the last
+// argument.
 var unindexed = map[string]string{
 	"referenced_table_name = ?":    "referenced_table_name",
 	"k.confrelid = $1::text::oid":  "k.confrelid::text",
@@ -15,13 +16,14 @@ var unindexed = map[string]string{
 	"tbl_name = ? COLLATE NOCASE":  "tbl_name",
 }
 
-// Survey returns a Queryer for reading all tables of a database in linear time. It runs the queries that scan the whole
-// catalogue once, and answers them from memory afterwards. It is not safe for concurrent use.
+// Survey returns a Queryer with which all tables of a database can be read in linear time. Some catalogue queries scan
+// all tables to find the rows about one table. Survey runs each of these queries once for all tables, and serves later
+// calls from memory. The result is not safe for concurrent use.
 func Survey(conn Queryer) Queryer { return survey{conn, map[string]map[string][][]any{}} }
 
 type survey struct {
 	conn Queryer
-	// answers has the rows for each query and table.
+	// answers caches the result rows by query and by table.
 	answers map[string]map[string][][]any
 }
 

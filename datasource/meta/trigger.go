@@ -8,17 +8,21 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// trigger is a trigger of a table, with what its text shows.
+// trigger is a trigger of a table, together with the results of analyzing its body.
 type trigger struct {
 	schema.Trigger
-	// stamps are the columns that it always sets to the time. onlyStamps is set if it does nothing else.
+	// stamps lists the columns that the trigger always sets to the current time. onlyStamps is set if it does nothing
+	// else.
 	stamps     []string
 	onlyStamps bool
 }
 
-// AcceptTriggers makes the cache leave out the hazards of row-local triggers and of trusted ones. The caller has to
-// find out for each change whether [schema.Table.Triggers] let it be undone. trusted is a comma-separated list of
-// "trigger", "table.trigger" and "table.*". It must be called before the cache is used.
+// AcceptTriggers makes the cache omit the hazards of trusted triggers and of row-local triggers, which read and write
+// only the row that fired them. The caller must then check for each change whether the triggers in
+// [schema.Table.Triggers] allow it to be undone.
+//
+// trusted is a comma-separated list of "trigger", "table.trigger" and "table.*". AcceptTriggers must be called before
+// the cache is used.
 func (c *Cache) AcceptTriggers(trusted string) {
 	c.trusted = strings.Split(trusted, ",")
 	for i, name := range c.trusted {
@@ -38,7 +42,7 @@ func (c *Cache) acceptTriggers(t *schema.Table) {
 	local := map[string]bool{}
 	for i, r := range t.Triggers {
 		t.Triggers[i].Trusted = trusts(r.Name)
-		others, found := local[r.Name] // partitions may have different triggers of one name
+		others, found := local[r.Name] // partitions may have different triggers with the same name
 		local[r.Name] = r.Local && (others || !found)
 	}
 	t.Hazards = slices.DeleteFunc(t.Hazards, func(h schema.Hazard) bool {
@@ -46,8 +50,8 @@ func (c *Cache) acceptTriggers(t *schema.Table) {
 	})
 }
 
-// triggerHazards judges the triggers of a table. It marks the columns that they stamp, and adds the triggers that do
-// more to the table.
+// triggerHazards returns the hazards that a table's triggers cause. It also updates t. It marks the columns that
+// triggers set to the current time as Stamped, and adds every trigger that does more than that to t.Triggers.
 func triggerHazards(t *schema.Table, triggers []trigger) (hazards []schema.Hazard) {
 	var onInsert []trigger
 	for _, r := range triggers {
@@ -85,7 +89,8 @@ func triggerHazards(t *schema.Table, triggers []trigger) (hazards []schema.Hazar
 	return hazards
 }
 
-// hazard covers the statements that fire the trigger, and those whose undo does.
+// hazard returns the trigger's hazard. It applies to the statements that fire the trigger, and to the statements whose
+// undo fires it.
 func (r trigger) hazard(t *schema.Table) schema.Hazard {
 	h := schema.Hazard{
 		Insert: r.Insert || r.Delete, Delete: r.Insert || r.Delete, Update: r.Update, Trigger: r.Name,
@@ -96,7 +101,8 @@ func (r trigger) hazard(t *schema.Table) schema.Hazard {
 	if r.Hidden {
 		h.Remedy = "grant this user the TRIGGER privilege, so that AT can read the trigger; or, " + h.Remedy
 	}
-	// Images are read by keys and through foreign keys that the statement shows, so no trial would notice these.
+	// AT finds the rows of an image by their keys, and follows only the foreign keys that the statement itself affects.
+	// A trial undo would therefore not notice the following assignments, and they cannot be accepted.
 	for _, column := range r.Assigns {
 		c, _ := t.Column(column)
 		cascades := func(k schema.Reference) bool { return k.OnUpdate != schema.NoAction && named(k.To, column) }
@@ -110,7 +116,8 @@ func (r trigger) hazard(t *schema.Table) schema.Hazard {
 	return h
 }
 
-// named has a loop because its callers are closures, in which another one would be allocated.
+// named reports whether names contains name, ignoring case. It uses a loop instead of slices.ContainsFunc because it is
+// called from closures, where a nested closure would be allocated.
 func named(names []string, name string) bool {
 	for _, n := range names {
 		if strings.EqualFold(n, name) {
@@ -120,7 +127,8 @@ func named(names []string, name string) bool {
 	return false
 }
 
-// isPlain reports whether no other row, and no search for rows, depends on the value of a column.
+// isPlain reports whether a column's value affects neither other rows nor the way in which rows are found. A plain
+// column is not part of a key, a unique index or a referenced value.
 func isPlain(t *schema.Table, column string) bool {
 	c, found := t.Column(column)
 	if !found || c.Opaque || t.IsKey(column) {

@@ -6,38 +6,42 @@ import (
 	"strings"
 )
 
-// language is what the trigger bodies of one database differ in.
+// language describes the syntax of trigger bodies in one kind of database.
 type language struct {
 	// quotes are the characters that may enclose a name.
 	quotes string
-	// blanksCount is set if "--" needs a blank to begin a comment, and a built-in function must have none before "(".
-	// The parenthesis is then part of the function's token.
+	// blanksCount is set if whitespace is significant, as in MySQL. There, "--" starts a comment only if whitespace
+	// follows, and a built-in function must have no whitespace before "(". The parenthesis is then part of the
+	// function's token.
 	blanksCount bool
-	// clock takes an expression that is the current time, whatever the row.
+	// clock consumes an expression for the current time that does not depend on the row.
 	clock func(*body) bool
-	// words and calls add to localWords and localCalls.
+	// words and calls extend localWords and localCalls for this database.
 	words, calls []string
 }
 
-// body is what is left of a trigger's text, as tokens: words in lower case, quoted names with their quotes.
+// body is a token stream over a trigger's text. Words are in lower case, and quoted names keep their quotes. Its
+// methods consume tokens from the front, and most report whether the tokens matched.
 type body struct {
 	*language
+	// rest holds the tokens that have not been consumed yet.
 	rest []string
-	// row names the row that the trigger changes.
+	// row is the name of the variable for the row that the trigger changes, usually "new".
 	row string
-	// sure means that the database cuts the text into the same tokens.
+	// sure is set if the database is certain to split the text into the same tokens.
 	sure bool
 }
 
 var (
-	// A quote behind a backslash is no part of a string here, because settings decide whether it ends one.
+	// bodyToken matches the next token. It does not match a string that contains a backslash followed by a quote,
+	// because settings determine whether that quote ends the string.
 	bodyToken = regexp.MustCompile(`^(?s:--[^\n]*|/\*.*?\*/|"(?:[^"\\]|"")+"|\x60(?:[^\x60]|\x60\x60)+\x60|` +
 		`'(?:[^'\\]|\\[^'])*'|[\pL_][\pL\pN_$]*|[0-9]+|:=|::|.)`)
 	bodyWord     = regexp.MustCompile(`^[\pL_]`)
 	blankComment = regexp.MustCompile(`^--(?:\s|$)`)
 )
 
-// newBody cuts a text into tokens, and reports whether the database is sure to cut it likewise.
+// newBody splits a text into tokens, and reports whether the database is certain to split it in the same way.
 func newBody(l *language, text string) (b *body, sure bool) {
 	b, sure = &body{language: l, row: "new"}, true
 	text = strings.ReplaceAll(text, "\r\n", "\n")
@@ -53,7 +57,7 @@ func newBody(l *language, text string) (b *body, sure bool) {
 			sure = false
 		case strings.HasPrefix(token, "--"):
 			sure = sure && !strings.Contains(token, "\r") && (!l.blanksCount || blankComment.MatchString(token))
-		case strings.HasPrefix(token, "/*"): // some are executed, and some nest
+		case strings.HasPrefix(token, "/*"): // some comments are executed, and some can be nested
 			sure = sure && token[2] != '!' && !strings.HasPrefix(token, "/*M!") && !strings.Contains(token[2:], "/*")
 		case !bodyWord.MatchString(token):
 			b.rest = append(b.rest, token)
@@ -65,7 +69,7 @@ func newBody(l *language, text string) (b *body, sure bool) {
 	}
 }
 
-// next takes any token. It returns "" at the end.
+// next consumes and returns the next token. It returns "" at the end.
 func (b *body) next() (token string) {
 	if len(b.rest) > 0 {
 		token, b.rest = b.rest[0], b.rest[1:]
@@ -73,7 +77,7 @@ func (b *body) next() (token string) {
 	return token
 }
 
-// take takes these tokens if they come next.
+// take consumes the given sequence of tokens if it comes next.
 func (b *body) take(tokens ...string) bool {
 	if len(b.rest) < len(tokens) || !slices.Equal(b.rest[:len(tokens)], tokens) {
 		return false
@@ -82,15 +86,15 @@ func (b *body) take(tokens ...string) bool {
 	return true
 }
 
-// takes is take for words that stand between blanks.
+// takes is like take, but the tokens are given as one string, separated by spaces.
 func (b *body) takes(words string) bool { return b.take(strings.Fields(words)...) }
 
-// oneOf takes one token that is among these.
+// oneOf consumes the next token if it is one of the given tokens.
 func (b *body) oneOf(tokens ...string) bool {
 	return slices.ContainsFunc(tokens, func(token string) bool { return b.take(token) })
 }
 
-// name takes an identifier.
+// name consumes an identifier, and returns it without quotes.
 func (b *body) name() (string, bool) {
 	if len(b.rest) == 0 {
 		return "", false
@@ -107,7 +111,7 @@ func (b *body) name() (string, bool) {
 	return token, true
 }
 
-// text takes a string, such as the name of a time zone.
+// text consumes a string literal, such as the name of a time zone.
 func (b *body) text() bool {
 	if len(b.rest) == 0 || b.rest[0][0] != '\'' {
 		return false
@@ -118,7 +122,7 @@ func (b *body) text() bool {
 
 func isNumber(token string) bool { return token[0] >= '0' && token[0] <= '9' }
 
-// target takes the left side of an assignment to a column of the row.
+// target consumes the start of an assignment to a column of the row, such as "NEW.a =", and returns the column.
 func (b *body) target() (column string, ok bool) {
 	if !b.take(b.row, ".") {
 		return "", false
@@ -127,7 +131,7 @@ func (b *body) target() (column string, ok bool) {
 	return column, ok && b.oneOf(":=", "=")
 }
 
-// assignment takes one that sets a column of the row to the time.
+// assignment consumes an assignment of the current time to a column of the row, and returns the column.
 func (b *body) assignment() (column string, ok bool) {
 	column, ok = b.target()
 	return column, ok && b.clock(b)

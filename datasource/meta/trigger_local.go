@@ -7,28 +7,31 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// A trigger is row-local if it reads and writes nothing but the row: no table, sequence, clock or setting. It then does
-// the same in a rollback as in a trial of that rollback. No grammar is needed to see that, only a vocabulary in which
-// nothing else can be said. Any other word makes a trigger one that the user has to vouch for.
+// A trigger is row-local if it reads and writes nothing but the row that fired it: no table, sequence, clock or
+// setting. It then behaves the same in a real rollback as in the trial undo that phase one runs.
+//
+// Recognizing a row-local trigger needs no parser, only an allowlist of words with which nothing else can be expressed.
+// If the body has any other word, the user must declare the trigger as trusted.
 var (
 	localWords = strings.Fields(`= := . , ; ( ) < > ! + - * / % | & ^ ~ new old begin end declare default null true false
 		is as escape both leading trailing for int integer bigint smallint text boolean bool real double precision`)
-	// localCalls may stand before a parenthesis, too.
+	// localCalls are the allowed words that may also be followed by a parenthesis.
 	localCalls = strings.Fields(`if elseif then else case when and or not in like between cast char varchar decimal numeric
 		coalesce nullif lower upper trim ltrim rtrim length substr substring concat concat_ws abs round floor ceil`)
 )
 
-// A trigger is read-only if, beyond that vocabulary, it calls only readingCalls and has none of writingWords.
+// A trigger is read-only if it calls no function outside of the allowlist and readingCalls, and contains none of
+// writingWords.
 var (
 	readingCalls = strings.Fields("current_setting now exists count sum min max where select")
 	writingWords = strings.Fields("insert update delete replace merge truncate copy call do execute notify create alter drop refresh")
 )
 
-// beforeStatement are the tokens that an assignment may follow.
+// beforeStatement lists the tokens that may precede an assignment.
 var beforeStatement = strings.Fields("; , begin then else loop set")
 
-// analyze fills in what a trigger's body shows. always says that the trigger runs for every row that is written, so
-// that it can have time stamps.
+// analyze consumes a trigger's body, and sets r.Local, r.ReadOnly, r.Assigns and r.stamps. always must be true only if
+// the trigger fires for every row that is written. Otherwise no assignment counts as a timestamp that is always set.
 func (r *trigger) analyze(b *body, t *schema.Table, always bool) {
 	r.Local, r.ReadOnly = true, b.sure && (slices.Contains(b.rest, "begin") || slices.Contains(b.rest, "new"))
 	variables := b.variables()
@@ -69,11 +72,11 @@ func (r *trigger) analyze(b *body, t *schema.Table, always bool) {
 	}
 }
 
-// local takes at least one token, and reports whether what it took is in the vocabulary.
+// local consumes at least one token, and reports whether the consumed tokens are allowed in a row-local trigger.
 func (b *body) local(t *schema.Table, variables []string) bool {
 	if b.take("new", ".") || b.take("old", ".") {
 		name, _ := b.name()
-		_, found := t.Column(name) // any other name may be a function of the row
+		_, found := t.Column(name) // a name that is not a column may call a function on the row
 		return found || name == "" && b.take("*")
 	}
 	if b.take("::") {
@@ -91,7 +94,7 @@ func (b *body) local(t *schema.Table, variables []string) bool {
 	switch {
 	case token[0] == '\'', token[0] == '"' && !strings.Contains(b.quotes, `"`) && !called:
 		return !named([]string{"now", "today", "tomorrow", "yesterday"}, token[1:len(token)-1])
-	case word == "replace": // also a statement
+	case word == "replace": // REPLACE is a function, but also a statement
 		return called
 	case isNumber(token), slices.Contains(localCalls, word), slices.Contains(b.calls, word):
 		return true
@@ -99,7 +102,8 @@ func (b *body) local(t *schema.Table, variables []string) bool {
 	return !called && (slices.Contains(localWords, word) || slices.Contains(b.words, word) || slices.Contains(variables, word))
 }
 
-// variables lists the names that follow DECLARE, or begin a further declaration before the first BEGIN.
+// variables returns the names of the declared variables. These are the names that follow DECLARE, or that start a
+// further declaration before the first BEGIN.
 func (b *body) variables() (names []string) {
 	begin := slices.Index(b.rest, "begin")
 	for i := 1; i < len(b.rest); i++ {

@@ -8,11 +8,18 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Queries for the unique indexes of a table: index, column, collation, whether the column
-// has a default other than NULL, the condition of a partial index, the
-// text with the expression that stands in the column's place, the length of a prefix, and whether NULLs conflict.
+// These queries return the unique indexes of a table, with one row for each indexed column. The result columns are:
+//   - the index name
+//   - the column name
+//   - the collation
+//   - whether the column has a default other than NULL
+//   - the condition of a partial index
+//   - a text that contains the expression, if an expression is indexed instead of a column
+//   - the prefix length
+//   - whether NULLs conflict with each other
 const (
-	// It names the table twice: for a join MariaDB would list the columns of all tables of the server.
+	// mysqlUnique takes the table's name twice. With a join instead, MariaDB would list the columns of all tables on
+	// the server.
 	mysqlUnique = `SELECT s.index_name, COALESCE(s.column_name, ''), '',
 		COALESCE((SELECT c.extra NOT LIKE '%auto_increment%' AND (c.is_nullable = 'NO' OR COALESCE(c.column_default, 'NULL') <> 'NULL')
 			FROM information_schema.columns AS c` + inTable + ` AND CAST(c.column_name AS BINARY) = CAST(s.column_name AS BINARY)), 0), '', '', COALESCE(s.sub_part, 0), 0
@@ -24,7 +31,7 @@ const (
 		COALESCE((SELECT m.sql FROM main.sqlite_schema AS m WHERE m.name = l.name AND x.name IS NULL), ''), 0, 0
 		FROM pragma_index_list(?1, 'main') AS l JOIN pragma_index_xinfo(l.name, 'main') AS x
 		WHERE l."unique" = 1 AND x.key = 1 ORDER BY l.name, x.seqno`
-	// A default that is new for each row does not matter.
+	// postgresUnique ignores defaults that generate a new value for each row.
 	postgresUnique = `SELECT (SELECT c.relname::text FROM pg_catalog.pg_class AS c WHERE c.oid = i.indexrelid), COALESCE(a.attname, '')::text, '',
 		(SELECT COUNT(*)::text FROM pg_catalog.pg_attrdef AS d WHERE d.adrelid = i.indrelid AND d.adnum = k.attnum AND pg_get_expr(d.adbin, d.adrelid) !~* 'nextval|uuid|random'),
 		COALESCE(pg_get_expr(i.indpred, i.indrelid), '')::text,
@@ -64,7 +71,7 @@ func uniqueKeys(ctx context.Context, conn Queryer, query string, args ...any) (k
 	return keys, nil
 }
 
-// sqliteUniqueKeys adds the row id, which has no index.
+// sqliteUniqueKeys reads the unique indexes of a SQLite table, and adds the row id, which is unique but has no index.
 func sqliteUniqueKeys(ctx context.Context, conn Queryer, t *schema.Table) ([]schema.UniqueKey, error) {
 	keys, err := uniqueKeys(ctx, conn, sqliteUnique, t.Name)
 	for _, c := range t.Columns {

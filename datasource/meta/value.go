@@ -5,14 +5,14 @@ import (
 	"strconv"
 )
 
-// record reads the columns of one row of a catalogue query. The first value
-// that is not what it should be is kept as the error.
+// record converts the values of one row of a catalogue query. If a value is missing or has an unexpected type, the
+// accessor returns a zero value and stores the first such error in err.
 type record struct {
 	values []any
 	err    error
 }
 
-// firstRow reads an answer of one row.
+// firstRow returns a record for the first row of a result, or an empty record if there are no rows.
 func firstRow(rows [][]any) *record {
 	if len(rows) == 0 {
 		return &record{}
@@ -20,7 +20,7 @@ func firstRow(rows [][]any) *record {
 	return &record{values: rows[0]}
 }
 
-// text takes a text; NULL is "".
+// text returns column i as a string. NULL becomes "".
 func (r *record) text(i int) string {
 	if i >= len(r.values) {
 		r.fail(i)
@@ -43,7 +43,7 @@ func (r *record) text(i int) string {
 	}
 }
 
-// number takes an integer, which some protocols send as text.
+// number returns column i as an integer. Some protocols send integers as text.
 func (r *record) number(i int) int64 {
 	n, err := strconv.ParseInt(r.text(i), 10, 64)
 	if err != nil {

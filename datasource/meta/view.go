@@ -6,8 +6,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// ViewQuery is the query of a view that the database can change by itself, and "" for others. MySQL
-// shows it only to users with the right SHOW VIEW.
+// ViewQuery returns the defining query of a view that the database can update automatically, and "" for any other view.
+// MySQL shows the query only to users with the SHOW VIEW privilege.
 func ViewQuery(ctx context.Context, conn Queryer, d schema.Dialect, schemaName, view string) (string, error) {
 	read := catalogues[d].view
 	if read == nil {

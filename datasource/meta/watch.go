@@ -12,79 +12,97 @@ import (
 )
 
 const (
-	// maxAnswers is how many answers an indicator keeps: sessions with different settings describe one table differently.
+	// maxAnswers is the maximum number of accepted results that an indicator keeps. There can be several, because
+	// sessions with different settings describe the same table differently.
 	maxAnswers = 8
-	// enoughHolders is the number of lock holders at which one is likely to be left when a probe's answers arrive.
+	// enoughHolders is the number of transactions that must hold a table's lock before probes omit its locked
+	// indicators. With that many, at least one is likely to still hold the lock when the probe's results arrive.
 	enoughHolders = 3
-	// holdersTrusted bounds the harm of a holder whose session was killed without its knowing.
+	// holdersTrusted is how long after an indicator's last check the holders' locks are trusted. It limits the harm if
+	// a holder's session has been killed and the holder has not noticed yet.
 	holdersTrusted = 250 * time.Millisecond
 )
 
-// watch holds the indicators of one version of a table. It must not refer to the table, whose lifetime bounds its own.
+// watch holds the state for detecting that one cached version of a table has become stale. It is created when the table
+// is read. Cache.Probe builds probes from its indicators, and Cache.Confirm compares their results with it.
+//
+// A watch must not point to its table. Cache.watches keeps the watch until the table has been garbage collected, which
+// such a pointer would prevent.
 type watch struct {
-	name       name
+	name name
+	// lock and imageLocks are the values for Probe.Lock and Probe.ImageLocks.
 	lock       string
 	imageLocks bool
 	indicators []*indicator
-	// admitsDDL means that migrations do not wait for lock.
+	// admitsDDL is set if lock does not block migrations.
 	admitsDDL bool
-	// session is the PostgresSession that has read the table.
+	// session is the value of PostgresSession in the session that read the table.
 	session string
-	// bySession means that sessions with different settings get different answers for the same table.
+	// bySession is set if sessions with different settings can get different indicator results for the same table.
 	bySession bool
-	// temporary, if set, reports whether the first indicator's rows are about a temporary table of the same name.
+	// temporary, if set, reports whether the first indicator's result describes a temporary table with the same name.
 	temporary func(rows [][]any) bool
-	// snapshot, if set, reports whether the first indicator's rows are about the same table, and come from a snapshot.
+	// snapshot, if set, reports whether the first indicator's result describes the same table and was read from a
+	// transaction's snapshot.
 	snapshot func(rows [][]any) bool
-	// pin makes a connection with another search path find t by the name.
+	// pin wraps a connection so that the table's name resolves to t, even if the connection has a different search
+	// path.
 	pin func(conn Queryer, t *schema.Table) Queryer
 
-	// prepared, if set, can take the place of the first indicator.
+	// prepared, if set, is a cheaper check that can replace the first indicator.
 	prepared *preparedCheck
 
-	// acceptTriggers is that of the cache.
+	// acceptTriggers is the cache's acceptTriggers method.
 	acceptTriggers func(*schema.Table)
 
-	readAt  time.Time
+	readAt time.Time
+	// holders counts the transactions that have confirmed the table and still hold its lock. See Probe.Hold.
 	holders atomic.Int32
 	// stale makes the next lookup read the table again.
 	stale atomic.Bool
 }
 
-// indicator is a query whose answer changes with some part of a table's schema.
+// indicator is a cheap query whose result changes when some part of a table's definition changes. It keeps the digests
+// of the results that are known to match the cached table.
 type indicator struct {
+	// need is the lowest Need that requires this indicator.
 	need  Need
 	query string
-	// wider, if set, is a query for NeedReferences whose answer serves as well.
+	// wider, if set, is a query that probes for NeedReferences send anyway, and whose result can be used in place of
+	// query's.
 	wider string
-	// digest reduces the rows to what matters. An empty result proves nothing.
+	// digest reduces a result to a string for comparison. An empty digest never matches.
 	digest func(rows [][]any) string
-	// locked means that the part cannot change while any transaction holds the table's lock.
+	// locked is set if this part of the definition cannot change while any transaction holds the table's lock.
 	locked bool
-	// verify is set if the answer also changes for other reasons.
+	// verify is set if the result can also change for reasons unrelated to this table. It is called after a new result,
+	// to find out whether the table has really changed.
 	verify verifier
-	// costly means that verify sends many queries, or scans the server. It is then left out while the budget is spent.
+	// costly is set if verify sends many queries or scans the whole server. verify is then skipped while budget is
+	// exhausted.
 	costly bool
 	budget *budget
-	// turn is held during verify, so that concurrent transactions share one call.
+	// turn is a semaphore that is held during verify, so that concurrent transactions share one call.
 	turn chan struct{}
 
-	// seenAt is when an answer was last found right, and verifiedAt when the last successful verify began.
+	// seenAt is when a result was last found to match, and verifiedAt is when the last successful call of verify began.
 	seenAt, verifiedAt atomic.Pointer[time.Time]
 
-	mu      sync.Mutex
+	mu sync.Mutex
+	// answers holds the accepted digests, oldest first.
 	answers []string
 }
 
-// among returns the index of the query that answers s, or -1.
+// among returns the index of the query in queries that provides the result for s, or -1 if there is none.
 func (s *indicator) among(queries []string) int {
 	return slices.IndexFunc(queries, func(query string) bool { return query == s.query || query == s.wider })
 }
 
-// verifier reports whether a part of the schema is still as in t.
+// verifier reports whether some part of a table's definition still matches t.
 type verifier func(ctx context.Context, conn Queryer, t *schema.Table) (bool, error)
 
-// observation is what a transaction that held the table's lock had seen at some time.
+// observation holds the results of a probe, which a transaction obtained while it held the table's lock. at is the time
+// of the check, and conn runs any additional queries.
 type observation struct {
 	conn    Queryer
 	need    Need
@@ -93,7 +111,8 @@ type observation struct {
 	answers [][][]any
 }
 
-// answer returns the digest for s, and sends its query if that has not been done.
+// answer returns the digest of the result for s. It runs the query of s first if the observation has no result for it
+// yet.
 func (o *observation) answer(ctx context.Context, s *indicator) (string, error) {
 	if i := s.among(o.queries); i >= 0 {
 		return s.digest(o.answers[i]), nil
@@ -106,7 +125,8 @@ func (o *observation) answer(ctx context.Context, s *indicator) (string, error) 
 	return s.digest(rows), nil
 }
 
-// start completes the first answers. They precede the table's read, so that a migration in between shows as a change.
+// start gets an initial result for each indicator that has none yet. It must run before the table is read, so that a
+// migration in between is later detected as a change.
 func (w *watch) start(ctx context.Context, conn Queryer, budgets []budget) error {
 	o := observation{conn: conn}
 	for _, s := range w.indicators {
@@ -127,6 +147,7 @@ func (w *watch) start(ctx context.Context, conn Queryer, budgets []budget) error
 	return nil
 }
 
+// queries returns the queries that a probe for the given need must send.
 func (w *watch) queries(need Need) []string {
 	queries := make([]string, 0, len(w.indicators))
 	for _, s := range w.indicators {
@@ -140,18 +161,19 @@ func (w *watch) queries(need Need) []string {
 	return queries
 }
 
-// held reports whether the locks of so many other transactions make it needless to ask for s.
+// held reports whether s need not be checked, because at least the given number of transactions hold the table's lock
+// and s was confirmed recently.
 func (w *watch) held(s *indicator, holders int32) bool {
 	return s.locked && w.holders.Load() >= holders && time.Since(*s.seenAt.Load()) < holdersTrusted
 }
 
-// fromSnapshot reports whether o may show an old catalogue. A snapshot shows that a row of the catalogue has been replaced,
-// but not that one was added, as for a foreign key or a trigger.
+// fromSnapshot reports whether o was read from a snapshot, and so may show an outdated catalogue. A snapshot reveals
+// that a catalogue row has been replaced, but not that a row has been added, as for a new foreign key or trigger.
 func (w *watch) fromSnapshot(o observation) bool {
 	return w.snapshot != nil && w.snapshot(o.answers[0])
 }
 
-// agrees reports whether the indicators that o needs are still those of t.
+// agrees reports whether all indicators that o.need requires still match t.
 func (w *watch) agrees(ctx context.Context, t *schema.Table, o observation) (bool, error) {
 	if w.stale.Load() {
 		return false, nil
@@ -176,7 +198,7 @@ func (w *watch) agrees(ctx context.Context, t *schema.Table, o observation) (boo
 	return true, nil
 }
 
-// agrees reports whether one indicator is still that of t.
+// agrees reports whether the indicator s still matches t.
 func (o *observation) agrees(ctx context.Context, t *schema.Table, s *indicator) (bool, error) {
 	answer, err := o.answer(ctx, s)
 	if err != nil {
@@ -189,7 +211,8 @@ func (o *observation) agrees(ctx context.Context, t *schema.Table, s *indicator)
 	return same, err
 }
 
-// adopt accepts the answers of a transaction that held the lock while the table was read.
+// adopt accepts the results in o as valid. They must come from a transaction that held the table's lock while the table
+// was read.
 func (w *watch) adopt(o observation) {
 	for _, s := range w.indicators {
 		if i := s.among(o.queries); i >= 0 {
@@ -198,12 +221,13 @@ func (w *watch) adopt(o observation) {
 	}
 }
 
-// inherit accepts the answers of an equal version, so that different sessions do not take turns at reading the table.
+// inherit accepts the results that were valid for former, the watch of an identical version of the table. Without it,
+// sessions with different settings would keep invalidating each other's reads of the table.
 func (w *watch) inherit(former *watch) {
 	for i, s := range w.indicators[:min(len(w.indicators), len(former.indicators))] {
 		if f := former.indicators[i]; f != s && f.query == s.query {
 			f.mu.Lock()
-			answers := slices.Clone(f.answers[max(0, len(f.answers)-maxAnswers+2):]) // leaves room for the newest
+			answers := slices.Clone(f.answers[max(0, len(f.answers)-maxAnswers+2):]) // leave room for the newest results
 			f.mu.Unlock()
 			for _, answer := range answers {
 				s.accept(answer)
@@ -212,7 +236,8 @@ func (w *watch) inherit(former *watch) {
 	}
 }
 
-// check reports whether the part of the schema that s stands for is still as in t.
+// check reports whether the part of the definition that s covers still matches t. answer is the digest of the current
+// result. If that digest is new, check calls s.verify, where there is one.
 func (s *indicator) check(ctx context.Context, t *schema.Table, o observation, answer string) (bool, error) {
 	if s.accepts(answer) {
 		return true, nil
@@ -223,7 +248,8 @@ func (s *indicator) check(ctx context.Context, t *schema.Table, o observation, a
 	select {
 	case s.turn <- struct{}{}:
 		defer func() { <-s.turn }()
-	case <-time.After(longestRead): // the other may be waiting for a migration, and that for this transaction
+	case <-time.After(longestRead):
+		// The other caller may be waiting for a migration, which in turn waits for this transaction.
 	case <-ctx.Done():
 		return false, ctx.Err()
 	}
@@ -254,7 +280,8 @@ func (s *indicator) accept(answer string) {
 	}
 }
 
-// digest writes all values of the rows, whose order does not count.
+// digest encodes all values of a result as one string, regardless of the order of the rows. It returns "" if a value
+// has an unexpected type.
 func digest(rows [][]any) string {
 	lines := make([]string, len(rows))
 	for i, row := range rows {
@@ -270,9 +297,11 @@ func digest(rows [][]any) string {
 	return strings.Join(lines, "\n") + "."
 }
 
-// budget lets costly checks take a hundredth of the time, and longestRead at a stretch. Nil has no limit.
+// budget limits costly checks to one hundredth of the elapsed time, with bursts of up to longestRead. A nil budget is
+// unlimited.
 type budget struct {
-	mu     sync.Mutex
+	mu sync.Mutex
+	// repaid is when the time spent so far will have been earned back.
 	repaid time.Time
 }
 
@@ -293,5 +322,6 @@ func (b *budget) spend(d time.Duration) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.repaid = time.Now().Add(max(0, time.Until(b.repaid)) + budgetShare*min(d, longestRead/2)) // a stall is no cost
+	// Cap the charge, because a check that was stalled has not done that much work.
+	b.repaid = time.Now().Add(max(0, time.Until(b.repaid)) + budgetShare*min(d, longestRead/2))
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// SendBatch runs the queued statements, all or none. In a global transaction they run before it returns, and
-// Batch.BeginTx is refused.
+// SendBatch runs the queued statements atomically: either all of them take effect, or none does. In a global
+// transaction, the statements run before SendBatch returns, and a batch that uses Batch.BeginTx is refused.
 func (c *Conn) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 	c.reclaim()
 	defer c.lend()
@@ -37,6 +37,7 @@ func (c *Conn) sendBatch(ctx context.Context, b *pgx.Batch) (_ *connBatch, err e
 		scope = cmp.Or(scope, own)
 	}
 	results := &connBatch{conn: c}
+	// pgx does not expose whether a batch begins a transaction, except through the Tx method of its results.
 	switch begins := pgx.FailedBatchResults(b, nil).Tx() != nil; {
 	case co.conn == nil:
 		err = errReleased
@@ -49,7 +50,9 @@ func (c *Conn) sendBatch(ctx context.Context, b *pgx.Batch) (_ *connBatch, err e
 	case begins:
 		results.BatchResults = co.conn.SendBatch(ctx, b)
 		if results.tx, err = c.begin(ctx, exec.TxOptions{Native: results.BatchResults.Tx()}); err == nil {
-			_, err = co.exec.Enter(ctx, "") // it has run statements, so no global transaction can be joined
+			// The batch has already run statements without row images. Report that to the executor, so that the local
+			// transaction cannot join a global transaction later.
+			_, err = co.exec.Enter(ctx, "")
 		}
 	default:
 		results.BatchResults = co.conn.SendBatch(ctx, b)
@@ -57,6 +60,8 @@ func (c *Conn) sendBatch(ctx context.Context, b *pgx.Batch) (_ *connBatch, err e
 	return results, err
 }
 
+// executeBatch runs the queued statements through AT's executor, and buffers their results. If a statement fails, the
+// error is stored in the returned batch, so that the application gets it when it reads that statement's result.
 func (c *Conn) executeBatch(ctx context.Context, scope exec.Scope, queued []*pgx.QueuedQuery) (_ *bufferedBatch, err error) {
 	co := &c.checkout
 	co.running = make([]exec.Request, len(queued))
@@ -67,7 +72,7 @@ func (c *Conn) executeBatch(ctx context.Context, scope exec.Scope, queued []*pgx
 	}
 	co.callOptions = callOptions{}
 	results, err := co.exec.ExecuteBatch(ctx, scope, co.running)
-	if co.conn == nil { // a wait for global locks has failed
+	if co.conn == nil { // The connection was given up to wait for global locks, and the wait failed.
 		results = nil
 	}
 	batch := &bufferedBatch{queued: queued, failure: err}
@@ -79,6 +84,8 @@ func (c *Conn) executeBatch(ctx context.Context, scope exec.Scope, queued []*pgx
 
 var _ exec.Batcher = (*checkout)(nil)
 
+// RunBatch implements exec.Batcher. It sends the commands in one round trip, and buffers their rows. If a command
+// fails, RunBatch returns the results of the commands before it.
 func (co *checkout) RunBatch(ctx context.Context, commands []exec.Command) (results []exec.Result, err error) {
 	if co.conn == nil {
 		return nil, errReleased
@@ -91,9 +98,10 @@ func (co *checkout) RunBatch(ctx context.Context, commands []exec.Command) (resu
 	for _, cmd := range commands {
 		result, err := co.nextResult(ctx, answers, cmd)
 		if err != nil {
-			_ = answers.Close() // it repeats the error
+			_ = answers.Close() // Close would return the same error
 			if own, ok := errors.AsType[*pgconn.PgError](err); ok {
-				err = own // as a single statement would report it, without AT's text
+				// Unwrap the server's error, as for a single statement. The wrapper may quote SQL that AT has written.
+				err = own
 			}
 			return results, err
 		}
@@ -105,7 +113,8 @@ func (co *checkout) RunBatch(ctx context.Context, commands []exec.Command) (resu
 	return results, nil
 }
 
-// nextResult shows the command to a tracer that knows no batches.
+// nextResult reads and buffers the result of the next command in a batch. If the application's tracer cannot trace
+// batches, nextResult reports the command to it as a single query.
 func (co *checkout) nextResult(ctx context.Context, answers pgx.BatchResults, cmd exec.Command) (_ exec.Result, err error) {
 	var rows pgx.Rows
 	if tracer := co.pool.queryTracer; tracer != nil {
@@ -120,7 +129,8 @@ func (co *checkout) nextResult(ctx context.Context, answers pgx.BatchResults, cm
 	return buffer(rows, cmd)
 }
 
-// connBatch notifies its connection when it is closed.
+// connBatch wraps the results of a batch, and notifies the Conn when they are closed, so that a connection that was
+// acquired only for this batch can be released.
 type connBatch struct {
 	pgx.BatchResults
 	conn *Conn
@@ -134,17 +144,19 @@ func (b *connBatch) Close() error {
 	return b.BatchResults.Close()
 }
 
-// bufferedBatch has the results of a batch that has run. failure follows the last of them.
+// bufferedBatch implements pgx.BatchResults for a batch that AT has already run. It serves the results from memory.
 type bufferedBatch struct {
 	queued  []*pgx.QueuedQuery
 	results []pgx.Rows
+	// failure is the error that stopped the batch, if any. It is returned after the last of the results.
 	failure error
-	read    int
-	// err is the first error that the application has met, and ends the reading.
+	// read is the number of results that have been handed to the application.
+	read int
+	// err is the first error that the application has encountered. Once it is set, no further results are returned.
 	err error
 }
 
-// closeRows ends the result that was read last.
+// closeRows closes the result that was returned last, and returns the first error so far.
 func (b *bufferedBatch) closeRows() error {
 	if b.read > 0 {
 		b.results[b.read-1].Close()
@@ -170,6 +182,7 @@ func (b *bufferedBatch) Exec() (pgconn.CommandTag, error) {
 func (b *bufferedBatch) QueryRow() pgx.Row { return firstRow(b.Query()) }
 func (b *bufferedBatch) Tx() pgx.Tx        { return nil }
 
+// Close consumes the unread results, and calls the callbacks of their queued queries, as pgx does.
 func (b *bufferedBatch) Close() error {
 	for b.closeRows() == nil && b.read < len(b.queued) {
 		next := b.read
@@ -178,7 +191,7 @@ func (b *bufferedBatch) Close() error {
 			b.err = cmp.Or(err, b.err)
 		}
 		if b.read == next {
-			_, _ = b.Query() // which keeps its error
+			_, _ = b.Query() // Skip the result. Query stores any error in b.err.
 		}
 	}
 	return b.err

@@ -15,8 +15,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// bufferedRows keep values as the server sent them. They are decoded with the types of their connection, which must
-// stay acquired meanwhile.
+// bufferedRows implements pgx.Rows for a result that is held in memory. AT reads a result completely before the
+// application sees it, because it needs the row images or must check global locks first.
+//
+// The values are kept as the server sent them. They are decoded later with the connection's type map, so the connection
+// must stay acquired until the rows are closed.
 type bufferedRows struct {
 	types   *pgtype.Map
 	fields  []pgconn.FieldDescription
@@ -27,7 +30,8 @@ type bufferedRows struct {
 	closed  bool
 }
 
-// buffer reads all rows, and splits off the trailing columns that are AT's.
+// buffer reads all rows into memory. The last cmd.Extra columns were added by AT. They are returned in result.Extra,
+// and hidden from the application.
 func buffer(rows pgx.Rows, cmd exec.Command) (result exec.Result, err error) {
 	defer rows.Close()
 	fields := rows.FieldDescriptions()
@@ -51,7 +55,8 @@ func buffer(rows pgx.Rows, cmd exec.Command) (result exec.Result, err error) {
 	return result, rows.Err()
 }
 
-// plainValues decodes AT's columns of the current row to the basic types of database/sql.
+// plainValues decodes the columns of the current row, starting at index first, to the basic types of database/sql. It
+// is used for the columns that AT reads for itself.
 func plainValues(rows pgx.Rows, first int) (values []any, err error) {
 	fields, types := rows.FieldDescriptions()[first:], rows.TypeMap()
 	values = make([]any, len(fields))
@@ -72,6 +77,7 @@ func plainValues(rows pgx.Rows, first int) (values []any, err error) {
 	return values, nil
 }
 
+// rowsOf converts a result of the executor to the pgx.Rows that the application gets.
 func (c *Conn) rowsOf(result exec.Result) pgx.Rows {
 	if stream, ok := result.Stream.(pgx.Rows); ok {
 		return stream
@@ -84,9 +90,10 @@ func (c *Conn) rowsOf(result exec.Result) pgx.Rows {
 	return rows
 }
 
+// writeTags maps each kind of write to the start of its PostgreSQL command tag. The row count follows.
 var writeTags = map[sqlparse.Kind]string{sqlparse.Insert: "INSERT 0", sqlparse.Update: "UPDATE", sqlparse.Delete: "DELETE"}
 
-// commandTag returns the tag that the statement would have had without AT's changes to it.
+// commandTag returns the command tag, such as "UPDATE 3", that the statement would have had if AT had not rewritten it.
 func commandTag(result exec.Result) pgconn.CommandTag {
 	if own, ok := result.Summary.(summary); ok {
 		return own.tag

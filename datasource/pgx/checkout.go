@@ -16,50 +16,67 @@ import (
 	"github.com/qiao-tx/qiao/internal/connwait"
 )
 
+// sessionKey is the key under which a connection's CustomData holds its session.
 const sessionKey = "github.com/qiao-tx/qiao"
 
 var errReleased = fmt.Errorf("%w: it has returned to the pool", pgconn.ErrConnClosed)
 
-// session stays with a physical connection, in its CustomData.
+// session holds the state that belongs to a physical connection and outlives a checkout. It is stored in the
+// connection's CustomData.
 type session struct {
 	cache exec.SessionCache
-	// prepared has the texts of prepared statements by name.
+	// prepared maps the names of prepared statements to their SQL.
 	prepared map[string]string
 
 	replicaCheckedAt time.Time
 }
 
-// checkout is the hold on a connection of the pool, and the executor's Driver.
+// checkout represents the use of a pooled connection, from its acquisition to its release. It implements exec.Driver,
+// the interface through which AT's executor talks to the database.
+//
+// While a statement waits for global locks, the executor may park the checkout. The physical connection then returns to
+// the pool, so that waiters cannot starve the lock holder of connections. Unpark acquires a connection again, which may
+// be a different one.
 type checkout struct {
 	pool *Pool
 	exec *exec.Conn
-	// hookValues are those of the context of the first acquisition.
+	// hookValues provides the context values of the first acquisition. See Unpark.
 	hookValues valuer
-	// pooled, conn and session are nil while it is parked, and after the release.
+	// pooled, conn and session are nil while the checkout is parked, and after it is released.
 	pooled  *pgxpool.Conn
 	conn    *pgx.Conn
 	session *session
-	// pinned means that the application would notice another connection.
+	// pinned is set if the physical connection must not be replaced, because the application would notice. For example,
+	// the application has called Acquire, or has prepared a named statement.
 	pinned bool
 
-	// running are the requests of the latest protected call.
+	// running holds the requests of the latest call that went through the executor.
 	running []exec.Request
 	callOptions
-	// call returns the context of the current call in an explicit transaction. The executor begins and ends
-	// transactions with the context of Begin, as database/sql means it and pgx does not.
+	// call returns the context of the current call in an explicit transaction. It is nil outside of one.
+	//
+	// The executor begins and ends a transaction with the context that was passed to Begin, as database/sql does. In
+	// pgx, each call has a separate context, including Commit and Rollback, so the driver methods use this context
+	// instead.
 	call func() context.Context
 }
 
-// callOptions say how pgx would run a single statement. A batch has none.
+// callOptions holds the options with which pgx would run the current statement. They apply to a single statement only,
+// and are empty for a batch.
 type callOptions struct {
-	mode    []any
+	// mode holds the pgx.QueryExecMode that the application passed, if any.
+	mode []any
+	// formats is the pgx.QueryResultFormats or pgx.QueryResultFormatsByOID that the application passed, or nil.
 	formats any
-	// preparedName is set if the statement is prepared, and pgx would read the results of its text otherwise.
+	// preparedName is the name of the prepared statement that is being run. It is set only if Pool.readsText is true,
+	// because running the statement by its SQL would then switch the results from binary to text format.
 	preparedName string
 }
 
 var _ exec.Pooled = (*checkout)(nil)
 
+// acquire takes a connection from the pool. If the global transaction xid holds locks, its wait is recorded, so that a
+// deadlock between the pool and global locks can be detected.
 func (co *checkout) acquire(ctx context.Context, xid string) error {
 	if xid != "" && co.pool.source.Watch.IsHolder(xid) {
 		connwait.Start(xid)
@@ -74,6 +91,7 @@ func (co *checkout) acquire(ctx context.Context, xid string) error {
 	})
 }
 
+// attach makes pooled the checkout's connection, and passes the connection's cached session state to the executor.
 func (co *checkout) attach(pooled *pgxpool.Conn) {
 	co.pooled, co.conn = pooled, pooled.Conn()
 	data := co.conn.PgConn().CustomData()
@@ -87,7 +105,7 @@ func (co *checkout) attach(pooled *pgxpool.Conn) {
 	co.exec.Swap(&co.session.cache)
 }
 
-// detach returns the connection. pgxpool closes one that is inside of a transaction.
+// detach returns the connection to the pool. If a transaction is still open, pgxpool closes the connection.
 func (co *checkout) detach() error {
 	if co.conn != nil {
 		co.exec.Swap(&co.session.cache)
@@ -104,11 +122,14 @@ func (co *checkout) ReplicaCheckedAt() *time.Time {
 	return &co.session.replicaCheckedAt
 }
 
+// Replaceable implements exec.Pooled. It reports whether the physical connection can be exchanged without the
+// application noticing.
 func (co *checkout) Replaceable() bool {
 	stateful := func(r exec.Request) bool { return co.exec.LeavesState(r.SQL) || strings.Contains(r.SQL, "search_path") }
 	return !co.pinned && !slices.ContainsFunc(co.running, stateful)
 }
 
+// Park implements exec.Pooled. It returns the connection to the pool if it is replaceable, and reports whether it did.
 func (co *checkout) Park() bool { return co.Replaceable() && co.detach() == nil }
 
 func (co *checkout) Discard(ctx context.Context) bool {
@@ -116,13 +137,15 @@ func (co *checkout) Discard(ctx context.Context) bool {
 	return true
 }
 
-// Unpark shows the pool's hooks the values of the first acquisition, so that they prepare the session alike.
+// Unpark implements exec.Pooled. It acquires a connection for a parked checkout. The pool's hooks see the context
+// values of the first acquisition, so that they set up the new session in the same way.
 func (co *checkout) Unpark(ctx context.Context, xid string) error {
 	return co.acquire(hookContext{ctx, co.hookValues}, xid)
 }
 
 type valuer interface{ Value(key any) any }
 
+// hookContext combines the deadline and cancellation of one context with the values of another.
 type hookContext struct {
 	context.Context
 	values valuer
@@ -130,7 +153,8 @@ type hookContext struct {
 
 func (c hookContext) Value(key any) any { return c.values.Value(key) }
 
-// textOf resolves the name of a prepared statement. With ask, it also finds those that hooks have prepared.
+// textOf returns the SQL of the prepared statement that is named sql, or sql itself if there is no such statement. If
+// ask is true, it also looks the name up on the server, which finds statements that the pool's hooks have prepared.
 func (co *checkout) textOf(ctx context.Context, sql string, ask bool) (string, error) {
 	text, known := co.session.prepared[sql]
 	if known {

@@ -14,15 +14,16 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// Conn is an acquired connection. It has the methods of a pgxpool.Conn, with Raw in place of Conn and Hijack. One
-// goroutine at a time may use it.
+// Conn is a connection that was acquired from a [Pool]. It has the methods of pgxpool.Conn, except that Raw replaces
+// Conn and Hijack. It is not safe for concurrent use.
 type Conn struct {
 	checkout checkout
 	// tx is the open transaction, or nil.
 	tx *tx
-	// transient means that the pool has acquired it for one call or transaction.
+	// transient is set if the pool acquired the connection for a single call or transaction. It is then released
+	// automatically; see finish.
 	transient bool
-	// tap is set once Tx.Conn has been called.
+	// tap detects direct use of the underlying pgx connection. It is nil until Tx.Conn has been called; see lend.go.
 	tap *tap
 }
 
@@ -34,7 +35,8 @@ func (c *Conn) Release() {
 	_ = c.checkout.exec.Close(c.checkout.detach) // which cannot fail
 }
 
-// finish is called when the application is done with a result or a transaction.
+// finish is called when the application is done with a result or a transaction. It releases a transient connection,
+// unless a transaction is still open.
 func (c *Conn) finish() {
 	if c.transient && c.tx == nil {
 		c.Release()
@@ -42,7 +44,7 @@ func (c *Conn) finish() {
 	c.lend()
 }
 
-// Ping checks that the database answers.
+// Ping checks that the database responds.
 func (c *Conn) Ping(ctx context.Context) error {
 	if c.checkout.conn == nil {
 		return errReleased
@@ -52,8 +54,9 @@ func (c *Conn) Ping(ctx context.Context) error {
 	return c.checkout.conn.Ping(ctx)
 }
 
-// Raw calls f with pgx's own connection, for work such as WaitForNotification. f must not keep it. AT cannot undo that
-// work, so in a global transaction Raw fails with datasource.ErrUnsupported.
+// Raw calls f with the underlying pgx connection, for work such as WaitForNotification. f must not keep the connection
+// after it returns. AT cannot undo anything that f does, so in a global transaction Raw fails with
+// datasource.ErrUnsupported.
 func (c *Conn) Raw(ctx context.Context, f func(*pgx.Conn) error) error {
 	c.reclaim()
 	defer c.lend()
@@ -66,12 +69,14 @@ func (c *Conn) raw(ctx context.Context, f func(*pgx.Conn) error) error {
 		return errReleased
 	}
 	return co.exec.Lend(ctx, func() error {
-		clear(co.session.prepared) // f may give the names other texts
+		clear(co.session.prepared) // f may prepare different SQL under the same names.
 		return f(co.conn)
 	})
 }
 
-// enter precedes each statement of the application.
+// enter must be called before each statement of the application. It applies the checks of Config.Strict, and returns
+// the statement's scope. If the scope is protected, the statement must go through AT's executor. Otherwise it goes
+// straight to pgx.
 func (c *Conn) enter(ctx context.Context, sql string) (scope exec.Scope, err error) {
 	co := &c.checkout
 	if co.conn == nil {
@@ -99,7 +104,8 @@ func (c *Conn) enter(ctx context.Context, sql string) (scope exec.Scope, err err
 	return scope, err
 }
 
-// checkIdle keeps AT from committing a transaction that it has not begun.
+// checkIdle returns an error if the application has opened a transaction with a plain BEGIN statement. AT would
+// otherwise commit a transaction that it did not begin.
 func (c *Conn) checkIdle() error {
 	if pg := c.checkout.conn.PgConn(); c.tx == nil && !pg.IsClosed() && pg.TxStatus() != 'I' {
 		return sqlparse.Refuse("a transaction that was begun by a statement", "use Begin or BeginTx")
@@ -107,7 +113,8 @@ func (c *Conn) checkIdle() error {
 	return nil
 }
 
-// bindXID fills in the outbox's arguments that stand for the global transaction.
+// bindXID replaces the special arguments with which package outbox asks for the XID of the current global transaction.
+// It does not modify args.
 func (c *Conn) bindXID(args []any) []any {
 	xid, bound := c.checkout.exec.BoundXID()
 	for i, arg := range args {
@@ -119,7 +126,9 @@ func (c *Conn) bindXID(args []any) []any {
 	return args
 }
 
-// request does what pgx does with leading arguments that are options, and with the name of a prepared statement.
+// request builds the executor's request for a statement, and interprets the arguments as pgx would. Leading arguments
+// that are options, such as a pgx.QueryExecMode, are moved to callOptions. A pgx.QueryRewriter is applied, and the name
+// of a prepared statement is replaced by its SQL.
 func (c *Conn) request(ctx context.Context, sql string, args []any, query bool) (r exec.Request, err error) {
 	co := &c.checkout
 	co.callOptions = callOptions{}

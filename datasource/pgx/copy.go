@@ -12,11 +12,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// maxCopyArgs bounds the arguments of one INSERT. A table has at most 1,600 columns.
+// maxCopyArgs is the maximum number of arguments in each INSERT that CopyFrom generates. A table has at most 1,600
+// columns, so at least one row always fits.
 const maxCopyArgs = 2000
 
-// CopyFrom inserts the rows of src, all or none. In a global transaction it reads them into memory and runs INSERTs,
-// whose rows AT can record.
+// CopyFrom inserts the rows of src atomically. In a global transaction it reads all rows into memory and runs INSERT
+// statements instead of COPY, so that AT can record the new rows.
 func (c *Conn) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, src pgx.CopyFromSource) (n int64, err error) {
 	c.reclaim()
 	defer c.lend()
@@ -41,7 +42,7 @@ func (c *Conn) CopyFrom(ctx context.Context, table pgx.Identifier, columns []str
 	}
 	co.running, co.callOptions = nil, callOptions{}
 	for chunk := range slices.Chunk(rows, maxCopyArgs/len(columns)) {
-		// COPY writes the given values to identity columns too.
+		// OVERRIDING SYSTEM VALUE mimics COPY, which writes the given values to identity columns too.
 		insert := fmt.Sprintf("INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE VALUES %s", name, list, placeholders(len(chunk), len(columns)))
 		co.running = append(co.running, exec.Request{SQL: insert, Args: slices.Concat(chunk...)})
 	}
@@ -55,14 +56,15 @@ func (c *Conn) CopyFrom(ctx context.Context, table pgx.Identifier, columns []str
 	return n, nil
 }
 
-// encodeRows converts each row to texts for the columns of a query. It does so at once, as src may reuse its memory.
+// encodeRows reads all rows of src, and encodes their values in PostgreSQL's text format. The result columns of query
+// determine the types. Each row is encoded immediately, because src may reuse its memory for the next row.
 func (c *Conn) encodeRows(ctx context.Context, query string, src pgx.CopyFromSource) (rows [][]any, err error) {
 	conn := c.checkout.conn
 	description, err := conn.Prepare(ctx, "", query)
 	if err != nil {
 		return nil, err
 	}
-	c.lend() // src is the application's code
+	c.lend() // src is application code, and might use the result of Tx.Conn.
 	defer c.reclaim()
 	for src.Next() {
 		values, err := src.Values()
@@ -87,6 +89,7 @@ func (c *Conn) encodeRows(ctx context.Context, query string, src pgx.CopyFromSou
 	return rows, src.Err()
 }
 
+// placeholders returns the tuples of a VALUES clause, such as "($1, $2), ($3, $4)" for two rows and two columns.
 func placeholders(rows, columns int) string {
 	tuples, tuple := make([]string, rows), make([]string, columns)
 	for i := range tuples {

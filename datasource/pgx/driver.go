@@ -14,6 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 )
 
+// Query runs one of AT's own queries, and returns all of its rows. Like the other exported methods in this file, it is
+// called by the executor through exec.Driver and related interfaces.
 func (co *checkout) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
 	if co.conn == nil {
 		return nil, errReleased
@@ -33,6 +35,8 @@ func (co *checkout) Exec(ctx context.Context, query string, args ...any) (int64,
 	return result.RowsAffected()
 }
 
+// Run runs a command with the options of the application's current call. Depending on cmd.Fetch, the rows are
+// discarded, streamed or buffered.
 func (co *checkout) Run(ctx context.Context, cmd exec.Command) (exec.Result, error) {
 	if co.conn == nil {
 		return exec.Result{}, errReleased
@@ -43,11 +47,13 @@ func (co *checkout) Run(ctx context.Context, cmd exec.Command) (exec.Result, err
 		return exec.Result{Summary: summary{driver.RowsAffected(tag.RowsAffected()), tag}}, err
 	}
 	if formats := co.formats; formats != nil {
-		if each, _ := formats.(pgx.QueryResultFormats); len(each) > 1 { // a single one stands for all columns
+		if each, _ := formats.(pgx.QueryResultFormats); len(each) > 1 {
+			// Add formats for AT's extra columns. A single format already applies to all columns.
 			formats = slices.Concat(each, make(pgx.QueryResultFormats, cmd.Extra))
 		}
 		args = slices.Insert(args, 0, formats)
 	}
+	// Keep the results of a prepared statement in binary format, even if AT has rewritten its SQL.
 	switch {
 	case co.preparedName == "":
 	case co.session.prepared[co.preparedName] == cmd.SQL:
@@ -62,7 +68,7 @@ func (co *checkout) Run(ctx context.Context, cmd exec.Command) (exec.Result, err
 	return buffer(rows, cmd)
 }
 
-// summary is an exec.Summary with the server's own command tag.
+// summary is an exec.Summary that keeps the command tag which the server returned.
 type summary struct {
 	driver.Result
 	tag pgconn.CommandTag
@@ -76,14 +82,16 @@ func (co *checkout) CheckSyntax(ctx context.Context, query string) error {
 // ForgetPrepared does nothing, because PostgreSQL plans a statement again when the search path has changed.
 func (*checkout) ForgetPrepared() {}
 
-// Begin takes pgx.TxOptions as the native options, or a pgx.Tx that a batch has begun.
+// Begin begins a transaction with the pgx.TxOptions in o.Native. If o.Native is a pgx.Tx that a batch has already
+// begun, Begin adopts that transaction instead.
 func (co *checkout) Begin(ctx context.Context, o exec.TxOptions) (_ exec.DriverTx, err error) {
 	if co.conn == nil {
 		return nil, errReleased
 	}
 	inner, begun := o.Native.(pgx.Tx)
 	if options, _ := o.Native.(pgx.TxOptions); !begun {
-		if options.AccessMode == pgx.ReadOnly && !o.ReadOnly { // the executor refuses the writes
+		if options.AccessMode == pgx.ReadOnly && !o.ReadOnly {
+			// The executor needs locking reads, which a read-only transaction forbids. It refuses writes itself.
 			options.AccessMode = ""
 		}
 		inner, err = co.conn.BeginTx(co.current(ctx), options)
@@ -91,6 +99,8 @@ func (co *checkout) Begin(ctx context.Context, o exec.TxOptions) (_ exec.DriverT
 	return driverTx(func(end func(pgx.Tx, context.Context) error) error { return end(inner, co.current(ctx)) }), err
 }
 
+// driverTx implements exec.DriverTx. It calls end, which is pgx.Tx.Commit or pgx.Tx.Rollback, with the transaction and
+// the context of the current call.
 type driverTx func(end func(pgx.Tx, context.Context) error) error
 
 func (t driverTx) Commit() error   { return t(pgx.Tx.Commit) }
@@ -98,6 +108,7 @@ func (t driverTx) Rollback() error { return t(pgx.Tx.Rollback) }
 
 func (co *checkout) startCall(ctx context.Context) { co.call = func() context.Context { return ctx } }
 
+// current returns the context of the current call in an explicit transaction, or fallback outside of one.
 func (co *checkout) current(fallback context.Context) context.Context {
 	if co.call == nil {
 		return fallback
@@ -110,13 +121,15 @@ func (co *checkout) Pipeline() pipeline.Pipeline {
 		return nil
 	}
 	p := nativePipeline{pipeline.Pgx{Conn: co.conn}, co}
-	if co.mode != nil || co.pool.queryTracer != nil { // a batch cannot be given a mode
+	if co.mode != nil || co.pool.queryTracer != nil {
+		// A batch accepts no QueryExecMode, and a query tracer would miss its statements.
 		return pipeline.OneByOne{Pipeline: p}
 	}
 	return p
 }
 
-// nativePipeline follows the conventions of pgx where they differ from those of database/sql.
+// nativePipeline adapts pipeline.Pgx, which follows the conventions of database/sql, to the errors and contexts that
+// users of pgx expect.
 type nativePipeline struct {
 	pipeline.Pgx
 	checkout *checkout
@@ -134,7 +147,9 @@ func (p nativePipeline) End(ctx context.Context, statement string) error {
 	ctx = p.checkout.current(ctx)
 	err := p.Pgx.End(ctx, statement)
 	if err != nil && p.PgConn().TxStatus() != 'I' {
-		_ = p.Close(ctx) // or a later statement could commit changes that have no undo record
+		// The transaction is still open. Close the connection, or a later statement could commit changes that have no
+		// undo record.
+		_ = p.Close(ctx)
 	}
 	return err
 }

@@ -22,17 +22,21 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// Tx.Conn hands out pgx's own connection, whose methods cannot be wrapped. Libraries mostly want its settings or types,
-// which is harmless. So from then on a tap notices any traffic between the calls of Conn.
+// This file detects statements that bypass AT through Tx.Conn.
+//
+// Tx.Conn returns the underlying *pgx.Conn, which is a struct, so its methods cannot be intercepted. Most libraries
+// only want its settings or its type map, which is harmless. So once Tx.Conn has been called, the connection counts as
+// "lent" to the application between the calls of this package. A tap on the socket records any traffic during that
+// time.
 
-// beginWait bounds the BEGIN that Tx.Conn may have to send, as it has no context.
+// beginWait is the timeout for the deferred BEGIN that Tx.Conn may have to send. Tx.Conn takes no context.
 const beginWait = 30 * time.Second
 
 var errBypassed = sqlparse.Refuse("a statement on the connection of Tx.Conn, which a global rollback would not undo",
 	"use the methods of the pgx.Tx")
 
-// Conn returns pgx's own connection. In a global transaction, sending anything on it makes the later statements and
-// Commit fail.
+// Conn returns the underlying pgx connection. In a global transaction, sending anything on that connection makes all
+// later statements and Commit fail.
 func (t *tx) Conn() *pgx.Conn {
 	c, conn := t.conn, t.conn.checkout.conn
 	if conn == nil || c.tx == nil || c.tx.inner != t.inner {
@@ -40,7 +44,7 @@ func (t *tx) Conn() *pgx.Conn {
 	}
 	if found, ok := taps.Load(weak.Make(conn.PgConn().Frontend())); ok {
 		c.tap = found.(*tap)
-	} else { // a hook has replaced BuildFrontend, so anything may be sent
+	} else { // A hook has replaced BuildFrontend, so there is no real tap. Assume that the connection gets used.
 		c.tap = new(tap)
 		c.tap.used.Store(true)
 	}
@@ -49,12 +53,13 @@ func (t *tx) Conn() *pgx.Conn {
 	ctx, cancel := context.WithTimeout(context.Background(), beginWait)
 	defer cancel()
 	if c.checkout.pinned = true; t.inner.Expose(ctx) != nil {
-		_ = conn.Close(ctx) // or a statement on it would commit by itself
+		_ = conn.Close(ctx) // BEGIN failed. Close the connection, or a statement on it would run in autocommit mode.
 	}
 	return conn
 }
 
-// lend must follow each call that may use the connection, and the closing of its results.
+// lend marks the connection as lent, so that the tap attributes any traffic to the application. It must be called after
+// each call that may use the connection, and after the results of that call are closed.
 func (c *Conn) lend() {
 	if c.tap == nil || c.checkout.conn == nil {
 		return
@@ -62,17 +67,19 @@ func (c *Conn) lend() {
 	xid, _ := c.checkout.exec.BoundXID()
 	pg := c.checkout.conn.PgConn()
 	c.tap.global.Store(xid != "")
-	c.tap.lent.Store(!pg.IsBusy() && !pg.IsClosed()) // nobody else can use it while results are read
+	// While results are being read, the connection is busy, and nobody else can use it.
+	c.tap.lent.Store(!pg.IsBusy() && !pg.IsClosed())
 }
 
-// reclaim must precede such a call.
+// reclaim reverses lend. It must be called before each call that may use the connection. If the application has used
+// the lent connection in a global transaction, reclaim makes the local transaction rollback-only.
 func (c *Conn) reclaim() {
 	if c.tap == nil {
 		return
 	}
 	c.tap.lent.Store(false)
 	if !c.tap.used.Swap(false) || c.raw(context.Background(), func(*pgx.Conn) error { return nil }) == nil || c.tx == nil {
-		return // only a global transaction refuses such work
+		return // The connection was not used, or its use was allowed. Only a global transaction forbids it.
 	}
 	var reason error = errBypassed
 	if co := &c.checkout; co.conn.PgConn().TxStatus() == 'I' {
@@ -83,17 +90,21 @@ func (c *Conn) reclaim() {
 	c.tx.inner.Abandon(reason)
 }
 
-// tap lies between a connection's frontend and its socket.
+// tap sits between a connection's protocol frontend and its socket, and records whether there is traffic while the
+// connection is lent.
 type tap struct {
 	r io.Reader
 	w io.Writer
-	// used means that there was traffic while the connection was lent, and global that it is in a global transaction.
+	// lent is set while the application may use the connection directly. used is set if there was traffic during that
+	// time. global is set if the connection is in a global transaction.
 	lent, used, global atomic.Bool
 }
 
-// taps has the tap of each frontend, by a weak pointer. pgx builds a frontend before it shows the connection to any hook.
+// taps maps a weak pointer to each frontend to the frontend's tap. The tap cannot be stored in the connection, because
+// pgx builds the frontend before it passes the connection to any hook.
 var taps sync.Map
 
+// tapped wraps build, so that each new frontend reads and writes through a tap.
 func tapped(build pgconn.BuildFrontendFunc) pgconn.BuildFrontendFunc {
 	return func(r io.Reader, w io.Writer) *pgproto3.Frontend {
 		t := &tap{r: r, w: w}
@@ -105,7 +116,8 @@ func tapped(build pgconn.BuildFrontendFunc) pgconn.BuildFrontendFunc {
 	}
 }
 
-// Read notices the answers to what pgx writes straight to the socket.
+// Read records traffic too, because pgx writes some messages straight to the socket. Only their responses pass through
+// the tap.
 func (t *tap) Read(p []byte) (int, error) {
 	if t.lent.Load() {
 		t.used.Store(true)
@@ -113,7 +125,8 @@ func (t *tap) Read(p []byte) (int, error) {
 	return t.r.Read(p)
 }
 
-// Write refuses to end the transaction, whose rollback must cover all that is sent. pgx then closes the connection.
+// Write records traffic. In a global transaction, it also refuses statements that would end the local transaction,
+// because a rollback must be able to undo everything that was sent. pgx closes the connection after this error.
 func (t *tap) Write(p []byte) (int, error) {
 	if t.lent.Load() {
 		if t.used.Store(true); t.global.Load() && endsTransaction(p) {
@@ -125,9 +138,10 @@ func (t *tap) Write(p []byte) (int, error) {
 
 var endingVerb = regexp.MustCompile(`^(COMMIT|END|ABORT|PREPARE TRANSACTION)\b|^ROLLBACK( WORK| TRANSACTION)?( AND|$)`)
 
-// endsTransaction looks at the texts among messages to the server.
+// endsTransaction reports whether a sequence of protocol messages contains a Query or Parse message whose SQL ends the
+// transaction.
 func endsTransaction(messages []byte) bool {
-	const header = 5 // the type, and a length that includes itself
+	const header = 5 // one byte for the type, and four for the length, which counts itself
 	for len(messages) >= header {
 		end := 1 + int(binary.BigEndian.Uint32(messages[1:]))
 		if end < header || end > len(messages) {

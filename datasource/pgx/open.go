@@ -32,8 +32,9 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// Open opens a pool on cfg.DSN, which may have pgxpool's parameters, and registers the database with the coordinator.
-// cfg.Driver may be left out. cfg.MaxConns, if set, is the size of the pool. XA is not supported. ctx bounds Open only.
+// Open opens a pool on cfg.DSN, and registers the database with the coordinator. The DSN may contain pgxpool's
+// parameters, and cfg.Driver may be left empty. cfg.MaxConns, if set, is the size of the pool. XA is not supported. ctx
+// applies only to the call of Open, not to the lifetime of the pool.
 func Open(ctx context.Context, c rm.Coordinator, cfg datasource.Config) (*Pool, error) {
 	if cfg.DSN == "" {
 		return nil, errors.New("qiaopgx.Open: DSN is required")
@@ -45,8 +46,11 @@ func Open(ctx context.Context, c rm.Coordinator, cfg datasource.Config) (*Pool, 
 	return OpenWithConfig(ctx, c, cfg, config)
 }
 
-// OpenWithConfig is like Open with a config from pgxpool.ParseConfig. cfg.DSN is optional, and only gives the default
-// ResourceID. AT's own connections are outside of the pool; they use its ConnConfig, BeforeConnect and AfterConnect.
+// OpenWithConfig is like Open, but takes a config from pgxpool.ParseConfig. cfg.DSN is optional, and is used only to
+// derive the default ResourceID.
+//
+// AT opens some connections outside of the pool for its own work. They use the ConnConfig, BeforeConnect and
+// AfterConnect of config.
 func OpenWithConfig(ctx context.Context, c rm.Coordinator, cfg datasource.Config, config *pgxpool.Config) (*Pool, error) {
 	if err := check(cfg, config); err != nil {
 		return nil, fmt.Errorf("qiaopgx: %w", err)
@@ -76,7 +80,8 @@ func OpenWithConfig(ctx context.Context, c rm.Coordinator, cfg datasource.Config
 	}
 	p.strict, _ = wrapped.(writeChecker)
 	p.resource = wrapped.(io.Closer)
-	p.db = sql.OpenDB(struct{ driver.Connector }{wrapped}) // without Close, which would end phase two
+	// Hide the connector's Close method, so that closing the sql.DB does not stop phase two.
+	p.db = sql.OpenDB(struct{ driver.Connector }{wrapped})
 	return p, nil
 }
 
@@ -94,7 +99,8 @@ func check(cfg datasource.Config, config *pgxpool.Config) error {
 	return nil
 }
 
-// address returns a DSN for the default ResourceID. ConnString would miss fields that were set after parsing.
+// address builds the DSN from which the default ResourceID is derived. It does not use c.ConnString, which would miss
+// fields that were set after parsing.
 func address(c *pgx.ConnConfig) string {
 	hosts, ports := c.Host, fmt.Sprint(c.Port)
 	for _, other := range c.Fallbacks {
@@ -105,11 +111,12 @@ func address(c *pgx.ConnConfig) string {
 		escape(hosts), ports, escape(c.Database), escape(c.RuntimeParams["search_path"]))
 }
 
+// stdlibConnector returns a database/sql connector with the pool's connection settings and connect hooks.
 func stdlibConnector(config *pgxpool.Config) driver.Connector {
 	var options []stdlib.OptionOpenDB
 	if config.BeforeConnect != nil {
 		options = append(options, stdlib.OptionBeforeConnect(func(ctx context.Context, c *pgx.ConnConfig) error {
-			*c = *c.Copy() // the hook expects a deep copy, as pgxpool makes
+			*c = *c.Copy() // The hook expects a deep copy, which pgxpool also gives it.
 			return config.BeforeConnect(ctx, c)
 		}))
 	}
@@ -119,7 +126,8 @@ func stdlibConnector(config *pgxpool.Config) driver.Connector {
 	return stdlib.GetConnector(*config.ConnConfig, options...)
 }
 
-// connector opens AT's own connections, and receives the executor from package at.
+// connector opens the connections that AT uses outside of the pool. Package at also calls its ShareSource method, which
+// gives the pool access to the data source's executor.
 type connector struct {
 	driver.Connector
 	pool *Pool
@@ -129,7 +137,7 @@ func (c connector) ShareSource(s *exec.Source) {
 	c.pool.source, s.OnlyAT, s.Watch.MaxConns = s, true, int(c.pool.Stat().MaxConns())
 }
 
-// writeChecker is the connector of a data source with Config.Strict.
+// writeChecker is implemented by the connector of a data source that has Config.Strict enabled.
 type writeChecker interface {
 	CheckWrite(ctx context.Context, query string) error
 	CheckGlobalWrite(ctx context.Context, query string) error

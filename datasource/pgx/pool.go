@@ -14,23 +14,30 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// Pool has the methods of a pgxpool.Pool, and is safe for concurrent use. A statement, a batch, and the first statement
-// of a transaction hold no connection while they wait for global locks.
+// Pool is a connection pool whose statements take part in global transactions. It has the methods of pgxpool.Pool, and
+// is safe for concurrent use.
+//
+// A single statement, a batch, or the first statement of a transaction returns its connection to the pool while it
+// waits for global locks.
 type Pool struct {
 	inner    *pgxpool.Pool
 	source   *exec.Source
 	resource io.Closer
 	db       *sql.DB
 	strict   writeChecker // nil under StrictOff
-	// hasAcquireHook means that the search path may differ for each caller.
+	// hasAcquireHook is set if a hook runs on each acquisition. The hook may set a different search path for each
+	// caller.
 	hasAcquireHook bool
-	// queryTracer is the tracer if it would miss statements that AT pipelines.
+	// queryTracer is the application's tracer if that cannot trace batches, and nil otherwise. It needs special
+	// handling, or it would miss the statements that AT sends in batches.
 	queryTracer pgx.QueryTracer
-	// readsText means that pgx reads only the results of prepared statements in binary.
+	// readsText is set if pgx is configured to read results in text format, except for the results of prepared
+	// statements.
 	readsText bool
 }
 
-// Close waits until all connections are released, closes them, and ends phase two in this process.
+// Close waits until all connections are released, and closes them. This process then stops serving phase-two requests
+// for the database.
 func (p *Pool) Close() {
 	p.inner.Close()
 	if err := errors.Join(p.db.Close(), p.resource.Close()); err != nil {
@@ -38,8 +45,8 @@ func (p *Pool) Close() {
 	}
 }
 
-// DB returns the same data source for code that needs database/sql, such as outbox.Open. It opens connections of its
-// own, and is closed with the pool.
+// DB returns the same data source as a *sql.DB, for code that needs database/sql, such as outbox.Open. It does not
+// share the pool's connections, and is closed with the pool.
 func (p *Pool) DB() *sql.DB { return p.db }
 
 // Config returns a copy of the pool's config.
@@ -51,10 +58,11 @@ func (p *Pool) Stat() *pgxpool.Stat { return p.inner.Stat() }
 // Reset closes all connections, and leaves the pool open.
 func (p *Pool) Reset() { p.inner.Reset() }
 
-// Ping checks that the database answers.
+// Ping checks that the database responds.
 func (p *Pool) Ping(ctx context.Context) error { return p.inner.Ping(ctx) }
 
-// Acquire returns a connection, which the caller must release. It is kept during waits for global locks.
+// Acquire returns a connection, which the caller must release. The connection stays acquired while its statements wait
+// for global locks.
 func (p *Pool) Acquire(ctx context.Context) (*Conn, error) { return p.acquire(ctx, false) }
 
 // AcquireFunc calls f with a connection, and releases it.
@@ -134,7 +142,7 @@ func (p *Pool) CopyFrom(ctx context.Context, table pgx.Identifier, columns []str
 	return c.CopyFrom(ctx, table, columns, src)
 }
 
-// Begin is BeginTx with the default options.
+// Begin calls BeginTx with the default options.
 func (p *Pool) Begin(ctx context.Context) (pgx.Tx, error) { return p.BeginTx(ctx, pgx.TxOptions{}) }
 
 // BeginTx is like [Conn.BeginTx]. Its connection is released by Commit or Rollback.

@@ -8,10 +8,12 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 )
 
-// connRows notify their connection when they are closed.
+// connRows wraps the rows of a query, and notifies the Conn when they are closed, so that a connection that was
+// acquired only for this query can be released.
 type connRows struct {
 	pgx.Rows
-	conn      *Conn
+	conn *Conn
+	// protected is set if the query went through AT's executor. The rows then hide the underlying connection.
 	protected bool
 }
 
@@ -34,7 +36,8 @@ func (r *connRows) Next() bool {
 
 func (r *connRows) Scan(dest ...any) error {
 	if scanner := rowScanner(dest); scanner != nil && r.protected {
-		dest = []any{scanFunc(func() error { return scanner.ScanRow(r) })} // it must not see the connection either
+		// Pass the wrapper to the RowScanner, so that it cannot reach the underlying connection either.
+		dest = []any{scanFunc(func() error { return scanner.ScanRow(r) })}
 	}
 	return r.closeOn(r.Rows.Scan(dest...))
 }
@@ -69,9 +72,12 @@ type scanFunc func() error
 
 func (f scanFunc) ScanRow(pgx.Rows) error { return f() }
 
-// failedRows reports an error both ways, since pgx lets callers ignore that of Query.
+// failedRows returns err both directly and through the Err method of the rows, because pgx allows callers to ignore the
+// error of Query.
 func failedRows(err error) (pgx.Rows, error) { return &bufferedRows{err: err, closed: true}, err }
 
+// firstRow turns the results of Query into the result of QueryRow. It can ignore the error, because the rows report it
+// too.
 func firstRow(rows pgx.Rows, _ error) pgx.Row { return row{rows} }
 
 type row struct{ rows pgx.Rows }

@@ -23,11 +23,14 @@ var isolationLevels = map[pgx.TxIsoLevel]sql.IsolationLevel{
 	pgx.ReadCommitted: sql.LevelReadCommitted, pgx.ReadUncommitted: sql.LevelReadUncommitted,
 }
 
-// Begin is BeginTx with the default options.
+// Begin calls BeginTx with the default options.
 func (c *Conn) Begin(ctx context.Context) (pgx.Tx, error) { return c.BeginTx(ctx, pgx.TxOptions{}) }
 
-// BeginTx begins a local transaction, which belongs to the global transaction of ctx or else of its first statement.
-// As in pgx, the end of ctx does not end it. BeginQuery and CommitQuery are refused in a global transaction.
+// BeginTx begins a local transaction. It belongs to the global transaction in ctx or, if there is none, to the global
+// transaction of its first statement.
+//
+// As in pgx, cancelling ctx does not end the transaction. The options BeginQuery and CommitQuery are refused in a
+// global transaction.
 func (c *Conn) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error) {
 	c.reclaim()
 	defer c.lend()
@@ -48,7 +51,8 @@ func (c *Conn) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, erro
 		o.Native = options
 	}
 	t, err := c.begin(ctx, o)
-	if err == nil && custom { // it counts as a statement, so no global transaction can be joined
+	if err == nil && custom {
+		// A custom BEGIN counts as a statement, so the transaction cannot join a global transaction later.
 		_, err = c.checkout.exec.Enter(ctx, options.BeginQuery)
 	}
 	return t, err
@@ -68,14 +72,15 @@ func (c *Conn) begin(ctx context.Context, o exec.TxOptions) (pgx.Tx, error) {
 	return c.tx, nil
 }
 
-// tx is a local transaction, or a savepoint within one.
+// tx implements pgx.Tx. It represents a local transaction, or a nested transaction, which is a savepoint.
 type tx struct {
 	conn  *Conn
 	inner *exec.Tx
-	// allowsLocal means that Config.Strict accepts all its writes.
+	// allowsLocal is set if Config.Strict accepts all writes of this transaction, even outside of a global transaction.
 	allowsLocal bool
-	// savepoint is the name of a nested transaction. The outermost one counts them.
-	savepoint  string
+	// savepoint is the savepoint's name in a nested transaction, and empty in the outermost transaction.
+	savepoint string
+	// savepoints counts the nested transactions, to give them unique names. Only the outermost transaction uses it.
 	savepoints int
 	ended      bool
 }
@@ -96,7 +101,8 @@ func (t *tx) Begin(ctx context.Context) (pgx.Tx, error) {
 
 func (t *tx) Commit(ctx context.Context) error {
 	return t.end(ctx, "release savepoint ", func() error {
-		if conn := t.conn.checkout.conn; conn != nil && conn.PgConn().TxStatus() == 'E' { // AT does not see errors of streamed rows
+		if conn := t.conn.checkout.conn; conn != nil && conn.PgConn().TxStatus() == 'E' {
+			// Ask the connection whether the transaction is aborted, because AT does not see errors in streamed rows.
 			return cmp.Or(t.inner.Rollback(), pgx.ErrTxCommitRollback)
 		}
 		err := t.inner.Commit(ctx)
@@ -111,6 +117,8 @@ func (t *tx) Rollback(ctx context.Context) error {
 	return t.end(ctx, "rollback to savepoint ", t.inner.Rollback)
 }
 
+// end commits or rolls back. For a nested transaction it runs the SQL prefix nested with the savepoint's name. For the
+// outermost transaction it calls outermost.
 func (t *tx) end(ctx context.Context, nested string, outermost func() error) (err error) {
 	if t.closed() {
 		return pgx.ErrTxClosed
@@ -179,14 +187,16 @@ func (t *tx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDe
 	return description, err
 }
 
-// LargeObjects sets the only field of the result by reflection, since pgx has no constructor for it.
+// LargeObjects returns pgx's API for large objects. It sets the only field of the result by reflection, because pgx has
+// no constructor for the type.
 func (t *tx) LargeObjects() (objects pgx.LargeObjects) {
 	field := reflect.ValueOf(&objects).Elem().Field(0)
 	reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Elem().Set(reflect.ValueOf(largeObjectTx{t}))
 	return objects
 }
 
-// largeObjectTx refuses the queries that create, open and unlink large objects in a global transaction.
+// largeObjectTx is the transaction behind LargeObjects. In a global transaction, it refuses the queries that create,
+// open and unlink large objects.
 type largeObjectTx struct{ *tx }
 
 func (t largeObjectTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {

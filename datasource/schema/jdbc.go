@@ -1,6 +1,6 @@
 package schema
 
-// Numbers of java.sql.Types, as they stand in the images of an undo record.
+// Constants of java.sql.Types. The row images in an undo record identify column types by these numbers.
 const (
 	JDBCBit           = -7
 	JDBCTinyInt       = -6

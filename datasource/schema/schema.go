@@ -12,17 +12,17 @@ import (
 	"strings"
 )
 
-// Dialect is the SQL a database speaks.
+// Dialect identifies the variant of SQL that a database uses.
 type Dialect uint8
 
-// The dialects. MariaDB is MySQL here.
+// The supported dialects. MariaDB uses the dialect MySQL.
 const (
 	MySQL Dialect = iota + 1
 	SQLite
 	PostgreSQL
 )
 
-// String is the dialect's name for messages.
+// String returns the dialect's name, for use in messages.
 func (d Dialect) String() string {
 	switch d {
 	case MySQL:
@@ -36,15 +36,16 @@ func (d Dialect) String() string {
 	}
 }
 
-// Quote writes an identifier so that the dialect takes it literally, whatever
-// letters and quotes are in it. SQLite takes backquotes too; between double
-// quotes it would take a name that it does not know for a text.
+// Quote returns the identifier in quotes, escaped so that the database takes it literally, whatever characters it
+// contains.
+//
+// For SQLite it uses backquotes, as for MySQL, because SQLite treats an unknown name in double quotes as a string.
 func (d Dialect) Quote(identifier string) string {
 	quote, escaped := d.escape(identifier)
 	return quote + escaped + quote
 }
 
-// escape returns the dialect's quote, and an identifier as it stands between two of them.
+// escape returns the dialect's quote character, and the identifier with that character doubled.
 func (d Dialect) escape(identifier string) (quote, escaped string) {
 	if d == PostgreSQL {
 		return `"`, strings.ReplaceAll(identifier, `"`, `""`)
@@ -52,7 +53,7 @@ func (d Dialect) escape(identifier string) (quote, escaped string) {
 	return "`", strings.ReplaceAll(identifier, "`", "``")
 }
 
-// QuoteTable writes a table's name behind its schema, where there is one.
+// QuoteTable returns a quoted table name, qualified by schemaName unless that is empty.
 func (d Dialect) QuoteTable(schemaName, table string) string {
 	if schemaName == "" {
 		return d.Quote(table)
@@ -62,8 +63,8 @@ func (d Dialect) QuoteTable(schemaName, table string) string {
 	return quote + schemaName + quote + "." + quote + table + quote
 }
 
-// Placeholder writes the place of the n-th argument, from 1, where arguments
-// come in their order.
+// Placeholder returns the placeholder for the n-th argument, counting from 1: "$n" for PostgreSQL, and "?" otherwise.
+// Since "?" has no number, placeholders must appear in the order of their arguments.
 func (d Dialect) Placeholder(n int) string {
 	if d == PostgreSQL {
 		return "$" + strconv.Itoa(n)
@@ -71,58 +72,65 @@ func (d Dialect) Placeholder(n int) string {
 	return "?"
 }
 
-// Table is one table of one database. A Table that is shared is not changed.
+// Table describes a table of one database, as read from its catalogue. A Table must not be modified once it is shared.
 type Table struct {
-	// Name is the table's own spelling in the catalogue.
+	// Name is the table's name, spelled as in the catalogue.
 	Name string
-	// Schema is where PostgreSQL has the table; "" in the other dialects, whose
-	// tables are all in the connection's database.
+	// Schema is the PostgreSQL schema that contains the table. It is empty in the other dialects, where all tables are
+	// in the connection's database.
 	Schema string
-	// OID is PostgreSQL's number for the table: what a name means there depends
-	// on a session's search_path, the number does not. 0 in the other dialects.
+	// OID is PostgreSQL's object identifier of the table. Unlike a name, it does not depend on a session's search_path.
+	// It is 0 in the other dialects.
 	OID uint32
-	// Partitioned: the rows are in other tables of PostgreSQL, which are its partitions.
+	// Partitioned is set for a partitioned table of PostgreSQL, whose rows are stored in its partitions.
 	Partitioned bool
-	// Root is the FullName of the partitioned table to which this one belongs, "" if to none.
+	// Root is the FullName of the partitioned table to which this table belongs. It is empty if this table is not a
+	// partition.
 	Root    string
 	Columns []Column
 	// PrimaryKey lists column names in the order of the key.
 	PrimaryKey []string
 	// KeyIndex names the unique index whose columns serve as PrimaryKey, if the table declares no primary key.
 	KeyIndex string
-	// Defaults has the SQL of default values that Column.Default does not hold, or "" where the catalogue does not show
-	// one exactly. It covers the columns by which a new row is found: those of the key, or all if there is none.
-	// It is nil for a database whose statements always return their rows.
+	// Defaults maps column names to the SQL of default values that Column.Default cannot hold, such as expressions. The
+	// SQL is empty if the catalogue does not show the default exactly.
+	//
+	// It covers only the columns by which AT finds a new row: the key columns, or all columns if the table has no key.
+	// It is nil for a database whose statements always return the changed rows.
 	Defaults map[string]string
-	// Unique lists the unique indexes, that of the primary key included.
+	// Unique lists the unique indexes, including the primary key's index.
 	Unique []UniqueKey
 	// References lists the foreign keys that refer to the table.
 	References []Reference
-	// Policies: PostgreSQL's row-level security decides which rows the connection sees.
-	// Settings are those of the session that its policies and triggers read.
+	// Policies is set if PostgreSQL's row-level security decides which rows the connection sees.
 	Policies bool
+	// Settings names the session settings that the table's policies and triggers read.
 	Settings []string
-	// OneWayUpdates: the policies may allow an UPDATE and forbid its inverse. OneWayRows: the same for INSERT and DELETE.
+	// OneWayUpdates is set if the policies may allow an UPDATE, but forbid the UPDATE that would undo it. OneWayRows is
+	// set if they may allow an INSERT or DELETE, but forbid the statement that would undo it.
 	OneWayUpdates, OneWayRows bool
-	// Unproven lists the constraints that older rows may violate (NOT VALID).
+	// Unproven lists the constraints that were added with NOT VALID, and that existing rows may therefore violate.
 	Unproven []Constraint
-	// Triggers lists the triggers that may do more than write the time.
+	// Triggers lists the table's triggers, except for triggers that only write the current time into the row.
 	Triggers []Trigger
-	// Counters lists the columns that are declared as counters. Unshared says why their debits need exclusive locks all
-	// the same; it is empty if they do not.
+	// Counters lists the columns that the user has declared as counters. Several global transactions can debit a
+	// counter at the same time, under a shared lock.
 	Counters []string
+	// Unshared is the reason why debits of the Counters need exclusive locks nevertheless. It is empty if they can use
+	// shared locks.
 	Unshared string
-	// Rising lists those of the Counters that are declared "up": in lower case, sorted, and each once.
+	// Rising lists the Counters that are declared "up", for which increments share the lock instead of decrements. The
+	// names are in lower case, sorted and unique.
 	Rising []string
-	// Hazards are why some changes of the table cannot be undone.
+	// Hazards lists the reasons why some changes of the table cannot be undone.
 	Hazards []Hazard
 }
 
-// FullName is the table's name in lock keys and images, the same as Java's: the
-// schema stands before it unless that is PostgreSQL's "public".
+// FullName returns the name that identifies the table in lock keys and row images. As in Java, it is "schema.table", or
+// just "table" if the schema is empty or PostgreSQL's "public".
 func (t *Table) FullName() string { return FullName(t.Schema, t.Name) }
 
-// FullName is Table.FullName for a schema and a name.
+// FullName returns the same name as Table.FullName, given a schema and a table name.
 func FullName(schemaName, table string) string {
 	if schemaName == "" || schemaName == "public" {
 		return table
@@ -130,58 +138,62 @@ func FullName(schemaName, table string) string {
 	return schemaName + "." + table
 }
 
-// Quoted is the table's name for SQL, with its schema where there is one.
+// Quoted returns the table's name for use in SQL, quoted and qualified by its schema, if any.
 func (t *Table) Quoted(d Dialect) string { return d.QuoteTable(t.Schema, t.Name) }
 
-// UniqueKey is an index in which no two rows have the same values, unless one is NULL.
+// UniqueKey describes a unique index. No two rows have the same values in it, unless one of the values is NULL.
 type UniqueKey struct {
 	Name    string
 	Columns []UniqueColumn
-	// Where is the condition for a row to be in the index, "" if all are.
+	// Where is the condition of a partial index. It is empty if the index covers all rows.
 	Where string
-	// NullsEqual: rows with NULL conflict, too (NULLS NOT DISTINCT).
+	// NullsEqual is set if rows with NULL values conflict too (NULLS NOT DISTINCT).
 	NullsEqual bool
 }
 
-// UniqueColumn is a part of a unique index.
+// UniqueColumn describes one column or expression of a unique index.
 type UniqueColumn struct {
-	// Name is the column's, "" when the index has an expression there.
+	// Name is the column's name. It is empty for an expression.
 	Name string
-	// Prefix is how many of its letters or bytes MySQL's index has, 0 if all.
+	// Prefix is the number of characters or bytes that a MySQL prefix index covers. It is 0 if the whole value is
+	// indexed.
 	Prefix int
-	// Folds is the column of which the index has the lower or upper case, as in lower(email).
+	// Folds is the column's name if the expression converts a column to lower or upper case. For lower(email), it is
+	// "email".
 	Folds string
-	// Collation compares the values, where SQLite's index has its own.
+	// Collation is the collation that compares the values, if a SQLite index specifies one.
 	Collation string
-	// Defaults: a row for which no value is given has one other than NULL.
+	// Defaults is set if a row gets a value other than NULL when an INSERT omits the column.
 	Defaults bool
 }
 
 // Reference is a foreign key, seen from the table that it refers to.
 type Reference struct {
-	// Schema and Table name the table that refers, as datasource/meta takes them.
+	// Schema and Table name the referencing table, in the form that package datasource/meta accepts.
 	Schema, Table string
-	// Columns refer to the columns To, each to the one in its place.
+	// Columns are the referencing columns, and To the referenced columns. Columns[i] refers to To[i].
 	Columns, To []string
-	// OnDelete and OnUpdate are what happens to the rows that refer.
+	// OnDelete and OnUpdate are the actions that the foreign key applies to the referencing rows.
 	OnDelete, OnUpdate Action
-	// Deferrable means that the key may be checked only at COMMIT. SQLite does not tell the keys of one table apart in this.
+	// Deferrable is set if the check of the foreign key can be postponed until COMMIT. For SQLite, it is the same for
+	// all foreign keys of one table, because SQLite does not report it for each key.
 	Deferrable bool
-	// Policies: row-level security may hide rows that refer.
+	// Policies is set if row-level security may hide referencing rows.
 	Policies bool
-	// Unreadable: the user lacks the privilege to read the table, on PostgreSQL.
+	// Unreadable is set if the PostgreSQL user lacks the privilege to read the referencing table.
 	Unreadable bool
 }
 
-// CascadesToOrphans reports whether an update can cascade to rows that have outlived the deleted row to which they referred.
+// CascadesToOrphans reports whether an update can cascade to orphans: referencing rows whose parent row was deleted
+// earlier in the transaction. A deferred foreign key tolerates orphans until COMMIT.
 func (r Reference) CascadesToOrphans() bool {
 	return r.Deferrable && r.OnDelete == NoAction && r.OnUpdate == Cascade
 }
 
-// Action is what a foreign key does to the rows that refer to a changed row.
+// Action is the effect of a foreign key on the referencing rows when the referenced row is updated or deleted.
 type Action uint8
 
-// The actions; NoAction stands for RESTRICT, too.
+// The actions of a foreign key. NoAction also stands for RESTRICT.
 const (
 	NoAction Action = iota
 	Cascade
@@ -189,33 +201,34 @@ const (
 	SetDefault
 )
 
-// Constraint is a condition that PostgreSQL has for rows which are written.
+// Constraint describes a PostgreSQL constraint that is checked when a row is written. See Table.Unproven.
 type Constraint struct {
 	Name string
-	// Columns are those that it is about.
+	// Columns lists the columns that the constraint involves.
 	Columns []string
-	// Violated is the condition for a row of the table, called "qiao:row", to violate it.
+	// Violated is an SQL condition that is true if a row violates the constraint. It refers to the row by the alias
+	// "qiao:row".
 	Violated string
 }
 
-// Hazard makes the database change other rows than a statement names, or keep
-// a change that was rolled back.
+// Hazard describes a property of a table that prevents a complete rollback. It makes the database change rows that the
+// statement does not name, or keep a change that was rolled back.
 type Hazard struct {
-	// Insert, Update, Delete tell which statements it concerns.
+	// Insert, Update and Delete are set for the kinds of statement that are affected.
 	Insert, Update, Delete bool
-	// Column narrows Update to statements that assign this column; "" does not.
+	// Column, if not empty, limits Update to statements that assign this column.
 	Column string
-	// Trigger names the trigger that causes it, if the user can vouch for that.
+	// Trigger names the trigger that causes the hazard, if the user can lift the hazard by declaring that trigger
+	// trusted.
 	Trigger string
 	// Rule is set if the cause is a rule that rewrites statements.
 	Rule bool
-	// Reason names it, Remedy says what to do instead.
+	// Reason describes the hazard to the user, and Remedy suggests an alternative.
 	Reason, Remedy string
 }
 
-// Column finds a column by name. The letters' case does not count: MySQL and
-// SQLite compare column names so, and tables of PostgreSQL whose columns differ
-// in nothing else are refused.
+// Column finds a column by name, ignoring case. MySQL and SQLite compare column names in the same way. PostgreSQL does
+// not, but AT refuses tables whose column names differ only in case.
 func (t *Table) Column(name string) (Column, bool) {
 	for i := range t.Columns {
 		if strings.EqualFold(t.Columns[i].Name, name) {
@@ -235,7 +248,7 @@ func (t *Table) IsKey(column string) bool {
 	return false
 }
 
-// IsUnique reports whether a unique index has the column, or its lower or upper case.
+// IsUnique reports whether a column is part of a unique index, either directly or converted to lower or upper case.
 func (t *Table) IsUnique(column string) bool {
 	for _, key := range t.Unique {
 		for _, u := range key.Columns {
@@ -247,8 +260,7 @@ func (t *Table) IsUnique(column string) bool {
 	return false
 }
 
-// InsertColumns lists the columns that the values of an INSERT without a
-// column list go to, in their order.
+// InsertColumns returns, in order, the columns that receive the values of an INSERT without a column list.
 func (t *Table) InsertColumns() []string {
 	names := make([]string, 0, len(t.Columns))
 	for _, c := range t.Columns {
@@ -259,52 +271,50 @@ func (t *Table) InsertColumns() []string {
 	return names
 }
 
-// Composed is the DatabaseType of PostgreSQL's columns with an array, a composite type or the
-// like, whose Cast names the type.
+// Composed is the DatabaseType of PostgreSQL columns whose type is an array, a composite type or similar. Column.Cast
+// names the actual type.
 const Composed = "composed"
 
-// Column is one column.
+// Column describes a column of a Table.
 type Column struct {
 	Name string
 	// JDBCType is the java.sql.Types number that Java's driver reports.
 	JDBCType int
-	// DatabaseType is the declared type, in lower case ("bigint unsigned"). On
-	// PostgreSQL it is the type's own name ("int8"), of a domain the name of the
-	// type beneath it.
+	// DatabaseType is the declared type in lower case, such as "bigint unsigned". On PostgreSQL it is the internal name
+	// of the type, such as "int8". For a domain, it is the name of the base type.
 	DatabaseType string
-	// Cast is how PostgreSQL's type is written behind CAST(… AS; "" in the other
-	// dialects.
+	// Cast is the PostgreSQL type as it is written in CAST(… AS type). It is empty in the other dialects.
 	Cast     string
 	Nullable bool
-	// OperatorSchema is the schema of the type's equality operator, if PostgreSQL's search_path does not find that.
+	// OperatorSchema is the schema of the type's equality operator. It is set only if the operator is not on
+	// PostgreSQL's search_path.
 	OperatorSchema string
-	// AutoIncrement: the database generates the value when none is given.
+	// AutoIncrement is set if the database generates a value when an INSERT gives none.
 	AutoIncrement bool
-	// Default is the constant that a row gets if none is given, nil if that is no constant: a string, or int64 or bool, as a
-	// program might give it.
+	// Default is the column's default value if that is a constant, and nil otherwise. It is a string, int64 or bool,
+	// like an argument that a program might pass.
 	Default any
-	// Generated: the value is computed from other columns and cannot be written.
+	// Generated is set if the value is computed from other columns, and cannot be written.
 	Generated bool
-	// Identity: PostgreSQL always generates the value; a statement can write
-	// another only as OVERRIDING SYSTEM VALUE of an INSERT.
+	// Identity is set if PostgreSQL always generates the value (GENERATED ALWAYS AS IDENTITY). Only an INSERT with
+	// OVERRIDING SYSTEM VALUE can write a different value.
 	Identity bool
-	// Opaque: images do not hold the value, because no text of it is exact, or because the
-	// connection's user may not read it.
+	// Opaque is set if row images omit the column, because its type has no exact text form, or because the connection's
+	// user may not read it.
 	Opaque bool
-	// Hidden: an INSERT without a column list gives the column no value. So are
-	// MySQL's invisible columns and SQLite's generated ones.
+	// Hidden is set if an INSERT without a column list skips the column. That applies to MySQL's invisible columns and
+	// SQLite's generated columns.
 	Hidden bool
-	// OnUpdate: the database changes the value whenever the row is updated.
+	// OnUpdate is set if the database changes the value whenever the row is updated.
 	OnUpdate bool
-	// Stamped: a trigger sets the value to the time whenever the row is updated, whatever the
-	// statement assigns.
+	// Stamped is set if a trigger writes the current time into the column whenever the row is updated, even if the
+	// statement assigns another value.
 	Stamped bool
-	// CaseInsensitive: the column's collation takes letters of either case as
-	// equal, so equal keys may be spelled differently.
+	// CaseInsensitive is set if the column's collation ignores case, so that equal keys may be spelled differently.
 	CaseInsensitive bool
 }
 
-// Equals is the operator that compares values of the column, between blanks.
+// Equals returns the SQL operator that tests values of the column for equality, with a space on each side.
 func (c Column) Equals() string {
 	if c.OperatorSchema == "" {
 		return " = "

@@ -2,28 +2,29 @@ package schema
 
 import "slices"
 
-// Unseen is the name of a [Trigger] that stands for those which the database may hide from the user. Its Insert, Update
-// and Delete are set where the server opens other tables for such a statement.
+// Unseen is the name of a placeholder [Trigger], which stands for any triggers that the database may be hiding from the
+// user. Its Insert, Update and Delete fields are set if the server opens other tables for that kind of statement.
 const Unseen = "*"
 
-// Trigger is a trigger that may do more than write the time into its row.
+// Trigger describes a trigger that may do more than write the current time into its row.
 type Trigger struct {
 	Name string
-	// Insert, Update and Delete are the statements that fire it.
+	// Insert, Update and Delete are set for the kinds of statement that fire the trigger.
 	Insert, Update, Delete bool
-	// Local is set if it reads and writes nothing but its row.
+	// Local is set if the trigger reads and writes only the row for which it fires.
 	Local bool
-	// ReadOnly is set if it writes nothing but its row. It may read more.
+	// ReadOnly is set if the trigger writes only the row for which it fires. It may read other rows.
 	ReadOnly bool
-	// Hidden is set if the user may not read its text.
+	// Hidden is set if the user may not read the trigger's body.
 	Hidden bool
-	// Trusted is set if the user vouches for what it does outside its row.
+	// Trusted is set if the user has accepted the trigger's effects outside of its row.
 	Trusted bool
-	// Assigns lists the columns that its text assigns.
+	// Assigns lists the columns that the trigger's body assigns.
 	Assigns []string
 }
 
-// UpdatesMore reports whether a trigger may write the time, or other rows, when a row gets the values that it has.
+// UpdatesMore reports whether a statement that assigns a row its current values can still change data, because a
+// trigger writes the current time or changes other rows.
 func (t *Table) UpdatesMore() bool {
 	return slices.ContainsFunc(t.Columns, func(c Column) bool { return c.Stamped }) ||
 		slices.ContainsFunc(t.Triggers, func(r Trigger) bool { return (r.Insert || r.Update) && !r.Local && !r.ReadOnly })

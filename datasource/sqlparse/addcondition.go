@@ -6,8 +6,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// AddCondition adds a condition to the WHERE clause of a SELECT whose placeholders are "?". It also returns the position at which the
-// condition's arguments belong among those of the query.
+// AddCondition adds a condition to the WHERE clause of a SELECT that uses "?" placeholders. It returns the new query,
+// and the index at which the condition's arguments must be inserted into the query's arguments.
 func AddCondition(d schema.Dialect, mode Mode, query, condition string) (_ string, position int, _ error) {
 	rules, err := dialectOf(d, mode)
 	if err != nil {

@@ -7,13 +7,18 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Condition sorts the names in a conjunct by how it depends on them. Other also has keywords and functions.
+// Condition describes how one conjunct of a WHERE clause or a constraint depends on columns. AT uses it to decide
+// whether the condition stays true when another transaction's change of a counter column is rolled back.
+//
+// For example, "stock - reserved >= 5" has stock in Lower and reserved in Upper.
 type Condition struct {
-	// Lower are the columns that it bounds from below: it stays true when they rise. Upper is the opposite.
+	// Lower lists the columns that have a lower bound: the condition stays true when they increase. Upper lists the
+	// columns that have an upper bound. Other lists all remaining names, which may include keywords and functions.
 	Lower, Upper, Other []string
 }
 
-// Mirror returns the condition with the lower and upper bounds of some columns exchanged.
+// Mirror returns a copy of the condition in which the given columns have moved from Lower to Upper, and from Upper to
+// Lower.
 func (c Condition) Mirror(columns []string) Condition {
 	mirrored := Condition{Other: c.Other}
 	for i, name := range slices.Concat(c.Lower, c.Upper) {
@@ -27,10 +32,10 @@ func (c Condition) Mirror(columns []string) Condition {
 	return mirrored
 }
 
-// Constraints returns the conditions that the definition of a table, an index or a constraint puts on a row's values.
-// Columns that a unique index, a foreign key or a generated column depends on are in Other.
+// Constraints returns the conditions that the definition of a table, an index or a constraint imposes on a row's
+// values. Columns on which a unique index, a foreign key or a generated column depends are listed in Condition.Other.
 func Constraints(d schema.Dialect, definition string) (all []Condition, err error) {
-	rules, err := dialectOf(d, ANSIQuotes) // a catalogue writes no text in double quotes
+	rules, err := dialectOf(d, ANSIQuotes) // A catalogue uses double quotes for names only, never for strings.
 	if err != nil {
 		return nil, err
 	}
@@ -56,7 +61,7 @@ func Constraints(d schema.Dialect, definition string) (all []Condition, err erro
 	return all, nil
 }
 
-// nextGroup returns what is between the first parentheses after a token.
+// nextGroup returns the contents of the first pair of parentheses at or after token i.
 func (w *walker) nextGroup(i int) span {
 	for i < len(w.tokens) && !w.punct(i, '(') {
 		i++
@@ -68,7 +73,7 @@ func (w *walker) nextGroup(i int) span {
 	return span{i + 1, end}
 }
 
-// conditions describes each conjunct of a condition.
+// conditions splits the expression p at its ANDs, and describes each conjunct.
 func (w *walker) conditions(p span) (all []Condition) {
 	if p = w.unwrapped(p); p.empty() {
 		return nil
@@ -83,7 +88,8 @@ func (w *walker) conditions(p span) (all []Condition) {
 	return all
 }
 
-// comparison reads <, <=, >, >= and BETWEEN.
+// comparison describes a conjunct that uses <, <=, >, >= or BETWEEN. For any other conjunct, it puts all names into
+// Condition.Other.
 func (w *walker) comparison(p span) []Condition {
 	for i := p.from; i < p.to; i++ {
 		left, right := span{p.from, i}, span{i + 1, p.to}
@@ -106,7 +112,7 @@ func (w *walker) comparison(p span) []Condition {
 	return []Condition{{Other: w.namesIn(p)}}
 }
 
-// exceeds describes "high >= low".
+// exceeds describes the comparison "high >= low".
 func (w *walker) exceeds(high, low span) (c Condition) {
 	sums := w.isArithmetic(high) && w.isArithmetic(low)
 	for _, t := range append(w.terms(high, false), w.terms(low, true)...) {

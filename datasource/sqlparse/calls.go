@@ -11,8 +11,8 @@ import (
 // Call names a function that a statement calls, with its schema if that is given.
 type Call struct{ Schema, Name string }
 
-// notCalled are words that stand before a parenthesis without being a function of the
-// user's: keywords, and the most frequent functions of the databases themselves.
+// notCalled is the set of words that can precede a parenthesis without being a user-defined function: keywords, and the
+// most common built-in functions.
 var notCalled = func() map[string]bool {
 	all := map[string]bool{}
 	for word := range strings.FieldsSeq(`all and any as by check conflict distinct else except exists filter from group having if in
@@ -26,11 +26,12 @@ var notCalled = func() map[string]bool {
 	return all
 }()
 
-// IsFrequent tells the name, in lower case, of one of the most frequent functions of the databases themselves.
+// IsFrequent reports whether name, which must be in lower case, is one of the most common built-in functions or a
+// keyword that can precede a parenthesis.
 func IsFrequent(name string) bool { return notCalled[name] }
 
-// calls lists the functions that the statement calls. The table of an INSERT with its columns,
-// and an alias with those, is none.
+// calls lists the functions that the statement calls, except for the words in notCalled. A table name or alias that is
+// followed by a column list, as in INSERT INTO t (a, b), does not count as a call.
 func (s *source) calls() (all []Call) {
 	for i := range s.tokens {
 		name, ok := s.name(i)
@@ -48,7 +49,8 @@ func (s *source) calls() (all []Call) {
 	return all
 }
 
-// listsColumns reports whether the name at token i, which a parenthesis follows, is the table of an INSERT or an alias.
+// listsColumns reports whether the parenthesis after the name at token i starts a column list. That is the case if the
+// name is the table of an INSERT, or an alias.
 func (s *source) listsColumns(i int) bool {
 	before := i - 1
 	if s.punct(before, '.') {
@@ -57,14 +59,14 @@ func (s *source) listsColumns(i int) bool {
 	return s.word(before, "INTO") || s.word(before, "INSERT") || s.word(before, "REPLACE") || s.word(before, "IGNORE") || s.word(before, "AS")
 }
 
-// writeWords begin the statements by which the body of a function changes rows, or hides what
-// it does.
+// writeWords are the keywords that begin a statement which changes rows, or which runs code that we cannot see (EXECUTE
+// and CALL).
 var writeWords = []string{"INSERT", "UPDATE", "DELETE", "REPLACE", "MERGE", "TRUNCATE", "EXECUTE", "CALL"}
 
 // Body reports whether the body of a stored function may change rows by itself, and which other functions it calls.
 func Body(d schema.Dialect, body string) (writes bool, calls []Call) { return BodyIn(d, 0, body) }
 
-// BodyIn is Body for a session of MySQL that is in a mode.
+// BodyIn is like Body, but scans MySQL text in the given Mode.
 func BodyIn(d schema.Dialect, mode Mode, body string) (writes bool, calls []Call) {
 	s, err := scanScript(d, mode, body)
 	if err != nil {
@@ -73,8 +75,8 @@ func BodyIn(d schema.Dialect, mode Mode, body string) (writes bool, calls []Call
 	return s.writes(), s.calls()
 }
 
-// MayWrite reports whether a text may change rows, by itself or by a function, in any mode in which it can be scanned.
-// It is true if there is no such mode.
+// MayWrite reports whether sql may change rows, either directly or by calling a function. It tries each Mode in which
+// the text can be scanned, and returns true if the text cannot be scanned in any.
 func MayWrite(d schema.Dialect, sql string) bool {
 	scanned := false
 	for _, mode := range modesFor(d, sql) {
@@ -101,13 +103,14 @@ func (s *source) writes() bool {
 
 // Procedural describes the body of a PL/pgSQL function.
 type Procedural struct {
-	// OnlyExecutes reports whether all that may change rows in it is the dynamic SQL of EXECUTE.
+	// OnlyExecutes is set if no statement in the body can change rows, except for the dynamic SQL of EXECUTE.
 	OnlyExecutes bool
-	// Catches reports whether it has an exception handler.
+	// Catches is set if the body has an exception handler.
 	Catches bool
 }
 
-// ProceduralOf assumes the worst of a body that it cannot read.
+// ProceduralOf analyses the body of a PL/pgSQL function. If the body cannot be scanned, it assumes the worst: that the
+// function writes directly and catches exceptions.
 func ProceduralOf(body string) Procedural {
 	s, err := scanAll(&postgres, body)
 	if err != nil {
@@ -126,7 +129,8 @@ var selectWord = regexp.MustCompile(`(?i)['$]\s*(SELECT|WITH)\b`)
 // writesAt reports whether token i of a function's body may begin a statement that changes rows.
 func (s *source) writesAt(i int) bool {
 	switch {
-	case s.punct(i-1, '.'), s.word(i-1, "FOR") && !s.endsSettings(i-1), s.word(i-2, "NO", "KEY"): // a name, or FOR NO KEY UPDATE
+	case s.punct(i-1, '.'), s.word(i-1, "FOR") && !s.endsSettings(i-1), s.word(i-2, "NO", "KEY"):
+		// a qualified name, or the UPDATE of a locking clause
 		return false
 	case s.procedural && (s.word(i, "DO") || s.word(i, "EXECUTE") && s.punct(i+1, '(')):
 		return s.quotesWrite(i)
@@ -136,24 +140,25 @@ func (s *source) writesAt(i int) bool {
 		_ = w.acceptPunct('.') && w.accept("")
 		w.parenthesized()
 		return begins && !s.word(i+1, "END") && w.accept("FROM")
-	case s.punct(i+1, '('): // REPLACE() is a function of texts, but MySQL updates joins in parentheses
+	case s.punct(i+1, '('): // REPLACE(…) is a string function, but MySQL's UPDATE (a JOIN b) is a write.
 		return s.updatesJoins && s.word(i, "UPDATE")
 	}
 	return s.isOneOf(i, writeWords)
 }
 
-// endsSettings reports whether token i is the FOR of MariaDB's SET STATEMENT … FOR, which a statement follows.
+// endsSettings reports whether token i is the FOR in MariaDB's "SET STATEMENT … FOR statement".
 func (s *source) endsSettings(i int) bool {
 	for i--; i >= 0 && !s.punct(i, ';') && !s.word(i, "FOR"); i-- {
-		if s.word(i, "SET", "STATEMENT") && !s.punct(i+2, '=') { // not a column of that name
+		if s.word(i, "SET", "STATEMENT") && !s.punct(i+2, '=') { // but not an assignment to a column named "statement"
 			return true
 		}
 	}
 	return false
 }
 
-// quotesWrite reports whether the code that DO or EXECUTE (…) at token i runs may change rows, judging by all strings of
-// the body. A statement that is in none of them may be anything.
+// quotesWrite reports whether the dynamic code that the DO or EXECUTE (…) at token i runs may change rows. It searches
+// all string literals of the body for writeWords. If no literal holds a query either, EXECUTE gets its statement from
+// elsewhere, and is assumed to write.
 func (s *source) quotesWrite(i int) bool {
 	known := s.word(i, "DO")
 	for j, t := range s.tokens {

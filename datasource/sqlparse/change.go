@@ -2,7 +2,7 @@ package sqlparse
 
 import "strings"
 
-// insert takes INTO table … of an INSERT.
+// insert parses an INSERT, starting at the keyword INTO.
 func (w *walker) insert() (err error) {
 	w.st.Kind = Insert
 	if !w.accept("INTO") {
@@ -28,7 +28,7 @@ func (w *walker) insert() (err error) {
 		return w.insertWrapped(found)
 	}
 	if tells := w.supportsReturning || w.st.Conflict == Skip || w.queryNext(w.at) && !w.word(w.at, "VALUES"); tells && w.st.Conflict != Replace && !w.updates(found[sectionReturning]) {
-		w.st.Conflict = 0 // it answers with the new rows, however many it skips
+		w.st.Conflict = 0 // RETURNING reports exactly the new rows, so skipped rows need no special handling.
 		return w.returned(found, true)
 	}
 	_ = w.accept("OVERRIDING", "", "VALUE")
@@ -63,7 +63,7 @@ func (w *walker) insert() (err error) {
 	return CheckRows(w.st)
 }
 
-// selected takes the query of an INSERT … SELECT of SQLite that changes or replaces rows.
+// selected parses the query of a SQLite INSERT … SELECT that updates or replaces conflicting rows.
 func (w *walker) selected(found [sectionCount]span) error {
 	if !found[sectionReturning].empty() {
 		return Refuse("INSERT … SELECT with RETURNING that changes or replaces rows", "leave RETURNING out")
@@ -83,13 +83,13 @@ func (w *walker) selected(found [sectionCount]span) error {
 	return nil
 }
 
-// queryNext tells that a query begins at token i, within parentheses or not.
+// queryNext reports whether a query or an opening parenthesis begins at token i.
 func (w *walker) queryNext(i int) bool {
 	return w.word(i, "SELECT") || w.word(i, "WITH") || w.word(i, "VALUES") || w.word(i, "TABLE") || w.punct(i, '(')
 }
 
-// updates tells that an INSERT may update rows that it meets. One that ends with DO
-// NOTHING does not: the rows that it returns are then the inserted ones.
+// updates reports whether an INSERT may update conflicting rows, that is, whether it has an ON CONFLICT clause that
+// does not end with DO NOTHING. If it does not, RETURNING reports only inserted rows.
 func (w *walker) updates(returning span) bool {
 	end := len(w.tokens)
 	if returning.from > 0 {
@@ -103,8 +103,7 @@ func (w *walker) updates(returning span) bool {
 	return false
 }
 
-// onConflict takes ON CONFLICT … DO NOTHING, or DO UPDATE SET … [WHERE …], if it
-// comes next.
+// onConflict parses ON CONFLICT … DO NOTHING or ON CONFLICT … DO UPDATE SET … [WHERE …], if such a clause comes next.
 func (w *walker) onConflict() error {
 	if !w.accept("ON", "CONFLICT") {
 		return nil
@@ -138,7 +137,7 @@ func (w *walker) onConflict() error {
 	return nil
 }
 
-// targets takes (a, b.field, c[1], …): the columns that are assigned.
+// targets parses a list of assignment targets, such as (a, b.field, c[1]), and returns the column names: a, b and c.
 func (w *walker) targets() ([]string, error) {
 	var columns []string
 	depth := w.tokens[w.at].depth + 1
@@ -160,7 +159,7 @@ func (w *walker) targets() ([]string, error) {
 	}
 }
 
-// values takes (…), (…) ….
+// values parses the rows of a VALUES clause into Statement.Rows.
 func (w *walker) values() error {
 	for {
 		if !w.acceptPunct('(') {
@@ -216,7 +215,7 @@ func (w *walker) update() error {
 	return w.chosen(found, others)
 }
 
-// assignments takes what an UPDATE sets, up to token head.
+// assignments parses the assignments of a SET clause, which ends before token head.
 func (w *walker) assignments(head int) error {
 	for w.at < head {
 		if err := w.assignment(head); err != nil {
@@ -232,8 +231,8 @@ func (w *walker) assignments(head int) error {
 	return nil
 }
 
-// assignment takes column = value, where the column may have subscripts or fields, or
-// (a, b) = value, before token head.
+// assignment parses "column = value" or "(a, b) = value", and stops at token head at the latest. The column may have
+// subscripts or fields.
 func (w *walker) assignment(head int) error {
 	if w.punct(w.at, '(') {
 		columns, err := w.targets()
@@ -257,7 +256,7 @@ func (w *walker) assignment(head int) error {
 	return w.assigned(head)
 }
 
-// assigned takes the value of an assignment, before token head.
+// assigned parses the right side of an assignment into Statement.SetTo, and stops at token head at the latest.
 func (w *walker) assigned(head int) error {
 	from := w.at
 	for w.at < head && !(w.tokens[w.at].depth == 0 && w.punct(w.at, ',')) {
@@ -267,7 +266,7 @@ func (w *walker) assigned(head int) error {
 		return w.unexpected("a value")
 	}
 	value := Value{Kind: ValueExpr}
-	if len(w.st.Set) == len(w.st.SetTo)+1 { // else a list is assigned
+	if len(w.st.Set) == len(w.st.SetTo)+1 { // a single column is assigned, not a list
 		value = w.value(span{from, w.at})
 		column, _ := w.name(w.at - 1)
 		if own := w.st.Set[len(w.st.SetTo)]; strings.EqualFold(column, own) && (w.at-from == 1 || w.at-from == 3 && w.ownColumn(from)) {
@@ -282,7 +281,7 @@ func (w *walker) assigned(head int) error {
 	return nil
 }
 
-// ownColumn tells that token i qualifies a column by the statement's table.
+// ownColumn reports whether token i is the name or alias of the statement's table, followed by a dot.
 func (w *walker) ownColumn(i int) bool {
 	qualifier, ok := w.name(i)
 	return ok && w.punct(i+1, '.') && (strings.EqualFold(qualifier, w.st.Table) || strings.EqualFold(qualifier, w.st.Alias))
@@ -308,8 +307,8 @@ func (w *walker) delete() error {
 	return w.chosen(found, others)
 }
 
-// chosen takes the clauses that choose rows, and RETURNING. others are further tables, of
-// FROM in an UPDATE and of USING in a DELETE.
+// chosen parses the clauses that select the statement's rows (WHERE, ORDER BY and LIMIT), and RETURNING. others holds
+// any additional tables, from UPDATE … FROM or DELETE … USING.
 func (w *walker) chosen(found [sectionCount]span, others span) error {
 	for _, which := range []section{sectionWhere, sectionOrder, sectionLimit} {
 		if clause := found[which]; clause.from > 0 && clause.empty() {
@@ -326,7 +325,8 @@ func (w *walker) chosen(found [sectionCount]span, others span) error {
 			return err
 		}
 	}
-	if w.supportsReturning && w.st.Kind == Delete { // the answer shows whether it chose others
+	if w.supportsReturning && w.st.Kind == Delete {
+		// RETURNING reveals whether the DELETE matched different rows than an earlier query.
 		w.st.Where = w.expr(found[sectionWhere])
 	} else {
 		w.rows(w.st, found, again)
@@ -337,7 +337,9 @@ func (w *walker) chosen(found [sectionCount]span, others span) error {
 	return w.returned(found, w.supportsReturning)
 }
 
-// join notes the WITH clause and the further tables for a query of the statement's rows.
+// join fills in Statement.Joined with the WITH clause and the additional tables, so that AT can query the statement's
+// rows. The parameter again is true if the WHERE clause is repeatable and there is no LIMIT. join refuses the statement
+// unless all of its parts are repeatable.
 func (w *walker) join(others span, again bool) error {
 	for _, part := range []span{{0, w.verb}, others} {
 		same, err := w.repeatable(w, part)
@@ -362,8 +364,8 @@ func (w *walker) join(others span, again bool) error {
 	return nil
 }
 
-// returned takes RETURNING. If there is none, and the rows that the statement changed are
-// wanted from its answer, the clause is added.
+// returned parses the RETURNING clause. If there is none and add is true, it sets Statement.Head to the statement with
+// RETURNING appended, so that AT can get the changed rows from the result.
 func (w *walker) returned(found [sectionCount]span, add bool) error {
 	clause, last := found[sectionReturning], len(w.tokens)-1
 	switch {
@@ -373,7 +375,8 @@ func (w *walker) returned(found [sectionCount]span, add bool) error {
 	case clause.from > 0 && clause.to <= last:
 		w.at = clause.to
 		return w.unexpected("the end of the statement")
-	case add && (w.punct(last, '.') || w.word(last, "AS") || w.word(last, "FOR")): // what is added would be taken for a name
+	case add && (w.punct(last, '.') || w.word(last, "AS") || w.word(last, "FOR")):
+		// The database would read the added RETURNING as a name.
 		w.at = len(w.tokens)
 		return w.unexpected("a name")
 	case clause.from == 0 && add:
@@ -383,8 +386,8 @@ func (w *walker) returned(found [sectionCount]span, add bool) error {
 	return nil
 }
 
-// writesInside reports whether a statement that writes begins somewhere within
-// parentheses, which only WITH allows.
+// writesInside reports whether a writing statement begins anywhere inside parentheses. That is valid only in a WITH
+// clause.
 func (w *walker) writesInside() bool {
 	for i, t := range w.tokens {
 		if t.depth > 0 && w.writeVerb(i) {

@@ -9,19 +9,19 @@ import (
 // This file deals with MySQL's character sets in which the second byte of a character may be ASCII punctuation, such as
 // a backslash or a backtick. All other character sets can be scanned byte by byte.
 
-// Those character sets, as a part of a Mode.
+// The double-byte character sets, as bits of a Mode.
 const (
-	gbk      Mode = 1 << 2 // also gb18030, whose longer characters end in digits
+	gbk      Mode = 1 << 2 // also gb18030, whose four-byte characters have digits as their trailing bytes
 	big5     Mode = 2 << 2
 	shiftJIS Mode = 3 << 2
 
 	charsetBits = gbk | big5 | shiftJIS
 )
 
-// charsets has them by their names in upper case.
+// charsets maps the upper-case name of each double-byte character set to its Mode bits.
 var charsets = map[string]Mode{"GBK": gbk, "GB18030": gbk, "BIG5": big5, "SJIS": shiftJIS, "CP932": shiftJIS}
 
-// width returns 2 if a text begins with a double-byte character of the mode's character set, and else 1.
+// width returns 2 if text begins with a double-byte character of the mode's character set, and 1 otherwise.
 func (m Mode) width(text string) int {
 	if m&charsetBits == 0 || len(text) < 2 {
 		return 1
@@ -49,7 +49,8 @@ func between(c, low, high byte) bool { return low <= c && c <= high }
 
 func isASCIITrail(c byte) bool { return between(c, '@', '~') }
 
-// dependsOnCharset reports whether a text has punctuation that may be a part of a character.
+// dependsOnCharset reports whether sql contains ASCII punctuation that could be the second byte of a double-byte
+// character.
 func dependsOnCharset(sql string) bool {
 	for i := 1; i < len(sql); i++ {
 		if sql[i-1] >= utf8.RuneSelf && isASCIITrail(sql[i]) && !isWordByte(sql[i]) {
@@ -59,7 +60,9 @@ func dependsOnCharset(sql string) bool {
 	return false
 }
 
-// Bytewise rewrites a text of MySQL so that a parser that knows no double-byte characters finds the same names and values.
+// Bytewise rewrites MySQL text for a parser that does not know double-byte character sets, so that the parser finds the
+// same names and values as the server. For example, if the second byte of a character in a string is a backslash, that
+// byte is doubled.
 func Bytewise(mode Mode, sql string) (string, error) {
 	if mode&charsetBits == 0 || !dependsOnCharset(sql) {
 		return sql, nil
@@ -71,7 +74,7 @@ func Bytewise(mode Mode, sql string) (string, error) {
 	return newSource(src).Text(), nil
 }
 
-// bytewise is Bytewise for token i.
+// bytewise returns the text of token i, rewritten as described for Bytewise.
 func (s *source) bytewise(i int) string {
 	text := s.text(i)
 	if s.mode&charsetBits == 0 || !dependsOnCharset(text) {
@@ -97,7 +100,8 @@ func (s *source) bytewise(i int) string {
 	return b.String()
 }
 
-// checkCharsetChanges refuses a text in which a statement changes how the server will cut the rest into tokens.
+// checkCharsetChanges refuses a multi-statement text in which one statement changes the character set, if that could
+// change how the server tokenizes the following statements.
 func (s *source) checkCharsetChanges() error {
 	begin := 0
 	for i, t := range s.tokens {
@@ -112,7 +116,8 @@ func (s *source) checkCharsetChanges() error {
 	return nil
 }
 
-// changesCharset reports whether a statement may set a character set that is scanned in another way.
+// changesCharset reports whether a statement may switch to a character set that must be scanned differently from the
+// current one.
 func (s *source) changesCharset(statement span) bool {
 	if !s.clientCharsets || !s.word(statement.from, "SET") {
 		return false
@@ -127,8 +132,8 @@ func (s *source) changesCharset(statement span) bool {
 		for s.word(value, "SET") || s.punct(value, ':') || s.punct(value, '=') {
 			value++
 		}
-		charset := strings.ToUpper(strings.Trim(s.text(value), "'\"`"))       // a semicolon follows the statement
-		known := strings.HasPrefix(charset, "UTF8") || charsets[charset] != 0 // the rest may be variables or DEFAULT
+		charset := strings.ToUpper(strings.Trim(s.text(value), "'\"`"))       // in range, because a semicolon follows
+		known := strings.HasPrefix(charset, "UTF8") || charsets[charset] != 0 // anything else may be a variable or DEFAULT
 		if !known || charsets[charset] != s.mode&charsetBits {
 			return true
 		}
@@ -136,5 +141,5 @@ func (s *source) changesCharset(statement span) bool {
 	return false
 }
 
-// charsetSettings are the words by which SET changes the character set of the client.
+// charsetSettings are the words that make a SET statement change the client's character set.
 var charsetSettings = []string{"NAMES", "CHARSET", "CHARACTER", "CHAR", "CHARACTER_SET_CLIENT"}

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// section is a clause of a statement that we look at.
+// section identifies a kind of clause, such as WHERE or LIMIT.
 type section uint8
 
 const (
@@ -16,17 +16,18 @@ const (
 	sectionGroup
 	sectionReturning
 	sectionInto
-	sectionOther // HAVING, WINDOW, and others that only end the clause before
+	sectionOther // HAVING, WINDOW and others, which matter only because they end the previous clause
 	sectionCount
 )
 
-// span is a run of tokens [from, to); empty when the clause is absent.
+// span is the range of token indexes [from, to). An absent clause has an empty span.
 type span struct{ from, to int }
 
 func (p span) empty() bool { return p.from >= p.to }
 
-// sections finds the clauses after token from, outside of any parentheses.
-// Keyword tokens are left out, but for the locking clause, which is kept whole.
+// sections finds the top-level clauses at or after token from. A clause's span excludes its keywords, except for the
+// locking clause, which is kept whole. head is the index at which the first clause begins, or the number of tokens if
+// there is no clause.
 func (s *source) sections(from int) (found [sectionCount]span, head int) {
 	head = len(s.tokens)
 	current := sectionCount
@@ -50,12 +51,12 @@ func (s *source) sections(from int) (found [sectionCount]span, head int) {
 	return found, head
 }
 
-// sectionAt tells which clause begins at token i, and how many tokens its
-// keywords take; 0 when none does.
+// sectionAt returns the kind of clause that begins at token i, and the number of its keywords. That number is 0 if no
+// clause begins there.
 func (s *source) sectionAt(i int) (section, int) {
 	if i >= len(s.tokens) || s.tokens[i].kind != tokenWord || s.tokens[i].depth != 0 ||
 		s.punct(i-1, '.') || s.word(i-1, "AS") || s.word(i-1, "FOR") {
-		return 0, 0 // a column may have a keyword's name; USE INDEX FOR ORDER BY is no clause
+		return 0, 0 // A column may be named like a keyword, and USE INDEX FOR ORDER BY does not begin a clause.
 	}
 	for _, o := range s.clauses[strings.ToUpper(s.text(i))] {
 		if s.word(i+1, o.words...) {
@@ -65,10 +66,10 @@ func (s *source) sectionAt(i int) (section, int) {
 	return 0, 0
 }
 
-// expr is the text of a span, as written but for the numbers of placeholders.
+// expr returns the SQL of a span. It is unchanged, except that placeholders are rewritten as described for Expr.
 func (s *source) expr(p span) Expr { return s.exprWith(p, nil) }
 
-// exprWith is expr with further text in front of some tokens.
+// exprWith is like expr, but inserts added[i] before token i.
 func (s *source) exprWith(p span, added map[int]string) Expr {
 	if p.empty() {
 		return Expr{}
@@ -103,7 +104,7 @@ func (s *source) exprWith(p span, added map[int]string) Expr {
 	return e
 }
 
-// expressions fills in the text of the values of VALUES that are expressions.
+// expressions fills in the SQL and the position of each value in st.Rows that is a ValueExpr.
 func (s *source) expressions(st *Statement) {
 	s.eachValue(st, func(row, column int, p span) {
 		if v := &st.Rows[row][column]; v.Kind == ValueExpr {
@@ -113,7 +114,8 @@ func (s *source) expressions(st *Statement) {
 	})
 }
 
-// eachValue visits the values of an INSERT. It returns their clause with its keyword, or nothing if it cannot find all.
+// eachValue calls visit with the span of each value of an INSERT. It returns the span of the VALUES or SET clause,
+// including the keyword, or an empty span if it cannot locate all values.
 func (s *source) eachValue(st *Statement, visit func(row, column int, p span)) span {
 	i, depth := 0, 1
 	for i < len(s.tokens) && !(s.tokens[i].depth == 0 && (s.word(i, "VALUES") || s.word(i, "VALUE")) && s.punct(i+1, '(')) {
@@ -124,7 +126,7 @@ func (s *source) eachValue(st *Statement, visit func(row, column int, p span)) s
 	}
 	keyword := i
 	for r, row := range st.Rows {
-		i += 1 + depth // behind VALUES or the comma, and the parenthesis
+		i += 1 + depth // skip VALUES or the comma, and the opening parenthesis
 		if len(row) == 0 {
 			i++
 		}
@@ -150,21 +152,27 @@ func (s *source) endsValue(i int) bool {
 	return s.punct(i, ',') || s.word(i, "ON", "DUPLICATE") || s.word(i, "AS") || s.word(i, "RETURNING")
 }
 
-// In a UNION, MySQL 8 and MariaDB accept a locking clause only in parentheses. MySQL 5.7 accepts it without them,
-// and rejects a subquery that begins with one. So those of the first query are in comments that 5.7 skips.
+// openFirstQuery and closeFirstQuery are the parentheses that asChanged puts around the first query of a UNION.
+//
+// In a UNION, MySQL 8 and MariaDB accept a locking clause only inside parentheses. MySQL 5.7 accepts it without them,
+// but rejects a subquery that begins with a parenthesis. So these parentheses are inside version comments, which 5.7
+// skips.
 const (
 	openFirstQuery  = "/*!80000 ( */ /*M! ( */ "
 	closeFirstQuery = " /*!80000 ) */ /*M! ) */ "
 )
 
-// level is what asChanged knows of a parenthesis.
+// level holds the state of asChanged for one open parenthesis.
 type level struct {
-	// unlocked: a query in it has no lock yet, of a UNION the last one. first is its token.
+	// unlocked is set if the current query in the parenthesis still needs a locking clause. united is set after UNION,
+	// EXCEPT or INTERSECT. The current query is then the last operand so far.
 	unlocked, united bool
-	first            int
+	// first is the index of the first token inside the parenthesis.
+	first int
 }
 
-// end is what ends the query.
+// end returns the text to append to the current query: the locking clause if it needs one, and the closing parenthesis
+// if it is a later operand of a UNION.
 func (l level) end() string {
 	switch {
 	case !l.unlocked:
@@ -175,15 +183,18 @@ func (l level) end() string {
 	return " LOCK IN SHARE MODE"
 }
 
-// asChanged is the text of a span as a statement of MySQL that changes rows takes it:
-// its subqueries read the rows as they are, and lock them. In a SELECT … FOR UPDATE
-// they would read the transaction's snapshot.
+// asChanged returns the SQL of a span, rewritten so that its subqueries see the same rows in a SELECT as they would in
+// a write.
+//
+// On MySQL, the subqueries of a write read the current rows and lock them. In a SELECT … FOR UPDATE, such as AT's image
+// query, they would read the transaction's snapshot instead. So asChanged adds LOCK IN SHARE MODE to each subquery that
+// has no locking clause. For other databases, it is the same as expr.
 func (s *source) asChanged(p span) Expr {
 	if !s.snapshots {
 		return s.expr(p)
 	}
 	added := map[int]string{}
-	levels := []level{{}} // that of the span itself, and one for each open parenthesis
+	levels := []level{{}} // one level for the span itself, and one for each open parenthesis
 	for i := p.from; i < p.to; i++ {
 		last := &levels[len(levels)-1]
 		switch {
@@ -208,7 +219,7 @@ func (s *source) asChanged(p span) Expr {
 			if last.united, last.unlocked = true, s.word(next, "SELECT"); last.unlocked {
 				added[next] = "("
 			}
-		case last.united && (s.word(i, "ORDER", "BY") || s.word(i, "LIMIT")): // of all its queries
+		case last.united && (s.word(i, "ORDER", "BY") || s.word(i, "LIMIT")): // these clauses apply to the whole UNION
 			added[i] = last.end()
 			last.unlocked = false
 		}
@@ -216,12 +227,16 @@ func (s *source) asChanged(p span) Expr {
 	return s.exprWith(p, added)
 }
 
-// rows fills in the clauses that choose rows. again tells that they mean the same
-// rows when they run again, but for a LIMIT, for which rows may tie.
+// rows fills in the clauses that select the statement's rows: Where, OrderBy and Limit. The parameter again is true if
+// the WHERE clause selects the same rows when it runs again.
+//
+// A separate image query could find different rows if again is false, or if there is a LIMIT, under which rows can tie.
+// In those cases the statement is also split, into Head and Tail for a SELECT, and into Before and After for a write.
 func (s *source) rows(st *Statement, found [sectionCount]span, again bool) {
 	st.Where = s.asChanged(found[sectionWhere])
 	limited := !found[sectionLimit].empty()
-	if limited || st.Kind != SelectForUpdate { // its order may name columns of the select list
+	if limited || st.Kind != SelectForUpdate {
+		// The ORDER BY of a SELECT may name result columns, which an image query lacks.
 		st.OrderBy = s.expr(found[sectionOrder])
 	}
 	st.Limit = s.expr(found[sectionLimit])
@@ -244,7 +259,7 @@ func (s *source) rows(st *Statement, found [sectionCount]span, again bool) {
 	st.Before, st.After = s.expr(span{0, end}), s.expr(after)
 }
 
-// keywords is how many words begin a clause.
+// keywords returns the number of keywords that begin a WHERE, ORDER BY or LIMIT clause.
 func (s *source) keywords(which section) int {
 	if which == sectionOrder {
 		return 2
@@ -252,7 +267,7 @@ func (s *source) keywords(which section) int {
 	return 1
 }
 
-// widen splits a SELECT before its FROM, where result columns can be added.
+// widen splits a SELECT into Head and Tail just before FROM, so that result columns can be added there.
 func (s *source) widen(st *Statement, found [sectionCount]span) {
 	end := len(s.tokens)
 	if lock := found[sectionLock]; s.lockless && !lock.empty() {
@@ -264,7 +279,7 @@ func (s *source) widen(st *Statement, found [sectionCount]span) {
 	}
 }
 
-// from is the token of a SELECT's FROM, -1 when it has none.
+// from returns the index of the top-level FROM, or -1 if there is none.
 func (s *source) from() int {
 	for i, t := range s.tokens {
 		if t.depth == 0 && s.word(i, "FROM") && !s.word(i-1, "DISTINCT") && !s.word(i-1, "AS") && !s.punct(i-1, '.') {
@@ -274,8 +289,8 @@ func (s *source) from() int {
 	return -1
 }
 
-// returning splits an INSERT at the end of its RETURNING clause, and notes that a
-// statement has one.
+// returning sets st.Returns if the statement has a RETURNING clause. For an INSERT, and for any write on PostgreSQL, it
+// also sets st.Head, so that result columns can be appended.
 func (s *source) returning(st *Statement, found [sectionCount]span) {
 	if found[sectionReturning].empty() {
 		return
@@ -286,9 +301,9 @@ func (s *source) returning(st *Statement, found [sectionCount]span) {
 	}
 }
 
-// renumber gives the n-th different placeholder of a query made of clauses the
-// number n: PostgreSQL wants to know the type of each up to the highest. It
-// reports whether the placeholder is a new one.
+// renumber returns the number that a PostgreSQL placeholder gets in a query that is built from the statement's clauses,
+// and reports whether this is its first use. The n-th distinct placeholder becomes $n. The numbers must have no gaps,
+// because PostgreSQL needs to infer the type of every parameter up to the highest number.
 func (s *source) renumber(param int) (n int, isNew bool) {
 	if n, known := s.renumbered[param]; known {
 		return n, false

@@ -5,13 +5,14 @@ import (
 	"strings"
 )
 
-// columnUse says which columns a statement reads, and how it assigns columns. All names are in lower case.
+// columnUse records which columns a statement reads, and how it assigns columns. AT uses it to detect lost updates: it
+// must know which values the application has seen, and which writes replace a value. All names are in lower case.
 type columnUse struct {
-	// names are all identifiers of the statement.
+	// names holds all identifiers of the statement.
 	names map[string]bool
-	// selected are the identifiers in its select lists.
+	// selected holds the identifiers in the statement's select lists.
 	selected map[string]bool
-	// wholeRows has the tables of which it selects all columns. "" stands for every table.
+	// wholeRows holds the tables whose columns are all selected, as by t.*. The key "" stands for every table.
 	wholeRows   map[string]bool
 	assignments []assignment
 }
@@ -19,23 +20,27 @@ type columnUse struct {
 // assignment is one "column = expression" of an UPDATE or an upsert.
 type assignment struct {
 	column string
-	// buildsOn has the qualifier of each operand that is named like the column, or "" for one without a qualifier.
+	// buildsOn has an entry for each operand that has the same name as the assigned column. The entry is the operand's
+	// qualifier, or "" if it has none. For n = t.n + 1, it is ["t"].
 	buildsOn []string
 	// optional is the first argument if the expression is COALESCE(value, column).
 	optional Value
 }
 
-// MayRead reports whether the statement may use a column of the table that it calls qualifier.
+// MayRead reports whether the statement may use a column in any way. qualifier is the name or alias by which the
+// statement refers to the column's table.
 func (u *columnUse) MayRead(qualifier, column string) bool {
 	return u.Returns(qualifier, column) || u.names[strings.ToLower(column)]
 }
 
-// Returns is MayRead without the columns that the statement only tests or sorts by.
+// Returns reports whether the statement may return a column's value. Unlike MayRead, it ignores columns that are used
+// only to filter or sort.
 func (u *columnUse) Returns(qualifier, column string) bool {
 	return u.wholeRows[""] || u.wholeRows[strings.ToLower(qualifier)] || u.selected[strings.ToLower(column)]
 }
 
-// KeptColumns returns the columns that a partial update leaves as they are, as n = COALESCE(?, n) does with a NULL.
+// KeptColumns returns the columns that a partial update leaves unchanged, as n = COALESCE(?, n) does when the argument
+// is NULL.
 func (u *columnUse) KeptColumns(isNull func(Value) bool) (kept []string) {
 	for i, a := range u.assignments {
 		sameColumn := func(other assignment) bool { return other.column == a.column }
@@ -46,8 +51,9 @@ func (u *columnUse) KeptColumns(isNull func(Value) bool) (kept []string) {
 	return kept
 }
 
-// IsRelative reports whether the database computes the column's new value from its current one, as in n = n - ?, or from
-// the clock. Such an assignment cannot lose an update. In doubt the answer is false, as for n = COALESCE(?, n).
+// IsRelative reports whether the database computes the column's new value from its current value, as in n = n - ?, or
+// from the clock. Such an assignment cannot cause a lost update. If it is unclear, as for n = COALESCE(?, n),
+// IsRelative returns false.
 func (u *columnUse) IsRelative(qualifier, column string) bool {
 	assigned := false
 	for _, a := range u.assignments {
@@ -88,7 +94,8 @@ func (s *source) findColumnUse(blocks []block) columnUse {
 			}
 		}
 		for i := b.matching.from; i < b.matching.to; i++ {
-			if name := s.lowerName(i); name != "" && s.punct(i-1, '(') && s.punct(i+1, ')') { // the same in FROM
+			if name := s.lowerName(i); name != "" && s.punct(i-1, '(') && s.punct(i+1, ')') {
+				// Likewise, a function's argument in FROM may be a table.
 				u.wholeRows[name] = true
 			}
 		}
@@ -96,7 +103,7 @@ func (s *source) findColumnUse(blocks []block) columnUse {
 	return u
 }
 
-// assignmentsAfter reads the list of assignments that follows a keyword.
+// assignmentsAfter parses the list of assignments that follows the token at index keyword.
 func (s *source) assignmentsAfter(keyword int) (all []assignment) {
 	list := span{keyword + 1, s.rest(keyword).to}
 	for i, cases := list.from, 0; i < list.to; i++ {
@@ -134,7 +141,8 @@ func (w *walker) assignmentOf(column string, value span) assignment {
 	for i := value.from; i < value.to; i++ {
 		switch {
 		case w.anyWord(i, " THEN ELSE ") && w.isValue(i+1) && w.text(i+1) != "0" && w.anyWord(i+2, " WHEN ELSE END ") && w.anyWord(value.from, " CASE "):
-			return assignment{column: column} // one arm gives a value, and is not just a floor of 0
+			// One branch of the CASE assigns a fixed value. A 0 does not count, since it is usually a floor.
+			return assignment{column: column}
 		case w.lowerName(i) != column:
 		case w.punct(i-1, '.') && w.isBase(span{i - 2, i + 1}, value):
 			a.buildsOn = append(a.buildsOn, w.lowerName(i-2))
@@ -145,8 +153,8 @@ func (w *walker) assignmentOf(column string, value span) assignment {
 	return a
 }
 
-// isBase reports whether an expression builds on one of its parts: that is an operand of arithmetic, an argument of a
-// function that extends it, or the whole expression.
+// isBase reports whether the value of expression is derived from part. That is the case if part is the whole
+// expression, an operand of arithmetic, or an argument of a function that adjusts a value, such as CONCAT or DATE_ADD.
 func (s *source) isBase(part, expression span) bool {
 	isOperator := func(i int) bool {
 		return i < expression.to && s.tokens[i].kind == tokenPunct && strings.Contains("+-*/%|&^", s.text(i))

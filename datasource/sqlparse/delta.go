@@ -9,11 +9,12 @@ import (
 type Delta struct {
 	Column string
 	Minus  bool
-	// Amount is a ValueParam or a ValueLiteral. It may have lost a cast or digits, so only its sign is of use.
+	// Amount is a ValueParam or a ValueLiteral. Any cast around it was dropped, and a literal may have lost digits, so
+	// only its sign is reliable.
 	Amount Value
 }
 
-// deltas returns the deltas among the assignments of an UPDATE, which end at token head.
+// deltas returns the assignments of an UPDATE that have the form of a Delta. The SET clause ends before token head.
 func (w *walker) deltas(head int) (all []Delta) {
 	set := 0
 	for set < head && !(w.word(set, "SET") && w.tokens[set].depth == 0) {
@@ -41,7 +42,7 @@ func (w *walker) deltas(head int) (all []Delta) {
 	return all
 }
 
-// splitAt splits a span at a punctuation mark outside of parentheses.
+// splitAt splits a span at each occurrence of mark that is not inside nested parentheses.
 func (w *walker) splitAt(p span, mark byte) (all []span) {
 	from := p.from
 	for i := p.from; i < p.to; i++ {
@@ -52,14 +53,14 @@ func (w *walker) splitAt(p span, mark byte) (all []span) {
 	return append(all, span{from, p.to})
 }
 
-// argumentsOf returns what is between the parentheses, if a span is one call of the function.
+// argumentsOf returns the argument list, if the whole span is a single call of the given function.
 func (w *walker) argumentsOf(p span, function string) (span, bool) {
 	list := span{p.from + 1, p.to}
 	inner := w.unwrapped(list)
 	return inner, w.word(p.from, function) && inner != list
 }
 
-// withoutCoalesce reduces COALESCE(x, y), as ent writes it, to x.
+// withoutCoalesce reduces COALESCE(x, y) to x. The ORM ent wraps the column of an increment in this way.
 func (w *walker) withoutCoalesce(p span) span {
 	if list, ok := w.argumentsOf(p, "COALESCE"); ok {
 		return w.splitAt(list, ',')[0]
@@ -67,7 +68,7 @@ func (w *walker) withoutCoalesce(p span) span {
 	return p
 }
 
-// withoutCast reduces x::type and CAST(x AS type), as sqlc needs them, to x.
+// withoutCast reduces x::type and CAST(x AS type) to x. Queries for sqlc need such casts on their arguments.
 func (w *walker) withoutCast(p span) span {
 	if list, ok := w.argumentsOf(p, "CAST"); ok && w.word(list.from+1, "AS") {
 		return span{list.from, list.from + 1}
@@ -86,7 +87,8 @@ type term struct {
 	minus bool
 }
 
-// terms splits a sum. Any other expression is one term.
+// terms splits a sum into its operands. Any other expression is a single term. If minus is true, all signs are
+// inverted.
 func (w *walker) terms(p span, minus bool) (all []term) {
 	if p = w.unwrapped(p); !w.isArithmetic(p) {
 		return []term{{p, minus}}
@@ -106,7 +108,8 @@ func (w *walker) terms(p span, minus bool) (all []term) {
 
 func (w *walker) endsOperand(i int) bool { return w.tokens[i].kind != tokenPunct || w.punct(i, ')') }
 
-// isArithmetic reports whether no operator outside of parentheses binds less tightly than + and -.
+// isArithmetic reports whether a span can be split at + and -, because it has no top-level operator with a lower
+// precedence.
 func (w *walker) isArithmetic(p span) bool {
 	for i := p.from; i < p.to; i++ {
 		switch t := w.tokens[i]; {
@@ -115,7 +118,8 @@ func (w *walker) isArithmetic(p span) bool {
 			if !strings.Contains("+-*/%.:()", w.text(i)) {
 				return false
 			}
-		case w.word(i, "NOT"), w.word(i, "SELECT"), i > p.from && w.endsOperand(i-1): // such as IS or DIV
+		case w.word(i, "NOT"), w.word(i, "SELECT"), i > p.from && w.endsOperand(i-1):
+			// the last case is a keyword operator, such as IS or DIV
 			return false
 		}
 	}

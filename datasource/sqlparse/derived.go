@@ -7,8 +7,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// scanDerived scans a query that is made of the clauses of a Statement. It passes over the executable comments that these
-// may have been given.
+// scanDerived scans a query that AT has built from the clauses of a Statement. Unlike scan, it skips MySQL's executable
+// comments instead of refusing them, because asChanged may have added some.
 func scanDerived(d schema.Dialect, mode Mode, query string) (*source, error) {
 	rules, err := dialectOf(d, mode)
 	if err != nil {
@@ -23,7 +23,7 @@ func scanDerived(d schema.Dialect, mode Mode, query string) (*source, error) {
 	return scanAll(rules, query)
 }
 
-// WithoutLocks returns a query without its locking clauses and those of its subqueries.
+// WithoutLocks removes all locking clauses from a query and its subqueries.
 func WithoutLocks(d schema.Dialect, mode Mode, query string) (string, error) {
 	s, err := scanDerived(d, mode, query)
 	if err != nil {
@@ -41,8 +41,8 @@ func WithoutLocks(d schema.Dialect, mode Mode, query string) (string, error) {
 	return kept.String() + query[done:], nil
 }
 
-// WithLimit adds a LIMIT clause, which begins with a blank, to a query that has none. It leaves one alone that is in
-// parentheses as a whole, since MySQL 8.0 would drop a limit within them.
+// WithLimit adds a LIMIT clause to a query that has none. limit is the whole clause, and must begin with a space. A
+// query that is entirely in parentheses is returned unchanged, because MySQL 8.0 would drop a limit inside them.
 func WithLimit(d schema.Dialect, mode Mode, query, limit string) (string, error) {
 	s, err := scanDerived(d, mode, query)
 	if err != nil {

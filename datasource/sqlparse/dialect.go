@@ -7,52 +7,61 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// dialect is what the scanner and the walker have to know of a database's SQL. Each has a
-// file of its own with the table.
+// dialect holds the lexical and grammatical rules of one database's SQL, for the scanner and the walker. The instances
+// are in mysql.go, postgres.go and sqlite.go.
 type dialect struct {
 	schema.Dialect
 	mode Mode
-	// begins scans the tokens and comments that begin with a byte of their own.
+	// begins maps a byte, such as a quote, to the function that scans the token or comment which starts with that byte.
 	begins map[byte]func(*scanner) error
-	// clauses are the words that begin a clause, by the first of them.
+	// clauses lists the keyword sequences that begin a clause, indexed by their first keyword.
 	clauses map[string][]opening
-	// statements says how to read a statement, by its first word. It is nil where
-	// another parser does that.
+	// statements maps the first word of a statement to the rule that parses it. It is nil for MySQL, whose statements
+	// package tidb parses.
 	statements map[string]rule
-	// repeatable tells that a WHERE means the same rows when it runs again, or refuses it.
+	// repeatable reports whether a WHERE clause selects the same rows when it runs again. It returns an error if AT
+	// must refuse the clause.
 	repeatable func(w *walker, where span) (bool, error)
 
-	// supportsReturning: an INSERT, UPDATE or DELETE tells the rows that it changed, by RETURNING.
+	// supportsReturning is set if AT gets the changed rows of every INSERT, UPDATE and DELETE from RETURNING. That is
+	// so only on PostgreSQL.
 	supportsReturning bool
-	// foldsCase: names without quotes are in lower case.
+	// foldsCase is set if unquoted names are converted to lower case.
 	foldsCase bool
-	// numberedPlaceholders: placeholders are $1, $2 ….
+	// numberedPlaceholders is set if placeholders are written $1, $2 and so on.
 	numberedPlaceholders bool
-	// typedArguments: a cast of a constant usually just states its type.
+	// typedArguments is set if a cast of a constant, such as $1::int, usually just declares its type, and can be
+	// ignored.
 	typedArguments bool
-	// snapshots: subqueries of a locking SELECT read the transaction's snapshot, unless they
-	// lock rows too.
+	// snapshots is set if the subqueries of a locking SELECT read the transaction's snapshot, unless they have a
+	// locking clause too.
 	snapshots bool
-	// wrapped: the statement is read for a Wrapped, which asks for no rows beforehand.
+	// wrapped is set in the copy of the dialect with which wrap parses a statement. A Wrapped statement needs no query
+	// for its rows beforehand, so fewer forms are refused.
 	wrapped bool
-	// lockless: FOR UPDATE is not part of the language, and is left out.
+	// lockless is set if the database does not know FOR UPDATE. The clause is then removed before the statement runs.
 	lockless bool
-	// procedural: functions may use DO, EXECUTE (…) and COPY. updatesJoins: a parenthesis may follow UPDATE.
+	// procedural is set if the body of a function may use DO, EXECUTE (…) and COPY. updatesJoins is set if UPDATE may
+	// be followed by a join in parentheses.
 	procedural, updatesJoins bool
-	// userVariables: := assigns one, and does not name an argument. executableComments: the server may run /*! … */.
+	// userVariables is set if := assigns a user variable, instead of naming a function's argument. executableComments
+	// is set if the server may run the text inside /*! … */.
 	userVariables, executableComments bool
-	// inTable: the name of a table may follow IN.
+	// inTable is set if IN may be followed by a table name.
 	inTable bool
-	// pipesAreOr: || may mean OR. backslashEscapes: a backslash in a plain string escapes the next byte.
+	// pipesAreOr is set if || may mean OR. backslashEscapes is set if a backslash in an ordinary string escapes the
+	// next byte.
 	pipesAreOr, backslashEscapes bool
-	// clientCharsets: SET changes the character set in which the rest of a text is scanned.
+	// clientCharsets is set if a SET statement can change the character set in which the following statements are
+	// scanned.
 	clientCharsets bool
 }
 
-// rule reads a statement from its first word on.
+// rule parses a statement. The walker is at the statement's first word.
 type rule func(*walker) error
 
-// opening is a way to begin a clause. An empty word stands for any.
+// opening describes one way to begin a clause. words are the keywords after the first one, such as BY for ORDER BY. An
+// empty word matches any token.
 type opening struct {
 	section
 	words []string
@@ -70,7 +79,7 @@ func dialectOf(d schema.Dialect, mode Mode) (*dialect, error) {
 	return nil, fmt.Errorf("parse: unknown dialect %d", d)
 }
 
-// rules gives each word of the keys, which are lists of words, its rule.
+// rules expands a map whose keys are space-separated lists of words into a map with one entry for each word.
 func rules(lists map[string]rule) map[string]rule {
 	all := map[string]rule{}
 	for words, r := range lists {
@@ -81,21 +90,21 @@ func rules(lists map[string]rule) map[string]rule {
 	return all
 }
 
-// local lets a statement through that has no rows to protect.
+// local is the rule for statements that have no rows to protect. It accepts them with the kind Local.
 func local(w *walker) error {
 	w.st.Kind = Local
 	return nil
 }
 
-// refusing is the rule for statements that AT cannot protect.
+// refusing returns a rule that refuses the statement. "VERB" in reason is replaced by the statement's first word.
 func refusing(reason, remedy string) rule {
 	return func(w *walker) error {
 		return Refuse(strings.ReplaceAll(reason, "VERB", strings.ToUpper(w.text(w.at))), remedy)
 	}
 }
 
-// temporaryTable lets CREATE TEMPORARY TABLE through, whose table belongs to the session. other
-// is the rule for the rest.
+// temporaryTable returns a rule that accepts CREATE TEMPORARY TABLE, because such a table belongs to the session. The
+// rule passes any other statement to other.
 func temporaryTable(other rule) rule {
 	return func(w *walker) error {
 		at := 1

@@ -5,18 +5,21 @@ import (
 	"strings"
 )
 
-// Equality is a condition that every row of a statement meets: Column equals one of Values, as the database compares
-// them. Column is as written, without its qualifier; whether the table has such a column is for the caller to check.
+// Equality is a condition that holds for every row that a statement matches: Column equals one of Values, according to
+// the database's comparison rules. For example, "WHERE id IN (1, 2) AND n > 0" has an Equality for id.
+//
+// Column is spelled as in the statement, without its qualifier. The caller must check that the table has such a column.
 type Equality struct {
 	Column string
 	// Values are of the kinds ValueParam and ValueLiteral. A literal is an int64, uint64, float64 or string.
 	Values []Value
 }
 
-// maxNesting bounds how many parentheses equalities looks into, since it passes over the tokens once for each.
+// maxNesting limits the depth of parentheses that readEqualities and unwrapped look into, because each level costs
+// another pass over the tokens.
 const maxNesting = 32
 
-// readEqualities adds the equalities and key lists among the conjuncts of a condition to the statement.
+// readEqualities finds the conjuncts of a condition that are an Equality or a KeyList, and adds them to the statement.
 func (w *walker) readEqualities(condition span) {
 	if condition.empty() || w.tokens[condition.from].depth > maxNesting {
 		return
@@ -32,7 +35,8 @@ func (w *walker) readEqualities(condition span) {
 	}
 }
 
-// setEqualities gives tables the equalities of the source's own WHERE. Each gets those of unqualified columns.
+// setEqualities sets the Equalities and KeyLists of each table from the top-level WHERE clause. A condition on an
+// unqualified column is given to every table.
 func (s *source) setEqualities(tables ...*Statement) {
 	found, _ := s.sections(0)
 	for _, t := range tables {
@@ -41,7 +45,8 @@ func (s *source) setEqualities(tables ...*Statement) {
 	}
 }
 
-// conjuncts splits a condition at its ANDs. It returns nil for a subquery, and if an operator binds less tightly.
+// conjuncts splits a condition at its top-level ANDs. It returns nil if the span is a subquery, or has an operator with
+// a lower precedence than AND, such as OR.
 func (w *walker) conjuncts(p span) (all []span) {
 	depth, from := w.tokens[p.from].depth, p.from
 	cases, betweens := 0, 0
@@ -51,7 +56,7 @@ func (w *walker) conjuncts(p span) (all []span) {
 		case w.word(i, "CASE"):
 			cases++
 		case w.word(i, "END") && cases == 0:
-			return nil // a column has this name, so an earlier END may have ended no CASE
+			return nil // A column is named "end", so an earlier END may not have closed its CASE either.
 		case w.word(i, "END"):
 			cases--
 		case cases > 0:
@@ -82,7 +87,7 @@ func (w *walker) unwrapped(p span) span {
 	return p
 }
 
-// equality reads "column = value", "value = column" or "column IN (value, …)".
+// equality parses "column = value", "value = column" or "column IN (value, …)".
 func (w *walker) equality(p span) (Equality, bool) {
 	for i := p.from; i < p.to; i++ {
 		left, right := span{p.from, i}, span{i + 1, p.to}
@@ -102,7 +107,7 @@ func (w *walker) equality(p span) (Equality, bool) {
 	return Equality{}, false
 }
 
-// compared reads a column of the statement's table, and a list of constants.
+// compared builds an Equality if column names a column of the statement's table, and list consists of constants.
 func (w *walker) compared(column, list span) (e Equality, ok bool) {
 	if e.Column, ok = w.columnName(w.unwrapped(column)); !ok {
 		return e, false
@@ -117,7 +122,7 @@ func (w *walker) compared(column, list span) (e Equality, ok bool) {
 	return e, len(e.Values) > 0
 }
 
-// columnName reads [[schema.]table.]column.
+// columnName parses [[schema.]table.]column. If there is a qualifier, it must name the statement's table.
 func (w *walker) columnName(p span) (string, bool) {
 	name, ok := w.name(p.to - 1)
 	switch p.to - p.from {
@@ -131,7 +136,8 @@ func (w *walker) columnName(p span) (string, bool) {
 	return "", false
 }
 
-// uncast returns the token x of PostgreSQL's x::type and CAST(x AS type), and any other span as it is.
+// uncast reduces PostgreSQL's x::type and CAST(x AS type) to x, if x is a single token. It returns any other span
+// unchanged.
 func (w *walker) uncast(p span) span {
 	switch {
 	case !w.typedArguments:
@@ -143,7 +149,8 @@ func (w *walker) uncast(p span) span {
 	return p
 }
 
-// isType reports whether a span is one name, perhaps with a length and brackets behind it.
+// isType reports whether a span looks like a simple type: a name with an optional length and optional brackets, such as
+// varchar(10)[].
 func (w *walker) isType(p span) bool {
 	if w.punct(p.to-2, '[') && w.punct(p.to-1, ']') {
 		p.to -= 2
@@ -155,17 +162,18 @@ func (w *walker) isType(p span) bool {
 	return named && p.to-p.from == 1
 }
 
-// constant reads a placeholder, or a literal whose value is certain.
+// constant parses a placeholder or a literal. It returns false for anything else, and for a literal whose exact value
+// is uncertain.
 func (w *walker) constant(p span) (Value, bool) {
 	v := w.value(p)
 	switch literal := v.Literal.(type) {
 	case string:
 		return v, !w.backslashEscapes || !strings.Contains(literal, `\`)
-	case float64: // which may have rounded a decimal or a large integer
+	case float64: // The conversion may have rounded a decimal or a large integer.
 		if n, err := strconv.ParseUint(w.text(p.from), 10, 64); err == nil {
 			return Value{Kind: ValueLiteral, Literal: n}, true
 		}
-		const exactDigits = 15 // a float64 keeps any decimal of this length
+		const exactDigits = 15 // a float64 preserves any decimal with this many digits
 		text := w.text(p.to - 1)
 		return v, len(text) <= exactDigits && !strings.ContainsAny(text, "eE")
 	}

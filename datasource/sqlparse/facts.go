@@ -6,26 +6,27 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Facts are what the tokens of a statement show in every grammar. Names, strings and comments that look like keywords
-// do not count.
+// Facts holds properties of a statement that are derived from its tokens alone, in the same way for all dialects.
+// Names, strings and comments that look like keywords are not mistaken for them.
 type Facts struct {
-	// Lock is the statement's own locking clause. NestedLock reports whether a subquery has one.
-	Lock       Lock
+	// Lock is the top-level locking clause.
+	Lock Lock
+	// NestedLock is set if a subquery has a locking clause.
 	NestedLock bool
-	// HasSubquery reports whether it contains another query anywhere: in SET, WHERE, FROM or RETURNING, in a WITH
-	// clause, or as the source of an INSERT. WhereHasSubquery reports the same of its own WHERE.
+	// HasSubquery is set if the statement contains another query anywhere: in SET, WHERE, FROM or RETURNING, in a WITH
+	// clause, or as the source of an INSERT. WhereHasSubquery is set if the top-level WHERE contains one.
 	HasSubquery, WhereHasSubquery bool
-	// Conjuncts counts the conditions that AND joins in its own WHERE, also within parentheses.
+	// Conjuncts is the number of conditions that AND joins in the top-level WHERE, including ANDs in parentheses.
 	Conjuncts int
-	// WhereDivides reports whether its own WHERE has the operator /.
+	// WhereDivides is set if the top-level WHERE contains the operator /.
 	WhereDivides bool
-	// Returned are the names within its own RETURNING, and "*" for a star.
+	// Returned lists the names in the top-level RETURNING clause, with "*" for a star.
 	Returned []string
-	// ChangesSession reports whether an expression assigns a variable, or a query makes a temporary table.
+	// ChangesSession is set if an expression assigns a variable, or a query creates a temporary table.
 	ChangesSession bool
-	// UsesInsertID reports whether it reads or sets MySQL's LAST_INSERT_ID.
+	// UsesInsertID is set if the statement reads or sets MySQL's LAST_INSERT_ID.
 	UsesInsertID bool
-	// SetsSQLMode reports whether it is a SET that names MySQL's sql_mode.
+	// SetsSQLMode is set for a SET statement that mentions MySQL's sql_mode.
 	SetsSQLMode bool
 }
 
@@ -59,7 +60,8 @@ func (s *source) facts(kind Kind) Facts {
 	return f
 }
 
-// Mentions reports whether a text has a name, in any letter case. One that cannot be read may have any.
+// Mentions reports whether sql contains the identifier name, ignoring case. It returns true if the text cannot be
+// scanned.
 func Mentions(d schema.Dialect, mode Mode, sql, name string) bool {
 	rules, err := dialectOf(d, mode)
 	if err != nil {
@@ -77,13 +79,13 @@ func Mentions(d schema.Dialect, mode Mode, sql, name string) bool {
 	return false
 }
 
-// isName reports whether token i is that name, in any letter case and with or without quotes.
+// isName reports whether token i is the identifier want, quoted or not, ignoring case.
 func (s *source) isName(i int, want string) bool {
 	name, ok := s.name(i)
 	return ok && strings.EqualFold(name, want)
 }
 
-// subqueryAt reports whether a query within a statement of that kind begins at token i.
+// subqueryAt reports whether a subquery begins at token i. kind is the kind of the enclosing statement.
 func (s *source) subqueryAt(i int, kind Kind) bool {
 	switch {
 	case s.punct(i-1, '.'):
@@ -98,7 +100,8 @@ func (s *source) changesSessionAt(i int, kind Kind) bool {
 	if s.userVariables {
 		return s.punct(i, ':') && s.punct(i+1, '=') || s.word(i, "INTO") && s.punct(i+1, '@')
 	}
-	return kind == Read && s.word(i, "INTO") && !s.word(i-1, "AS") && !s.punct(i-1, '.') // a lasting table is refused
+	// SELECT … INTO a permanent table is refused, so the table is temporary.
+	return kind == Read && s.word(i, "INTO") && !s.word(i-1, "AS") && !s.punct(i-1, '.')
 }
 
 func (w *walker) countConjuncts(condition span) (n int) {

@@ -2,24 +2,26 @@ package sqlparse
 
 import "strings"
 
-// Joined is an UPDATE, DELETE or SELECT … FOR UPDATE that finds its rows through several
-// tables, or with a WITH clause.
+// Joined describes an UPDATE, DELETE or SELECT … FOR UPDATE that selects its rows through several tables, or with a
+// WITH clause.
 type Joined struct {
-	// With is the WITH clause and From the joined tables, without the keywords before them,
-	// for a query of the row images. Their subqueries lock what they read.
+	// With is the WITH clause, and From is the list of joined tables, both without their keywords. AT builds the query
+	// for the row images from them. On MySQL, their subqueries lock the rows that they read.
 	With, From Expr
-	// The rest is there for MySQL, where such a statement may change several tables.
+	// The remaining fields are mainly for MySQL, where one statement may change several tables.
 
-	// Before is the text up to WHERE, and Where the condition as written, for a statement
-	// with a further condition.
+	// Before is the statement's text up to WHERE, and Where is the condition as written. AT uses them to run the
+	// statement with an additional condition.
 	Before, Where Expr
-	// Tables are those whose rows it changes or locks: each with the Kind, the name, the
-	// alias and its own assignments. For an UPDATE they are all that it may change: which
-	// table an unqualified column of the Statement's Set belongs to, the schema tells.
+	// Tables lists the tables whose rows the statement changes or locks. Each entry has the Kind, the name, the alias
+	// and the assignments to that table.
+	//
+	// For an UPDATE, it lists every table that may change. Assignments to unqualified columns are in the Set of the
+	// enclosing Statement, because only the schema shows which table they belong to.
 	Tables []*Statement
 }
 
-// Qualifier is the name by which the clauses refer to the table.
+// Qualifier returns the name by which the clauses refer to the table: its alias if it has one, and otherwise its name.
 func (st *Statement) Qualifier() string {
 	if st.Alias != "" {
 		return st.Alias
@@ -27,9 +29,9 @@ func (st *Statement) Qualifier() string {
 	return st.Table
 }
 
-// Join fills in the clauses of a statement through several tables. keyword is the one in
-// front of the tables, the first behind the statement's verb. The result is false if the
-// words are not where they should be.
+// Join fills in st.Where and the clauses of st.Joined for a statement on several tables. verb is the statement's verb.
+// keyword is the word that precedes the tables, such as FROM or USING, and its first occurrence after the verb counts.
+// For an UPDATE, both are "UPDATE". Join returns false if it cannot find these words in the expected order.
 func (s *Source) Join(st *Statement, verb, keyword string) bool {
 	src := s.src
 	begin := src.outerWord(0, verb)
@@ -61,7 +63,8 @@ func (s *Source) Join(st *Statement, verb, keyword string) bool {
 	return true
 }
 
-// outerWord finds a word outside of any parentheses, from token i on; -1 when there is none.
+// outerWord returns the index of the first occurrence of word outside of parentheses, at or after token i. It returns
+// -1 if there is none.
 func (s *source) outerWord(i int, word string) int {
 	for ; i >= 0 && i < len(s.tokens); i++ {
 		if s.tokens[i].depth == 0 && s.tokens[i].kind == tokenWord && strings.EqualFold(s.text(i), word) && !s.punct(i-1, '.') {
@@ -71,5 +74,5 @@ func (s *source) outerWord(i int, word string) int {
 	return -1
 }
 
-// Widen splits a SELECT where result columns can be added.
+// Widen splits a SELECT into st.Head and st.Tail, between which result columns can be added.
 func (s *Source) Widen(st *Statement) { s.src.widen(st, s.found) }

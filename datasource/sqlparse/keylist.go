@@ -2,11 +2,12 @@ package sqlparse
 
 // KeyList is a condition "(a, b) IN ((1, 2), …)", "(a, b) = (1, 2)" or "a = ANY (array)".
 type KeyList struct {
-	// Columns are as in an Equality.
+	// Columns are spelled as in the statement, without qualifiers, like Equality.Column.
 	Columns []string
-	// Rows have a value for each column.
+	// Rows holds the tuples that the columns are compared with. Each has one value for each column.
 	Rows [][]Value
-	// Array, if there are no Rows, is an argument or a string with the values of the only column.
+	// Array is set instead of Rows for "a = ANY (array)", if the array is a placeholder or a string literal. There is
+	// exactly one column then.
 	Array Value
 }
 
@@ -61,7 +62,8 @@ func (w *walker) withRows(l KeyList, rows []span) (KeyList, bool) {
 	return l, len(rows) > 0
 }
 
-// enclosed returns what is between a span's first and last token, if they are as given, and else an empty span.
+// enclosed returns the span without its first and last token, if these are the given punctuation marks. Otherwise it
+// returns an empty span.
 func (w *walker) enclosed(p span, first, last byte) span {
 	if p.to-p.from < 2 || !w.punct(p.from, first) || !w.punct(p.to-1, last) {
 		return span{}
@@ -69,7 +71,7 @@ func (w *walker) enclosed(p span, first, last byte) span {
 	return span{p.from + 1, p.to - 1}
 }
 
-// items splits a span at its own commas.
+// items splits a span at the commas that are not inside nested parentheses.
 func (w *walker) items(p span) (all []span) {
 	if p.empty() {
 		return nil

@@ -2,15 +2,18 @@ package sqlparse
 
 import "slices"
 
-// Listed is what the text of an INSERT says of its rows. Their lengths are not checked.
+// Listed describes the rows of an INSERT, as far as its text shows them. See Statement.Listed. The number of values in
+// each row is not checked.
 type Listed struct {
-	// Rows are those of VALUES, or the select list of its query as one row.
+	// Rows holds the rows of VALUES. For INSERT … SELECT, it holds the select list as a single row.
 	Rows [][]Value
-	// Conflict is what it does to the rows that it meets. A query may give no row, which counts as Skip.
+	// Conflict is the action on conflicting rows. An INSERT … SELECT counts at least as Skip, because its query may
+	// return no row.
 	Conflict Conflict
 }
 
-// listed reads the source of rows that comes next, without taking it. It returns nil if that has another form.
+// listed parses the VALUES or SELECT that comes next. It has a value receiver, so the caller's position does not
+// advance. It returns nil if the INSERT gets its rows in another way.
 func (w walker) listed(returning span) *Listed {
 	l := &Listed{Conflict: w.st.Conflict}
 	_ = w.accept("OVERRIDING", "", "VALUE")
@@ -38,7 +41,8 @@ func (w walker) listed(returning span) *Listed {
 	return l
 }
 
-// selectList reads the SELECT that comes next. It returns nil if the list has a star, or if other queries add rows.
+// selectList parses the select list of the SELECT that comes next. It returns nil if the list has a star, or if the
+// SELECT is combined with other queries, as by UNION.
 func (w walker) selectList() *Listed {
 	l := &Listed{Rows: make([][]Value, 1), Conflict: max(w.st.Conflict, Skip)}
 	end := len(w.tokens)

@@ -1,6 +1,6 @@
 package sqlparse
 
-// Lock is a locking clause. The zero value stands for none.
+// Lock describes a locking clause, such as FOR UPDATE NOWAIT. The zero value means that there is none.
 type Lock struct {
 	Strength LockStrength
 	Wait     WaitPolicy
@@ -9,7 +9,7 @@ type Lock struct {
 // LockStrength is the kind of row lock that a clause asks for.
 type LockStrength uint8
 
-// The strengths, from the weakest.
+// The lock strengths, from weakest to strongest.
 const (
 	ForKeyShare LockStrength = iota + 1
 	ForShare                 // also LOCK IN SHARE MODE
@@ -17,17 +17,18 @@ const (
 	ForUpdate
 )
 
-// WaitPolicy is what a locking clause does about rows that others have locked.
+// WaitPolicy says how a locking clause handles rows that other transactions have locked.
 type WaitPolicy uint8
 
-// The policies.
+// The wait policies.
 const (
 	Block WaitPolicy = iota // also WAIT n
 	SkipLocked
 	NoWait
 )
 
-// lockAt reads the locking clause that begins at token i, and returns the token behind it. That is i if none begins.
+// lockAt parses the locking clause that begins at token i, and returns the index of the token after it. If no locking
+// clause begins there, end is i.
 func (s *source) lockAt(i int) (lock Lock, end int) {
 	w := walker{source: s, at: i}
 	switch {

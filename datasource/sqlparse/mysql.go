@@ -6,25 +6,27 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Mode is how a session of MySQL or MariaDB reads quotes, by its sql_mode and its character set.
+// Mode holds the settings of a MySQL or MariaDB session that affect how quoted text is scanned. They come from sql_mode
+// and the client's character set. The zero value is the server's default behaviour. Other dialects ignore the Mode.
 type Mode uint8
 
 // The bits of a Mode.
 const (
-	ANSIQuotes       Mode = 1 << iota // "orders" is a name
-	PlainBackslashes                  // 'C:\' ends at its second quote
+	ANSIQuotes       Mode = 1 << iota // ANSI_QUOTES: "orders" is a name, not a string
+	PlainBackslashes                  // NO_BACKSLASH_ESCAPES: 'C:\' is a complete string
 )
 
-// modes is the number of Modes.
+// modes is the number of distinct Mode values.
 const modes = (ANSIQuotes | PlainBackslashes | charsetBits) + 1
 
-// SessionMode is an SQL expression for what ModeOf reads.
+// SessionMode is an SQL expression whose value ModeOf converts to the session's Mode.
 const SessionMode = "CONCAT(@@sql_mode, ',', @@character_set_client)"
 
-// DependsOnMode reports whether the quotes of a text may end elsewhere in another Mode.
+// DependsOnMode reports whether the Mode can affect where a quoted string or name in sql ends.
 func DependsOnMode(sql string) bool { return strings.Contains(sql, `\`) || dependsOnCharset(sql) }
 
-// modesFor returns a Mode for each way in which sessions may cut a text into tokens.
+// modesFor returns one Mode for each way in which different sessions might tokenize sql. It is for callers that do not
+// know the session's Mode.
 func modesFor(d schema.Dialect, sql string) (all []Mode) {
 	if d != schema.MySQL {
 		return []Mode{0}
@@ -47,7 +49,7 @@ func modesFor(d schema.Dialect, sql string) (all []Mode) {
 	return all
 }
 
-// ModeOf reads the value of SessionMode, or that of sql_mode alone.
+// ModeOf returns the Mode for a value of SessionMode. It also accepts the value of sql_mode alone.
 func ModeOf(variable string) (m Mode) {
 	for name := range strings.SplitSeq(variable, ",") {
 		switch name := strings.ToUpper(name); name {
@@ -62,8 +64,8 @@ func ModeOf(variable string) (m Mode) {
 	return m
 }
 
-// mysql has a table for each Mode. They have no statements: package tidb reads those of
-// MySQL and MariaDB.
+// mysql holds the dialect of MySQL and MariaDB for each Mode. These dialects have no statement rules, because package
+// tidb parses the statements.
 var mysql = func() (all [modes]*dialect) {
 	for mode := range modes {
 		text := escaping
@@ -89,7 +91,8 @@ var mysql = func() (all [modes]*dialect) {
 	return all
 }()
 
-// commonClauses are those of the dialects in which their words may be names as well.
+// commonClauses lists the clause keywords of MySQL and SQLite. Some of these words can also be names there, so the
+// words after them are checked too.
 var commonClauses = map[string][]opening{
 	"WHERE":     {{sectionWhere, nil}},
 	"ORDER":     {{sectionOrder, []string{"BY"}}},
@@ -104,7 +107,8 @@ var commonClauses = map[string][]opening{
 	"WINDOW":    {{sectionOther, []string{"", "AS"}}},
 }
 
-// mysqlLineComment: "--" begins a comment only before a blank, and "a--1" is arithmetic.
+// mysqlLineComment scans a "--" comment or a minus sign. In MySQL, "--" begins a comment only if whitespace follows, so
+// "a--1" is arithmetic.
 func mysqlLineComment(s *scanner) error {
 	rest := s.sql[s.at:]
 	if strings.HasPrefix(rest, "--") && (len(rest) == 2 || rest[2] <= ' ' || rest[2] == 0x7f) {
@@ -113,8 +117,8 @@ func mysqlLineComment(s *scanner) error {
 	return s.punctuation()
 }
 
-// mysqlComment refuses comments whose text a server executes: whether it does depends on
-// the server's kind and version.
+// mysqlComment scans a /* … */ comment. It refuses executable comments such as /*! … */, because the server's product
+// and version decide whether their text runs.
 func mysqlComment(s *scanner) error {
 	for _, mark := range []string{"/*!", "/*M!", "/*T!"} {
 		if strings.HasPrefix(s.sql[s.at:], mark) {

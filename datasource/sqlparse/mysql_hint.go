@@ -6,22 +6,25 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// WithHint adds an optimizer hint for the whole of a MySQL query. It returns any other text as it is.
+// WithHint adds an optimizer hint to the main SELECT of a MySQL query. Text that is not a query is returned unchanged.
 func WithHint(mode Mode, query, hint string) string {
 	at := mainSelectEnd(mode, query)
 	if at < 0 {
 		return query
 	}
 	head, rest := query[:at], query[at:]
-	if own, ok := strings.CutPrefix(strings.TrimSpace(rest), "/*+"); ok { // the server reads only one such comment
+	if own, ok := strings.CutPrefix(strings.TrimSpace(rest), "/*+"); ok {
+		// Merge with the existing hints, because the server reads only one hint comment.
 		return head + " /*+ " + hint + " " + own
 	}
 	return head + " /*+ " + hint + " */" + rest
 }
 
-// mainSelectEnd returns the offset behind the first SELECT of a query that is not in its WITH clause, or -1.
+// mainSelectEnd returns the byte offset after the first SELECT keyword outside of the WITH clause, or -1 if there is
+// none.
 func mainSelectEnd(mode Mode, query string) int {
-	if bare := strings.TrimLeft(query, "("); strings.HasPrefix(bare, "SELECT ") { // which spares most queries the scan
+	if bare := strings.TrimLeft(query, "("); strings.HasPrefix(bare, "SELECT ") {
+		// fast path, which avoids scanning most queries
 		return len(query) - len(bare) + len("SELECT")
 	}
 	if verb := Verb(schema.MySQL, query); verb != "SELECT" && verb != "WITH" {

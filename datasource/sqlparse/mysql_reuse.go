@@ -8,16 +8,21 @@ import (
 )
 
 var (
-	// typingWords belong to expressions whose type MySQL derives from the values of placeholders.
+	// typingWords are the keywords of expressions whose type MySQL derives from the values of placeholders.
 	typingWords = strings.Fields("CASE DIV EXCEPT INTERSECT INTERVAL MOD UNION")
-	// statelessCalls may stand before a parenthesis with placeholders: keywords, and a function that takes only texts.
+	// statelessCalls are the words that may safely precede parentheses with placeholders: keywords, and CONCAT, which
+	// takes only strings.
 	statelessCalls = strings.Fields("AND CONCAT EXISTS FROM IN JOIN NOT ON OR ROW SELECT VALUE VALUES WHERE")
 )
 
-// IsReusable reports whether a prepared statement of MySQL or MariaDB is unaffected by the texts that were its earlier
-// arguments. That holds for assignments and comparisons, and for arithmetic as long as the texts are numbers of one form,
-// which the caller must see to. In other expressions MySQL keeps the type that it has found in a text, and MariaDB's JSON
-// functions return NULL ever after one was invalid.
+// IsReusable reports whether a prepared statement of MySQL or MariaDB can be cached, because string arguments of
+// earlier executions cannot affect later executions.
+//
+// That is true for assignments and comparisons. It is also true for arithmetic, provided that the strings are always
+// numbers of the same form, such as all integers. The caller must ensure that; see Operands.
+//
+// In other expressions, MySQL keeps the type that it inferred from an earlier string. MariaDB's JSON functions keep
+// returning NULL once an argument was invalid.
 func IsReusable(sql string) bool {
 	for _, mode := range modesFor(schema.MySQL, sql) {
 		s, err := scanAll(mysql[mode], sql)
@@ -28,8 +33,8 @@ func IsReusable(sql string) bool {
 	return true
 }
 
-// Operands returns the zero-based positions of the placeholders that stand next to an arithmetic operator, in any mode
-// of MySQL in which the statement can be read.
+// Operands returns the zero-based positions of the placeholders that are next to an arithmetic operator. It combines
+// the results for all MySQL modes in which the statement can be scanned.
 func Operands(sql string) map[int]bool {
 	operands := map[int]bool{}
 	for _, mode := range modesFor(schema.MySQL, sql) {
@@ -57,6 +62,8 @@ func (s *source) isOperand(i int) bool {
 	return slices.ContainsFunc([]byte("+-*/%"), func(operator byte) bool { return s.punct(before, operator) || s.punct(after, operator) })
 }
 
+// mayKeepState reports whether the statement contains one of the typingWords, or a placeholder among the arguments of a
+// function. See IsReusable.
 func (s *source) mayKeepState() bool {
 	// inCall says for each open parenthesis whether it is within the arguments of a function.
 	inCall := []bool{false}

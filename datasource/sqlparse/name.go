@@ -6,8 +6,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// TableName reads a table's name as a statement writes it: [schema.]table, with
-// or without quotes. The error is ErrSyntax or ErrUnsupported.
+// TableName parses a table name as it is written in a statement: [schema.]table, with or without quotes. The error is
+// ErrSyntax or ErrUnsupported.
 func TableName(d schema.Dialect, text string) (schemaName, table string, err error) {
 	rules, err := dialectOf(d, 0)
 	if err != nil {

@@ -4,7 +4,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// AssignsNothing reports whether a text begins with an UPDATE that gives each column its own value, as in SET n = n.
+// AssignsNothing reports whether sql begins with an UPDATE that assigns each column to itself, as in SET n = n.
 func AssignsNothing(d schema.Dialect, sql string) bool {
 	s, err := scanScript(d, 0, sql)
 	if err != nil || !s.word(0, "UPDATE") {

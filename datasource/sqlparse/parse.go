@@ -8,10 +8,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Parse reduces one statement of SQLite or PostgreSQL; MySQL's are for package tidb. It
-// fails with ErrSyntax when the text does not parse, and with ErrUnsupported (an
-// *Unsupported) when AT cannot protect what it does. It is a function of its arguments
-// only, and safe to call from several goroutines.
+// Parse parses one statement of SQLite or PostgreSQL. For MySQL, use package tidb.
+//
+// It fails with ErrSyntax if the text does not parse, and with ErrUnsupported (an *Unsupported) if AT cannot protect
+// the statement. The result depends only on the arguments, and Parse is safe for concurrent use.
 func Parse(d schema.Dialect, sql string) (*Statement, error) {
 	if d == schema.MySQL {
 		return nil, errors.New("parse: package tidb parses MySQL")
@@ -19,8 +19,8 @@ func Parse(d schema.Dialect, sql string) (*Statement, error) {
 	return parse(d, 0, sql, walk)
 }
 
-// Parser reduces the statements of MySQL and MariaDB, as Parse does, for a session that is
-// in a Mode.
+// Parser parses the statements of MySQL and MariaDB, as Parse does for the other databases. Its methods take the Mode
+// of the session that will run the statement.
 type Parser interface {
 	Parse(sql string, mode Mode) (*Statement, error)
 	// Names lists the tables that a statement names, and the functions and procedures that
@@ -28,15 +28,17 @@ type Parser interface {
 	Names(sql string, mode Mode) (tables, functions []string, err error)
 }
 
-// MySQL is the Parser in programs that have package tidb, which sets it. Others do without
-// its size.
+// MySQL is the Parser for MySQL and MariaDB. Package tidb sets it when it is linked into the program. Otherwise it is
+// nil, so that programs for other databases do not include that large package.
 var MySQL Parser
 
-// ParseBy is Parse for MySQL, whose grammar is elsewhere.
+// ParseBy is like Parse, but parses a MySQL statement with the given grammar. Package tidb calls it.
 func ParseBy(g Grammar, mode Mode, sql string) (*Statement, error) {
 	return parse(schema.MySQL, mode, sql, func(src *source, st *Statement) error { return g(newSource(src), st) })
 }
 
+// parse scans a statement and runs the grammar on it. It then adds the information that comes from the tokens alone,
+// such as Facts and Equalities.
 func parse(d schema.Dialect, mode Mode, sql string, grammar func(*source, *Statement) error) (*Statement, error) {
 	rules, err := dialectOf(d, mode)
 	if err != nil {
@@ -59,7 +61,8 @@ func parse(d schema.Dialect, mode Mode, sql string, grammar func(*source, *State
 		return wrapRefused(rules, sql, err)
 	}
 	st.Facts = src.facts(st.Kind)
-	if rules.supportsReturning && st.Conflict == Change { // for one whose values are not known beforehand
+	if rules.supportsReturning && st.Conflict == Change {
+		// Also provide the Wrapped form of an upsert, in case its values are not known beforehand.
 		if wrapped, err := wrap(rules, sql); err == nil && wrapped != nil {
 			st.Wrapped = wrapped.Wrapped
 		}
@@ -88,7 +91,8 @@ func parse(d schema.Dialect, mode Mode, sql string, grammar func(*source, *State
 	return st, nil
 }
 
-// CheckRows sees that an INSERT's rows fit its columns.
+// CheckRows checks that each row of an INSERT has one value for each column. Without a column list, all rows must have
+// the same length.
 func CheckRows(st *Statement) error {
 	for i, row := range st.Rows {
 		want := len(st.Rows[0])

@@ -7,9 +7,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// postgres takes the setting standard_conforming_strings to be on, as it is by default;
-// datasource/at sees to that. The rows that an INSERT, UPDATE or DELETE changed are told
-// by the server itself: nothing about them is guessed here.
+// postgres is the dialect of PostgreSQL. It assumes that standard_conforming_strings is on, which is the default, and
+// which package datasource/at ensures. The server reports the rows that an INSERT, UPDATE or DELETE has changed through
+// RETURNING, so the parser does not need to predict them.
 var postgres = dialect{
 	Dialect: schema.PostgreSQL, supportsReturning: true, foldsCase: true, numberedPlaceholders: true, procedural: true, typedArguments: true,
 	begins: map[byte]func(*scanner) error{
@@ -17,10 +17,10 @@ var postgres = dialect{
 		'B': postgresString, 'b': postgresString, 'E': postgresString, 'e': postgresString, 'N': postgresString,
 		'n': postgresString, 'U': postgresString, 'u': postgresString, 'X': postgresString, 'x': postgresString,
 		'-': lineComment("\r\n"), '/': postgresComment,
-		'[': (*scanner).open, ']': (*scanner).close, // around the elements of an array
+		'[': (*scanner).open, ']': (*scanner).close, // brackets around array elements nest like parentheses
 		0: func(s *scanner) error { return s.syntaxAt(s.at, "a NUL byte") },
 	},
-	// They begin with reserved words.
+	// These clauses begin with reserved words, which cannot be unquoted column names.
 	clauses: map[string][]opening{
 		"WHERE":     {{sectionWhere, nil}},
 		"RETURNING": {{sectionReturning, nil}},
@@ -60,7 +60,7 @@ var postgresSchema = refusing("a change of the schema or of the server", RemedyO
 
 const remedyPrepare = "use the prepared statements of database/sql"
 
-// postgresComment scans /* … */, which may hold others.
+// postgresComment scans a /* … */ comment, which may contain nested comments.
 func postgresComment(s *scanner) error {
 	rest := s.sql[s.at:]
 	if !strings.HasPrefix(rest, "/*") {
@@ -84,10 +84,12 @@ func postgresComment(s *scanner) error {
 	return s.syntaxAt(s.at, "a comment does not end")
 }
 
-// continuedString leads to a string on a later line, which continues the one before and inherits its escapes.
+// continuedString matches the gap between two string literals on different lines, and the second literal's opening
+// quote. PostgreSQL joins such literals, and the second inherits the escape syntax of the first.
 var continuedString = regexp.MustCompile(`^(?:[ \t\f\v]*(?:--[^\r\n]*)?[\r\n])+[ \t\f\v]*'`)
 
-// postgresString scans the string that a one-letter prefix begins, or a word.
+// postgresString scans a string with a one-letter prefix, such as E'…' or X'…'. If no quote follows the letter, it
+// scans an ordinary word.
 func postgresString(s *scanner) error {
 	start, letter := s.at, s.sql[s.at]|' '
 	rest := s.sql[s.at+1:]
@@ -110,7 +112,7 @@ func postgresString(s *scanner) error {
 	return s.bareWord()
 }
 
-// postgresDollar scans $1, or a string in dollar quotes.
+// postgresDollar scans a placeholder such as $1, or a dollar-quoted string such as $tag$…$tag$.
 func postgresDollar(s *scanner) error {
 	start := s.at
 	rest := s.sql[start+1:]
@@ -140,8 +142,8 @@ func postgresDollar(s *scanner) error {
 	return nil
 }
 
-// postgresVolatile are functions of a WHERE that mean something else when they
-// run again, for the image.
+// postgresVolatile is the set of functions that may return a different value on each call. A WHERE clause that uses one
+// could select different rows in AT's image query than in the statement.
 var postgresVolatile = map[string]bool{
 	"random": true, "clock_timestamp": true, "timeofday": true, "nextval": true, "setval": true,
 	"gen_random_uuid": true, "uuid_generate_v4": true, "uuid_generate_v1": true, "uuid_generate_v1mc": true, "uuidv4": true, "uuidv7": true,
@@ -153,7 +155,7 @@ func postgresRepeatable(w *walker, where span) (bool, error) {
 		return false, Refuse("WHERE CURRENT OF a cursor", "name the row by its primary key")
 	}
 	if w.st.Kind != Update || w.wrapped {
-		return true, nil // its rows are returned, not asked for
+		return true, nil // The rows come from RETURNING, not from a separate query.
 	}
 	for i := where.from; i < where.to; i++ {
 		if name := strings.ToLower(w.text(i)); w.tokens[i].kind == tokenWord && postgresVolatile[name] && w.punct(i+1, '(') {
@@ -181,14 +183,14 @@ func postgresPrepare(w *walker) error {
 	return Refuse("PREPARE as text", remedyPrepare)
 }
 
-// postgresSettings are those that change which rows a text means, or what it
-// means at all.
+// postgresSettings is the set of settings that change which rows a statement affects, or how its text is interpreted.
 var postgresSettings = map[string]bool{
 	"session_authorization": true, "standard_conforming_strings": true,
 	"session_replication_role": true, "row_security": true, "names": true, "client_encoding": true,
 }
 
-// postgresSet lets through the settings that change no statement's meaning.
+// postgresSet is the rule for SET and RESET. It refuses RESET ALL and the settings in postgresSettings, and accepts all
+// others.
 func postgresSet(w *walker) error {
 	w.at++
 	if w.word(1, "SESSION", "AUTHORIZATION") {

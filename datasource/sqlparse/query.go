@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// query takes SELECT, VALUES, TABLE and WITH.
+// query parses a statement that begins with SELECT, VALUES, TABLE or WITH, and that must not write.
 func (w *walker) query() error {
 	w.st.Kind = Read
 	found, _ := w.sections(0)
@@ -35,7 +35,7 @@ func (w *walker) query() error {
 	return w.selectForUpdate(found)
 }
 
-// createsTableAt reports whether token i is the INTO of a query that creates a lasting table.
+// createsTableAt reports whether token i is the INTO of a query that creates a permanent table.
 func (w *walker) createsTableAt(i int) bool {
 	temporary := w.word(i+1, "TEMP") || w.word(i+1, "TEMPORARY") || w.word(i+2, "TEMP") || w.word(i+2, "TEMPORARY")
 	return w.word(i, "INTO") && !w.word(i-1, "AS") && !w.punct(i-1, '.') && !temporary
@@ -84,7 +84,7 @@ func (w *walker) selectForUpdate(found [sectionCount]span) error {
 	} else {
 		w.st.Joined = &Joined{Tables: tables}
 	}
-	if w.supportsReturning || !single { // the statement tells the rows that it locked
+	if w.supportsReturning || !single { // the statement itself will return the keys of the locked rows
 		w.widen(w.st, found)
 	} else if err := w.chosen(found, span{}); err != nil {
 		return err
@@ -95,8 +95,9 @@ func (w *walker) selectForUpdate(found [sectionCount]span) error {
 	return nil
 }
 
-// tables takes the tables of a FROM clause whose rows the clause lock locks. What a WITH
-// clause or a function makes is none. single tells that there is nothing but one table.
+// tables parses a FROM clause, and returns the tables whose rows the locking clause lock applies to. Queries of the
+// WITH clause and function calls are not tables. single is true if the FROM clause consists of exactly one table, and
+// there is no WITH clause.
 func (w *walker) tables(lock span) (all []*Statement, single bool, err error) {
 	_, end := w.sections(w.at)
 	named := w.named(lock)
@@ -129,7 +130,7 @@ func (w *walker) tables(lock span) (all []*Statement, single bool, err error) {
 	return all, items == 1 && len(all) == 1 && len(w.made) == 0, nil
 }
 
-// named are the tables behind FOR UPDATE OF.
+// named returns the names that follow FOR UPDATE OF in a locking clause.
 func (w *walker) named(lock span) (names []string) {
 	for i := lock.from; i < lock.to; i++ {
 		if len(names) > 0 && w.punct(i, ',') || len(names) == 0 && w.word(i, "OF") {
@@ -140,7 +141,7 @@ func (w *walker) named(lock span) (names []string) {
 	return names
 }
 
-// leaveOut makes the text without its locking clause.
+// leaveOut sets Statement.Rewritten to the query without its locking clause, for SQLite, which has no FOR UPDATE.
 func (w *walker) leaveOut(lock span) error {
 	w.at = lock.from + 2
 	_ = w.accept("NOWAIT") || w.accept("SKIP", "LOCKED")
@@ -151,7 +152,8 @@ func (w *walker) leaveOut(lock span) error {
 	return nil
 }
 
-// groups reports whether a SELECT folds rows together before its FROM, or by clauses.
+// groups reports whether a SELECT combines rows, by GROUP BY, DISTINCT or an aggregate in its select list. from is the
+// index of its FROM.
 func (w *walker) groups(found [sectionCount]span, from int) bool {
 	grouped := !found[sectionGroup].empty()
 	for i := range from {
@@ -160,7 +162,7 @@ func (w *walker) groups(found [sectionCount]span, from int) bool {
 	return grouped
 }
 
-// aggregates are SQLite's functions that fold rows together.
+// aggregates is the set of SQLite's aggregate functions.
 var aggregates = map[string]bool{
 	"avg": true, "count": true, "group_concat": true, "string_agg": true, "max": true, "min": true,
 	"sum": true, "total": true, "json_group_array": true, "json_group_object": true,

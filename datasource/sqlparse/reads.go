@@ -8,24 +8,27 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Reads says which rows a statement reads, so that they can be locked.
+// Reads describes the rows that a statement reads. AT uses it to find the primary keys of those rows, so that it can
+// take or check their global locks. ReadsOf computes it.
 type Reads struct {
-	// Selects are those of its SELECTs that name tables.
+	// Selects lists the SELECTs of the statement that read tables, including subqueries.
 	Selects []Select
-	// Text is the query without its own locking clause, which is Lock. Where a subquery needs such a clause to see
-	// current rows, it has one.
+	// Text is the query without its top-level locking clause, and Lock is that clause. On MySQL, Text has FOR UPDATE
+	// added to subqueries, which would otherwise read the snapshot instead of the current rows.
 	Text, Lock string
-	// PlainText is Text without those added clauses.
+	// PlainText is Text without the locking clauses that were added to subqueries.
 	PlainText string
-	// Nested means that only subqueries name tables.
+	// Nested is set if only subqueries read tables, and the top-level statement reads none.
 	Nested bool
-	// Refusal says why its rows cannot be found. Only the Tables of the Selects are valid then.
+	// Refusal, if not nil, is the reason why AT cannot find the rows that the statement reads. Only the Tables field of
+	// each Select is valid then.
 	Refusal error
-	// Omitted says why Selects lacks the subqueries, after OmitCorrelated.
+	// Omitted is the Refusal that OmitCorrelated has lifted. It explains why Selects lacks the subqueries.
 	Omitted error
-	// SkipsLocked means that it has a locking clause with SKIP LOCKED, at any depth.
+	// SkipsLocked is set if the statement or any subquery has a locking clause with SKIP LOCKED.
 	SkipsLocked bool
-	// Summary is the statement as WithoutValues writes it. It is empty if there are neither Selects nor calls.
+	// Summary is the statement in the form that WithoutValues returns. It is empty if the statement has no Selects and
+	// calls no functions.
 	Summary string
 	columnUse
 }
@@ -35,14 +38,17 @@ func (r *Reads) CountsAllRows() bool {
 	return len(r.Selects) == 1 && r.Selects[0].Counts && len(r.Selects[0].Tables) == 1 && !r.names["where"]
 }
 
-// IsOfOneTable reports whether the statement is a SELECT of one table, without joins or subqueries of tables.
+// IsOfOneTable reports whether the statement is a SELECT from a single table, with no joins and no subqueries that read
+// tables.
 func (r *Reads) IsOfOneTable() bool {
 	return r.Refusal == nil && r.Omitted == nil && !r.Nested && len(r.Selects) == 1 && r.Selects[0].Keys.Joined == nil
 }
 
-// OmitCorrelated lifts a Refusal that is only due to correlated subqueries, by keeping just the outermost SELECT.
+// OmitCorrelated clears a Refusal that is caused only by correlated subqueries. It drops all subqueries from Selects,
+// keeps the outermost SELECT, and moves the error to Omitted.
 func (r *Reads) OmitCorrelated() {
-	if r.Refusal != nil && len(r.Selects) > 0 && r.Selects[0].Inline { // any other refusal precedes the description of the Selects
+	if r.Refusal != nil && len(r.Selects) > 0 && r.Selects[0].Inline {
+		// Any other refusal is found before the Selects are described, so Inline would be false.
 		r.Omitted = r.Refusal
 		r.Refusal = nil
 		r.Selects = r.Selects[:1]
@@ -51,24 +57,27 @@ func (r *Reads) OmitCorrelated() {
 	}
 }
 
-// Select is one SELECT of a query.
+// Select describes one SELECT of a query, which may be a subquery.
 type Select struct {
 	Tables []*Statement
-	// Keys is a SelectForUpdate without its locking clause, which finds the rows once their key columns are put between
-	// Head and Tail. If Inline, that is the whole query. Otherwise it has the arguments at the positions Params, and
-	// finds all rows that match FROM and WHERE.
-	Keys   *Statement
+	// Keys is a query for the primary keys of the rows that the SELECT reads. It has the kind SelectForUpdate, but no
+	// locking clause. The caller puts the key columns between Keys.Head and Keys.Tail.
+	Keys *Statement
+	// Inline is set if Keys is the application's whole query, so that the keys come as extra result columns. Otherwise
+	// Keys is a separate query, which finds all rows that match FROM and WHERE.
 	Inline bool
+	// Params holds the positions of the statement's arguments that a separate Keys query needs.
 	Params []int
 	// PlainKeys is Keys without the locking clauses that were added to subqueries.
 	PlainKeys *Statement
-	// Counts means that its only result column is a count.
+	// Counts is set if the only result column is a COUNT(…).
 	Counts bool
 }
 
 const remedySplit = "read each table with a query of its own, or join them"
 
-// ReadsOf analyses a statement that has parsed. It returns nil if that can contain no query.
+// ReadsOf analyses which rows a statement reads. The statement must have parsed successfully, and kind is its Kind.
+// ReadsOf returns nil for a statement that cannot contain a query.
 func ReadsOf(d schema.Dialect, mode Mode, sql string, kind Kind) (*Reads, error) {
 	rules, err := dialectOf(d, mode)
 	if err != nil {
@@ -112,7 +121,7 @@ func ReadsOf(d schema.Dialect, mode Mode, sql string, kind Kind) (*Reads, error)
 	return &r.Reads, nil
 }
 
-// render returns Reads.Text and Reads.Selects, with the locking clauses in r.added.
+// render returns the values for Reads.Text and Reads.Selects, with the locking clauses of r.added inserted.
 func (r *readFinder) render(lock span) (text string, selects []Select) {
 	if !r.writes {
 		text = r.without(span{0, len(r.tokens)}, lock)
@@ -123,26 +132,27 @@ func (r *readFinder) render(lock span) (text string, selects []Select) {
 	return text, selects
 }
 
+// readFinder holds the state of ReadsOf.
 type readFinder struct {
 	*source
 	Reads
 	blocks []block
-	// writes means that the statement changes rows, so its result is not that of a block.
+	// writes is set if the statement changes rows. Its result then does not come from any of the blocks.
 	writes bool
-	// ctes says where each name of a WITH clause hides a table.
+	// ctes maps each name that a WITH clause defines to the spans in which it hides a table of the same name.
 	ctes map[string][]span
-	// added are the locking clauses of subqueries, by the token that they precede.
+	// added holds the locking clauses to add to subqueries, keyed by the index of the token that they precede.
 	added map[int]string
 }
 
-// block is a SELECT with tables.
+// block is one SELECT that reads tables: the main query or a subquery.
 type block struct {
-	// matching is its FROM and WHERE clauses.
+	// whole covers the entire SELECT, and matching covers its FROM and WHERE clauses.
 	whole, matching span
 	tables          []*Statement
-	// items counts the tables, functions and subqueries of FROM.
+	// items is the number of tables, functions and subqueries in FROM.
 	items int
-	// folds means that a row of its result may depend on several rows of a table.
+	// folds is set if a result row may depend on several rows of a table, as with aggregates or DISTINCT.
 	folds bool
 }
 
@@ -150,12 +160,14 @@ func (r *readFinder) refuse(what, remedy string) {
 	r.Refusal = cmp.Or(r.Refusal, error(Refuse(what, remedy)))
 }
 
+// anyWord reports whether token i is one of the keywords in words, and is not used as a name. words must be in upper
+// case, with a space before and after each keyword.
 func (s *source) anyWord(i int, words string) bool {
 	return i < len(s.tokens) && s.tokens[i].kind == tokenWord && !s.punct(i-1, '.') && !s.word(i-1, "AS") &&
 		strings.Contains(words, " "+strings.ToUpper(s.text(i))+" ")
 }
 
-// rest is the span from token i to the end of its parenthesis.
+// rest returns the span from token i to the end of the enclosing parentheses, or to the end of the statement.
 func (s *source) rest(i int) span {
 	end := i
 	for end < len(s.tokens) && s.tokens[end].depth >= s.tokens[i].depth {
@@ -175,7 +187,8 @@ func (r *readFinder) findBlocks() {
 		case r.writes && r.anyWord(i, " UPDATE DELETE MERGE ") && (i == 0 || r.punct(i-1, '(') || r.punct(i-1, ')')):
 			r.refuseJoin(r.rest(i))
 		case r.word(i, "WITH"):
-			ctes, recursive, _ := w.withClause() // WITH ROLLUP and the like have none
+			// The error is ignored, because WITH ROLLUP and similar phrases define no queries.
+			ctes, recursive, _ := w.withClause()
 			for _, c := range ctes {
 				name, _ := r.name(c.name.from)
 				scope := span{c.whole.to, r.rest(i).to}
@@ -188,7 +201,7 @@ func (r *readFinder) findBlocks() {
 			r.refuse("a query with "+strings.ToUpper(r.text(i)), remedySplit)
 		case r.word(i, "SQL_CALC_FOUND_ROWS"):
 			r.refuse("SQL_CALC_FOUND_ROWS", "use COUNT(*)")
-		case r.snapshots && r.word(i, "FOR", "", "OF"): // the other tables would come from the snapshot
+		case r.snapshots && r.word(i, "FOR", "", "OF"): // The tables that OF does not list would be read from the snapshot.
 			r.refuse("a locking clause with OF", "leave OF out")
 		case named && (r.word(i, "TABLE") && !r.word(i-1, "TEMP") && !r.word(i-1, "TEMPORARY") || r.lockless && r.word(i, "IN")):
 			r.refuse("a table in the place of a query", "write SELECT … FROM")
@@ -199,7 +212,7 @@ func (r *readFinder) findBlocks() {
 	}
 }
 
-// refuseJoin refuses a change that names other tables beside its own.
+// refuseJoin records a refusal if the UPDATE, DELETE or MERGE in the span change joins its table with other tables.
 func (r *readFinder) refuseJoin(change span) {
 	b, list := block{whole: change}, 0
 	for i := change.from; i <= change.to; i++ {
@@ -225,13 +238,14 @@ func (r *readFinder) isCTE(i int) bool {
 	return !r.punct(i+1, '.') && slices.ContainsFunc(r.ctes[name], func(scope span) bool { return scope.from <= i && i < scope.to })
 }
 
+// addBlock records the SELECT in the span whole, if it reads any tables.
 func (r *readFinder) addBlock(whole span) {
 	for i := whole.from; i < whole.to; i++ {
 		if r.word(i, "ON", "DUPLICATE", "KEY") || r.word(i, "ON", "CONFLICT") && !r.punct(i+2, '.') {
 			whole.to = i
 		}
 	}
-	own := *r.source // the block as if it were a statement
+	own := *r.source // a view of the block as if it were a top-level statement
 	own.tokens = slices.Clone(r.tokens[whole.from:whole.to])
 	for i := range own.tokens {
 		own.tokens[i].depth -= r.tokens[whole.from].depth
@@ -257,7 +271,8 @@ func (r *readFinder) addBlock(whole span) {
 	r.blocks = append(r.blocks, b)
 }
 
-// addItems takes a list of joined tables. Subqueries among them are blocks of their own.
+// addItems parses a list of joined tables, and adds them to b. It skips subqueries in the list, because they become
+// separate blocks.
 func (r *readFinder) addItems(b *block, list span) {
 	for w := (walker{source: r.source, at: list.from}); w.at < list.to; w.at++ {
 		b.items++
@@ -273,7 +288,8 @@ func (r *readFinder) addItems(b *block, list span) {
 			w.st = &Statement{Kind: SelectForUpdate}
 			r.Refusal = cmp.Or(r.Refusal, w.table())
 			if r.snapshots && w.st.Alias != "" && w.anyWord(w.at-1, " USE FORCE IGNORE PARTITION STRAIGHT_JOIN ") ||
-				w.st.Alias != "" && w.at > list.to { // the keyword of a subquery's next clause
+				w.st.Alias != "" && w.at > list.to {
+				// The supposed alias is a keyword, such as the start of a subquery's next clause.
 				w.st.Alias, w.at = "", w.at-1
 			}
 			b.tables = append(b.tables, w.st)
@@ -287,16 +303,18 @@ func (r *readFinder) addItems(b *block, list span) {
 	}
 }
 
-// foldingCalls begin the names of the aggregates of all dialects.
+// foldingCalls lists prefixes of the names of aggregate functions, for all dialects. An entry that ends in "(" matches
+// a whole name.
 var foldingCalls = strings.Fields(`any_value( avg( bit_and( bit_or( bit_xor( bool_and( bool_or( corr( count( covar_ every( group_concat(
 	json_group_ jsonb_group_ max( median( min( percentile regr_ st_collect( std( stddev sum( total( var_pop( var_samp( variance(`)
 
-// expandingCalls begin the names of PostgreSQL's functions that return sets. In a select list they rule out a locking
-// clause, as aggregates do.
+// expandingCalls lists prefixes of the names of PostgreSQL's set-returning functions. Like aggregates, they rule out a
+// locking clause if they appear in a select list.
 var expandingCalls = strings.Fields(`generate_s json_array_elements json_each json_object_keys( jsonb_array_elements jsonb_each
 	jsonb_object_keys( jsonb_path_query( regexp_matches( regexp_split_to_table( string_to_table( unnest(`)
 
-// folds reports whether a SELECT has aggregates, windows, groups or DISTINCT outside of its subqueries.
+// folds reports whether a SELECT uses aggregates, window functions, GROUP BY, DISTINCT or expandingCalls, not counting
+// its subqueries. from is the index of its FROM.
 func (s *source) folds(from int) bool {
 	for i := 1; i < len(s.tokens); i++ {
 		name, _ := s.name(i)
@@ -316,7 +334,8 @@ func (s *source) folds(from int) bool {
 	return false
 }
 
-// without is the text of p without that of gap, and with the added clauses. Placeholders and comments stay.
+// without returns the text of p, with the tokens of gap removed and the clauses of r.added inserted. Placeholders and
+// comments stay unchanged.
 func (r *readFinder) without(p, gap span) string {
 	var b strings.Builder
 	for i := p.from; i < p.to; i++ {
@@ -331,6 +350,8 @@ func (r *readFinder) without(p, gap span) string {
 	return b.String()
 }
 
+// describe builds the Select for a block. It records a refusal if the block needs a separate query for its keys, but
+// depends on the surrounding query.
 func (r *readFinder) describe(b block, lock span) Select {
 	sel := Select{Tables: b.tables}
 	if r.Refusal != nil {
@@ -360,8 +381,8 @@ func (r *readFinder) describe(b block, lock span) Select {
 	return sel
 }
 
-// isOuter reports whether token i qualifies a column by a table that is only outside of b. A reference without a
-// qualifier goes unnoticed here, and makes the query for b's keys fail.
+// isOuter reports whether token i qualifies a column with a table that appears only outside of b, which makes b a
+// correlated subquery. An unqualified reference is not detected here. It makes the query for b's keys fail instead.
 func (r *readFinder) isOuter(b block, i int) (outer bool) {
 	name, _ := r.name(i)
 	for _, other := range r.blocks {

@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// WithReturning returns an INSERT with a Head, for a server that has RETURNING.
+// WithReturning returns a copy of an INSERT whose Head is set, so that result columns can be added. It appends
+// RETURNING if the statement has no Head yet. The server must support RETURNING.
 func (st *Statement) WithReturning() *Statement {
 	with := *st
 	if st.Head == "" {
@@ -16,8 +17,9 @@ func (st *Statement) WithReturning() *Statement {
 	return &with
 }
 
-// WithDefaults returns an INSERT … VALUES or INSERT … SET in which expressions stand for the default values of
-// some columns. Its placeholders are the same. columns are those that the statement's values go to.
+// WithDefaults rewrites an INSERT … VALUES or INSERT … SET, and parses the result with parse. Wherever a row would get
+// the default value of a column in defaults, the new statement has the SQL expression from that map instead. The
+// placeholders stay the same. columns lists the columns that the statement's values are assigned to.
 func (st *Statement) WithDefaults(parse func(string, Mode) (*Statement, error), columns []string, defaults map[string]string) (*Statement, error) {
 	list, err := st.valueList(columns)
 	if err != nil {
@@ -34,8 +36,9 @@ func (st *Statement) WithDefaults(parse func(string, Mode) (*Statement, error), 
 	return parse(list.text(), st.rules.mode)
 }
 
-// WithIntegers returns the text of an INSERT … VALUES or INSERT … SET in which some rows, by their index, have other
-// values in one column. Its placeholders are the same. columns are those that the statement's values go to.
+// WithIntegers returns the text of an INSERT … VALUES or INSERT … SET in which row i has the integer values[i] in the
+// column name. Rows that are not in the map are unchanged, and the placeholders stay the same. columns lists the
+// columns that the statement's values are assigned to.
 func (st *Statement) WithIntegers(columns []string, name string, values map[int]int64) (string, error) {
 	list, err := st.valueList(columns)
 	if err != nil {
@@ -44,7 +47,8 @@ func (st *Statement) WithIntegers(columns []string, name string, values map[int]
 	at := list.column(name)
 	for i, value := range values {
 		literal := strconv.FormatInt(value, 10)
-		if at < len(columns) && st.Rows[i][at].Kind != ValueDefault { // it may have placeholders
+		if at < len(columns) && st.Rows[i][at].Kind != ValueDefault {
+			// Keep the old expression in the text, because it may contain placeholders.
 			literal = "CASE WHEN (" + list.rows[i][at] + ") IS NULL THEN " + literal + " ELSE " + literal + " END"
 		}
 		list.rows[i][at] = literal
@@ -52,10 +56,10 @@ func (st *Statement) WithIntegers(columns []string, name string, values map[int]
 	return list.text(), nil
 }
 
-// valueList is an INSERT whose columns and values can be edited.
+// valueList is an editable form of the columns and values of an INSERT.
 type valueList struct {
 	*source
-	// whole is the clause with the values.
+	// whole covers the VALUES or SET clause.
 	whole   span
 	columns []string
 	rows    [][]string
@@ -74,7 +78,7 @@ func (st *Statement) valueList(columns []string) (*valueList, error) {
 	return l, nil
 }
 
-// column returns the position of a column. One that is missing is added, with DEFAULT in each row.
+// column returns the position of a column. If the column is missing, it is added, with DEFAULT in each row.
 func (l *valueList) column(name string) int {
 	if at := slices.IndexFunc(l.columns, func(column string) bool { return strings.EqualFold(column, name) }); at >= 0 {
 		return at
@@ -95,7 +99,7 @@ func (l *valueList) text() string {
 		rows = append(rows, "("+strings.Join(row, ", ")+")")
 	}
 	head := l.whole.from
-	if l.punct(head-1, ')') { // the list of columns
+	if l.punct(head-1, ')') { // also replace the existing column list
 		for !l.punct(head, '(') {
 			head--
 		}
@@ -104,9 +108,11 @@ func (l *valueList) text() string {
 		l.sql[l.tokens[l.whole.to-1].end:]
 }
 
-// WithAssignment adds a last assignment to the ON DUPLICATE KEY UPDATE of text, which is a form of the statement.
-// A REPLACE becomes an INSERT with that assignment alone. It reports false if placeholders would follow the assignment,
-// or if the statement sets variables, which a failure would not take back.
+// WithAssignment appends an assignment to the ON DUPLICATE KEY UPDATE clause of text, which is the statement's SQL or a
+// rewritten form of it. A REPLACE becomes an INSERT … ON DUPLICATE KEY UPDATE with only that assignment.
+//
+// It returns false if placeholders would follow the assignment. It also returns false if the statement assigns
+// variables, because they would keep their new values if the statement failed.
 func (st *Statement) WithAssignment(text, assignment string) (string, bool) {
 	s, err := scan(st.rules, text)
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// tokenKind is what a token is to us; punctuation is one byte a token.
+// tokenKind classifies a token. Each byte of punctuation is a separate token, so ">=" is two tokens.
 type tokenKind uint8
 
 const (
@@ -19,44 +19,48 @@ const (
 	tokenPunct
 )
 
-// token is one token of the statement; comments and blanks are none.
+// token is one token of a statement. Comments and whitespace produce no tokens.
 type token struct {
-	kind       tokenKind
+	kind tokenKind
+	// start and end are byte offsets into the SQL text.
 	start, end int
-	// depth counts the parentheses around the token. A parenthesis has the
-	// depth of what is outside of it.
+	// depth is the number of parentheses around the token. A parenthesis itself has the depth of the tokens outside of
+	// it.
 	depth int
 	// param is the zero-based position of a placeholder's argument.
 	param int
 }
 
-// source is a statement with its tokens.
+// source holds an SQL text, its tokens and its dialect. Most of the package works on a source, and refers to tokens by
+// their index. The methods punct, word and name accept indexes that are out of range, so callers can look ahead and
+// back without checks.
 type source struct {
 	*dialect
 	sql    string
 	tokens []token
+	// params is the number of arguments that the text takes.
 	params int
-	// names are the numbers of SQLite's placeholders with names, such as ":a".
+	// names maps SQLite's named placeholders, such as ":a", to their numbers, counted from 1.
 	names map[string]int
-	// shuffled: see Statement.
+	// shuffled is the value for Statement.Shuffled.
 	shuffled bool
-	// renumbered are the numbers that PostgreSQL's placeholders have in a query
-	// made of the statement's clauses.
+	// renumbered maps argument positions to the numbers that PostgreSQL's placeholders get in a query built from the
+	// statement's clauses. See renumber.
 	renumbered map[int]int
 }
 
-// maxParams is the most placeholders a statement may have: MySQL's protocol
-// counts them in 16 bits, SQLite stops at 32766.
+// maxParams is the maximum number of placeholders in a statement. MySQL's protocol counts them in 16 bits. SQLite's
+// limit is lower, at 32766.
 const maxParams = 65535
 
-// scanner cuts SQL into tokens.
+// scanner splits SQL into tokens.
 type scanner struct {
 	source
 	at    int
 	depth int
 }
 
-// scanAll cuts a text into tokens, whatever it holds.
+// scanAll tokenizes a text, which may hold any number of statements.
 func scanAll(d *dialect, sql string) (*source, error) {
 	s := &scanner{source: source{dialect: d, sql: sql}}
 	for s.at < len(sql) {
@@ -67,7 +71,7 @@ func scanAll(d *dialect, sql string) (*source, error) {
 	return &s.source, nil
 }
 
-// scan cuts a statement into tokens, dropping the semicolons at its end.
+// scan tokenizes a text that must hold exactly one statement. It drops trailing semicolons.
 func scan(d *dialect, sql string) (*source, error) {
 	s, err := scanAll(d, sql)
 	if err != nil {
@@ -113,7 +117,7 @@ func (s *scanner) add(kind tokenKind, start int) {
 	s.tokens = append(s.tokens, token{kind: kind, start: start, end: s.at, depth: s.depth})
 }
 
-// advance passes a byte, or both of a double-byte character.
+// advance moves past one byte, or past both bytes of a double-byte character.
 func (s *scanner) advance() { s.at += s.mode.width(s.sql[s.at:]) }
 
 func (s *scanner) bareWord() error {
@@ -131,7 +135,7 @@ func (s *scanner) punctuation() error {
 	return nil
 }
 
-// open scans a parenthesis, or a bracket that nests as one.
+// open scans an opening parenthesis, or a bracket that nests in the same way.
 func (s *scanner) open() error {
 	err := s.punctuation()
 	s.depth++
@@ -146,7 +150,8 @@ func (s *scanner) close() error {
 	return s.punctuation()
 }
 
-// lineComment scans a comment that begins with --, up to one of the bytes in ends.
+// lineComment returns a function that scans a "--" comment or a minus sign. The comment ends at any of the bytes in
+// ends.
 func lineComment(ends string) func(*scanner) error {
 	return func(s *scanner) error {
 		if !strings.HasPrefix(s.sql[s.at:], "--") {
@@ -178,24 +183,24 @@ func (s *scanner) comment() error {
 	return nil
 }
 
-// quoting scans a token in quotes.
+// quoting returns a function that scans a quoted token without backslash escapes.
 func quoting(kind tokenKind, closing byte) func(*scanner) error {
 	return func(s *scanner) error { return s.quoted(kind, closing, s.at, false) }
 }
 
-// escaping scans a string in which a backslash takes the byte behind it.
+// escaping returns a function that scans a string in which a backslash escapes the next byte.
 func escaping(closing byte) func(*scanner) error {
 	return func(s *scanner) error { return s.quoted(tokenString, closing, s.at, true) }
 }
 
-// quoted scans a literal or an identifier from the quote at s.at up to the closing one;
-// its token begins at start. A doubled quote stands for itself, and with escapes so does
-// what follows a backslash.
+// quoted scans a string or a quoted identifier, from the opening quote at s.at to the closing quote. The token begins
+// at offset start, which allows for a prefix such as E. A doubled quote does not end the token. If escapes is true,
+// neither does a quote after a backslash.
 func (s *scanner) quoted(kind tokenKind, closing byte, start int, escapes bool) error {
 	for s.at++; s.at < len(s.sql); {
 		switch c := s.sql[s.at]; {
 		case c == '\\' && escapes:
-			s.at += 2 // the server takes one byte, even half of a character
+			s.at += 2 // The server skips exactly one byte, even if that is half of a character.
 		case c != closing:
 			s.advance()
 		case closing != ']' && s.at+1 < len(s.sql) && s.sql[s.at+1] == closing:
@@ -209,7 +214,8 @@ func (s *scanner) quoted(kind tokenKind, closing byte, start int, escapes bool) 
 	return s.syntaxAt(start, "a quote does not end")
 }
 
-// numberFollowsDot tells ".5" from the dot of a qualified name.
+// numberFollowsDot reports whether the dot at s.at begins a number such as ".5", and is not the dot of a qualified
+// name.
 func (s *scanner) numberFollowsDot() bool {
 	if s.at+1 >= len(s.sql) || !isDigit(s.sql[s.at+1]) {
 		return false
@@ -219,8 +225,8 @@ func (s *scanner) numberFollowsDot() bool {
 	return !afterName
 }
 
-// number scans digits, a fraction, an exponent, and whatever letters follow
-// (0x1f; and in MySQL a name may begin with a digit).
+// number scans a number with its fraction and exponent. It includes any letters that follow, for 0x1f, and because a
+// MySQL name may begin with a digit.
 func (s *scanner) number() {
 	start := s.at
 	for ; s.at < len(s.sql); s.advance() {
@@ -236,14 +242,13 @@ func (s *scanner) number() {
 
 func isHex(text string) bool { return len(text) > 1 && (text[1] == 'x' || text[1] == 'X') }
 
-// placeholder scans "?", which takes the next argument.
+// placeholder scans "?", which refers to the next argument.
 func (s *scanner) placeholder() error {
 	s.at++
 	return s.numbered(s.at-1, strconv.Itoa(s.params+1))
 }
 
-// numbered adds the placeholder that begins at start and ends at s.at, with the number
-// of its argument.
+// numbered adds a placeholder token from offset start to s.at. digits is the number of its argument, counted from 1.
 func (s *scanner) numbered(start int, digits string) error {
 	number, err := strconv.Atoi(digits)
 	switch {
@@ -264,7 +269,7 @@ func isWordByte(c byte) bool {
 	return c == '_' || c == '$' || c >= 0x80 || isDigit(c) || c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z'
 }
 
-// syntaxAt is the ErrSyntax for a byte of the text.
+// syntaxAt returns an ErrSyntax with the line and column of a byte offset.
 func (s *source) syntaxAt(offset int, what string) error {
 	before := s.sql[:offset]
 	line := strings.Count(before, "\n") + 1
@@ -272,10 +277,10 @@ func (s *source) syntaxAt(offset int, what string) error {
 	return fmt.Errorf("%w: %s, line %d column %d", ErrSyntax, what, line, column)
 }
 
-// text is the text of a token.
+// text returns the text of token i.
 func (s *source) text(i int) string { return s.sql[s.tokens[i].start:s.tokens[i].end] }
 
-// textOf is the statement's text from one token up to another, which is left out.
+// textOf returns the text of the tokens [from, to), including comments and whitespace between them.
 func (s *source) textOf(from, to int) string {
 	return s.sql[s.tokens[from].start:s.tokens[to-1].end]
 }
@@ -285,7 +290,8 @@ func (s *source) punct(i int, c byte) bool {
 	return i >= 0 && i < len(s.tokens) && s.tokens[i].kind == tokenPunct && s.sql[s.tokens[i].start] == c
 }
 
-// word reports whether the tokens from i on are these keywords; an empty one stands for any.
+// word reports whether the tokens starting at i are the given keywords, ignoring case. An empty keyword matches any
+// token.
 func (s *source) word(i int, keywords ...string) bool {
 	if i < 0 || i+len(keywords) > len(s.tokens) {
 		return false
@@ -303,7 +309,8 @@ func (s *source) isOneOf(i int, keywords []string) bool {
 	return slices.ContainsFunc(keywords, func(keyword string) bool { return s.word(i, keyword) })
 }
 
-// name is the identifier that token i holds, without its quotes.
+// name returns the identifier at token i, without its quotes. It returns false if the token is not a word or a quoted
+// identifier.
 func (s *source) name(i int) (string, bool) {
 	if i < 0 || i >= len(s.tokens) {
 		return "", false
@@ -327,7 +334,7 @@ func (s *source) name(i int) (string, bool) {
 	return "", false
 }
 
-// fold is what PostgreSQL makes of a name without quotes.
+// fold converts ASCII letters to lower case, as PostgreSQL does with unquoted names.
 func fold(name string) string {
 	return strings.Map(func(r rune) rune {
 		if r >= 'A' && r <= 'Z' {

@@ -1,18 +1,20 @@
 package sqlparse
 
-// Selected is the query of an INSERT … SELECT of MySQL or SQLite.
+// Selected describes the query of an INSERT … SELECT on MySQL or SQLite. AT may have to run that query separately to
+// learn which rows are inserted, so Selected also records which parts could give a different result the second time.
 type Selected struct {
-	// Query is its text, which locks what it reads, as the INSERT itself does.
+	// Query is the query's SQL. It locks the rows that it reads, as the INSERT itself does.
 	Query Expr
-	// Computed are the columns of its result whose values differ when it runs again, counted
-	// from 0; those behind a "*" from the end, the last being -1.
+	// Computed lists the result columns whose values may differ when the query runs again. Positions count from 0.
+	// Columns after a "*" count from the end instead, so that the last column is -1.
 	Computed []int
-	// Choice names a clause that may choose other rows when the query runs again, and Once
-	// what must not run again; "" if there is none.
+	// Choice names a clause that may select different rows when the query runs again, such as "LIMIT". Once names a
+	// construct that must not run twice, such as "RAND()". Both are for error messages, and are empty if there is no
+	// such construct.
 	Choice, Once string
 }
 
-// Varies reports whether column i of n may have another value when the query runs again.
+// Varies reports whether column i, of a result with n columns, may have a different value when the query runs again.
 func (s *Selected) Varies(i, n int) bool {
 	for _, computed := range s.Computed {
 		if computed == i || computed == i-n {
@@ -22,8 +24,8 @@ func (s *Selected) Varies(i, n int) bool {
 	return false
 }
 
-// Select finds the query of an INSERT … SELECT. The result is false if it is not where it
-// should be.
+// Select returns the query of an INSERT … SELECT, with locking clauses added so that it reads the same rows as the
+// INSERT. It returns false if it cannot locate the query.
 func (s *Source) Select() (Expr, bool) {
 	src := s.src
 	begin := -1
@@ -41,7 +43,7 @@ func (s *Source) Select() (Expr, bool) {
 		return Expr{}, false
 	}
 	end := len(src.tokens)
-	locked := src.punct(begin, '(') // within the parentheses
+	locked := src.punct(begin, '(') // a query in parentheses gets its locking clause inside them
 	for i := begin; i < end; i++ {
 		if src.tokens[i].depth != 0 {
 			continue
@@ -50,7 +52,7 @@ func (s *Source) Select() (Expr, bool) {
 		case src.word(i, "ON", "DUPLICATE", "KEY"), src.word(i, "RETURNING") && !src.punct(i-1, '.'):
 			end = i
 		case src.word(i, "FOR", "UPDATE"), src.word(i, "FOR", "SHARE"), src.word(i, "LOCK", "IN"), src.word(i, "UNION"), src.word(i, "EXCEPT"), src.word(i, "INTERSECT"):
-			locked = true // it has a lock, or can have none
+			locked = true // the query already has a locking clause, or cannot take one
 		}
 	}
 	query := src.asChanged(span{begin, end})

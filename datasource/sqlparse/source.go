@@ -5,19 +5,21 @@ import (
 	"strings"
 )
 
-// Grammar reduces a statement of a dialect whose parser is in a room of its own, so that a
-// program links it only where it is used.
+// Grammar fills in a Statement from a Source. It lets the parser of a dialect live in a separate package, which only
+// the programs that need it link. Package tidb provides the Grammar for MySQL.
 type Grammar func(*Source, *Statement) error
 
-// Source is a statement as a Grammar sees it: the parser judges the statement, and its
-// clauses are taken from our tokens, so that the image queries repeat the user's own words.
+// Source gives a Grammar access to a tokenized statement. The Grammar's parser validates and classifies the statement.
+// But the text of the clauses comes from this package's tokens, so that AT's image queries repeat the application's SQL
+// as it was written.
 type Source struct {
 	src   *source
 	found [sectionCount]span
-	// names are the words that Text puts in quotes, and starts the places of the tokens there.
-	names  string
+	// names holds the words that Text puts in quotes. See Quote.
+	names string
+	// starts holds the byte offset of each token in the text that was last built for the parser.
 	starts []int
-	// alias is the clause AS new in an INSERT … VALUES (…) AS new ON DUPLICATE KEY UPDATE.
+	// alias covers "AS new" in INSERT … VALUES (…) AS new ON DUPLICATE KEY UPDATE.
 	alias span
 }
 
@@ -26,7 +28,7 @@ func newSource(src *source) *Source {
 	return &Source{src: src, found: found, alias: src.rowAlias()}
 }
 
-// rowAlias finds the name that an INSERT gives its own rows, with the names of their columns.
+// rowAlias finds the AS clause with which an INSERT names its new rows, including any list of column aliases.
 func (s *source) rowAlias() span {
 	if !s.word(0, "INSERT") {
 		return span{}
@@ -53,8 +55,8 @@ func (s *source) rowAlias() span {
 	return span{}
 }
 
-// RowAlias is the name of the rows of an INSERT, "" when they have none, or when their
-// columns have names of their own.
+// RowAlias returns the alias that an INSERT gives to its new rows. It is empty if there is no alias, or if the columns
+// have aliases too.
 func (s *Source) RowAlias() string {
 	if s.alias.to-s.alias.from != 2 {
 		return ""
@@ -63,14 +65,14 @@ func (s *Source) RowAlias() string {
 	return name
 }
 
-// Mode is how the session reads quotes.
+// Mode returns the session's Mode, in which the statement was scanned.
 func (s *Source) Mode() Mode { return s.src.mode }
 
-// Quote makes Text put words in quotes that are keywords to the parser, and names to the
-// server. They are given in capitals, with blanks around each.
+// Quote makes Text put the given words in backquotes. It is for words that the parser treats as keywords, but the
+// server accepts as names. words must be in upper case, with a space before and after each word.
 func (s *Source) Quote(words string) { s.names = words }
 
-// text is the statement up to a token, as the parser has to read it.
+// text returns the statement up to token end, rewritten so that the parser can read it.
 func (s *Source) text(end int) string {
 	src, done := s.src, 0
 	var b strings.Builder
@@ -80,7 +82,7 @@ func (s *Source) text(end int) string {
 		done = t.end
 		s.starts = append(s.starts, b.Len())
 		if i >= s.alias.from && i < s.alias.to {
-			continue // the parser does not know it
+			continue // the parser does not support row aliases
 		}
 		word := src.bytewise(i)
 		if strings.EqualFold(word, "VALUE") && s.calls(i) {
@@ -94,7 +96,7 @@ func (s *Source) text(end int) string {
 	return b.String()
 }
 
-// calls tells that token i names a function, and not the table of an INSERT with columns.
+// calls reports whether token i is the name of a called function, and not the table of an INSERT with a column list.
 func (s *Source) calls(i int) bool {
 	table := s.src.punct(i-1, '.')
 	for _, word := range []string{"INTO", "INSERT", "REPLACE", "IGNORE"} {
@@ -103,16 +105,16 @@ func (s *Source) calls(i int) bool {
 	return s.src.punct(i+1, '(') && !table
 }
 
-// Text is the statement.
+// Text returns the statement, rewritten so that the parser can read it.
 func (s *Source) Text() string { return s.text(len(s.src.tokens)) }
 
-// Expressions fills in the text of the values of VALUES that are expressions.
+// Expressions fills in the SQL and the position of each value in st.Rows that is a ValueExpr.
 func (s *Source) Expressions(st *Statement) { s.src.expressions(st) }
 
-// IsSelect reports whether it begins with SELECT.
+// IsSelect reports whether the statement begins with SELECT.
 func (s *Source) IsSelect() bool { return s.src.word(0, "SELECT") }
 
-// Clause is a part of a statement.
+// Clause identifies a kind of clause, for Source.Has.
 type Clause = section
 
 // Clauses that a Grammar may ask for.
@@ -127,18 +129,18 @@ const (
 // Has reports whether the statement has a clause, outside of any parentheses.
 func (s *Source) Has(c Clause) bool { return !s.found[c].empty() }
 
-// Rows fills in the clauses that choose rows. again tells that the WHERE means the
-// same rows when it runs again.
+// Rows fills in the clauses that select the statement's rows: Where, OrderBy and Limit. The parameter again must be
+// true only if the WHERE clause selects the same rows when it runs again.
 func (s *Source) Rows(st *Statement, again bool) { s.src.rows(st, s.found, again) }
 
-// Returning notes the RETURNING clause, if there is one.
+// Returning records in st whether the statement has a RETURNING clause.
 func (s *Source) Returning(st *Statement) { s.src.returning(st, s.found) }
 
-// BeforeReturning is the text in front of the RETURNING clause.
+// BeforeReturning is like Text, but stops before the RETURNING clause, which the statement must have.
 func (s *Source) BeforeReturning() string { return s.text(s.found[sectionReturning].from - 1) }
 
-// OnlyReads tells by its words alone that a query neither writes nor locks rows. All
-// that it looks for are reserved words, which name a column only behind a dot.
+// OnlyReads reports whether the keywords alone show that the statement is a query which neither writes nor locks rows
+// for update. It looks only for reserved words, which can be column names only after a dot.
 func (s *Source) OnlyReads() bool {
 	first := 0
 	for s.src.punct(first, '(') {
@@ -151,7 +153,7 @@ func (s *Source) OnlyReads() bool {
 		if s.src.punct(i-1, '.') {
 			continue
 		}
-		call := s.src.punct(i+1, '(') // INSERT() and REPLACE() are functions of texts
+		call := s.src.punct(i+1, '(') // INSERT(…) and REPLACE(…) are string functions
 		switch {
 		case s.src.word(i, "INTO"), s.src.word(i, "UPDATE"), s.src.word(i, "DELETE"),
 			!call && (s.src.word(i, "INSERT") || s.src.word(i, "REPLACE")):
@@ -161,10 +163,11 @@ func (s *Source) OnlyReads() bool {
 	return true
 }
 
-// Lock is the locking clause as written.
+// Lock returns the locking clause as written.
 func (s *Source) Lock() string { return s.src.expr(s.found[sectionLock]).SQL }
 
-// Param is the position of the argument whose placeholder begins at a byte of the last Text.
+// Param returns the argument position of the placeholder at a byte offset in the latest result of Text. It returns
+// false if no placeholder begins there.
 func (s *Source) Param(offset int) (int, bool) {
 	i, found := slices.BinarySearch(s.starts, offset)
 	if !found || s.src.tokens[i].kind != tokenParam {

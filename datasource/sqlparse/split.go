@@ -7,8 +7,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Split cuts a text into its statements, without the semicolons and what stands between
-// them. The errors are those of Parse.
+// Split splits a text into its statements. It drops the semicolons, and the comments and whitespace around each
+// statement. It returns the same kinds of error as Parse.
 func Split(d schema.Dialect, mode Mode, sql string) ([]string, error) {
 	s, err := scanScript(d, mode, sql)
 	if err != nil {
@@ -20,7 +20,8 @@ func Split(d schema.Dialect, mode Mode, sql string) ([]string, error) {
 		if i < len(s.tokens) && !s.punct(i, ';') {
 			continue
 		}
-		if s.punct(i-2, '-') && s.punct(i-1, '-') { // without the text behind them, they would turn into a comment
+		if s.punct(i-2, '-') && s.punct(i-1, '-') {
+			// Once the following text is cut off, the two minus signs would become a comment.
 			return nil, s.syntaxAt(s.tokens[i-2].start, "a statement ends with --, which begins a comment only before a blank")
 		}
 		if begin < i {
@@ -31,7 +32,7 @@ func Split(d schema.Dialect, mode Mode, sql string) ([]string, error) {
 	return statements, nil
 }
 
-// scanScript cuts a text that may hold several statements into tokens.
+// scanScript tokenizes a text that may hold several statements.
 func scanScript(d schema.Dialect, mode Mode, sql string) (*source, error) {
 	rules, err := dialectOf(d, mode)
 	if err != nil {
@@ -44,8 +45,8 @@ func scanScript(d schema.Dialect, mode Mode, sql string) (*source, error) {
 	return s, s.checkCharsetChanges()
 }
 
-// IsOneStatement reports whether MySQL and MariaDB are certain to read a text as no more than one statement. It is false
-// for what only some versions or settings take for a quote or a comment.
+// IsOneStatement reports whether MySQL and MariaDB are certain to read sql as at most one statement. It returns false
+// if sql contains characters that only some versions or settings treat as a quote or a comment.
 func IsOneStatement(mode Mode, sql string) bool {
 	s, err := scanAll(mysql[mode], sql)
 	if err != nil {
@@ -58,16 +59,19 @@ func IsOneStatement(mode Mode, sql string) bool {
 		switch text := s.text(i); {
 		case text == ";" && i < len(s.tokens)-1:
 			return false
-		case text == "[", strings.Contains(text, "$"): // quotes in sql_mode MSSQL, and from MySQL 8.1 on
+		case text == "[", strings.Contains(text, "$"): // [ is a quote in sql_mode MSSQL, and $ is one from MySQL 8.1 on.
 			return false
-		case s.punct(i-1, '-') && text[0] >= utf8.RuneSelf: // a blank in some character sets, with which -- is a comment
+		case s.punct(i-1, '-') && text[0] >= utf8.RuneSelf:
+			// The byte is a space in some character sets, and would then make -- a comment.
 			return false
 		}
 	}
 	return true
 }
 
-// FromFirstPlaceholder returns the part of a MySQL text whose quotes an interpolated argument could upset. In doubt, that is all of it.
+// FromFirstPlaceholder returns a MySQL text from its first placeholder on. This is the part whose quoting a badly
+// escaped, interpolated argument could change. If the first placeholder cannot be located with certainty, it returns
+// the whole text.
 func FromFirstPlaceholder(sql string) string {
 	s, err := scanAll(mysql[0], sql)
 	if err != nil || DependsOnMode(sql) {

@@ -33,7 +33,7 @@ var sqlite = dialect{
 
 var sqliteSchema = refusing("a change of the schema or of the file", RemedyOutside)
 
-// sqliteComment takes the end of the text for the end of the comment.
+// sqliteComment scans a /* … */ comment. SQLite allows an unclosed comment to run to the end of the text.
 func sqliteComment(s *scanner) error {
 	if rest := s.sql[s.at:]; strings.HasPrefix(rest, "/*") && !strings.Contains(rest[2:], "*/") {
 		s.at = len(s.sql)
@@ -42,7 +42,7 @@ func sqliteComment(s *scanner) error {
 	return s.comment()
 }
 
-// sqlitePlaceholder scans "?" and "?1". A bare "?" has the number after the largest so far.
+// sqlitePlaceholder scans "?" and "?1". A bare "?" gets the highest number so far, plus one.
 func sqlitePlaceholder(s *scanner) error {
 	start := s.at
 	for s.at++; s.at < len(s.sql) && isDigit(s.sql[s.at]); s.at++ {
@@ -54,8 +54,11 @@ func sqlitePlaceholder(s *scanner) error {
 	return s.numbered(start, s.sql[start+1:s.at])
 }
 
-// sqliteNamed scans :a, @a and $a. SQLite numbers a new name as it does a bare "?"; one
-// that comes again keeps its number. To SQLite $2 is a name, too, but to its driver the second argument, as on PostgreSQL.
+// sqliteNamed scans the named placeholders :a, @a and $a. SQLite numbers a new name like a bare "?", and a repeated
+// name keeps its number.
+//
+// SQLite treats $2 as a name too. But its driver binds $2 to the second argument, as on PostgreSQL, so this function
+// does the same.
 func sqliteNamed(s *scanner) error {
 	start := s.at
 	for s.at++; s.at < len(s.sql) && isWordByte(s.sql[s.at]); s.at++ {
@@ -76,7 +79,7 @@ func sqliteNamed(s *scanner) error {
 	return s.numbered(start, strconv.Itoa(number))
 }
 
-// sqliteInsert takes INSERT [OR …] and REPLACE.
+// sqliteInsert parses INSERT [OR …] and REPLACE.
 func sqliteInsert(w *walker) error {
 	replace := w.word(w.at, "REPLACE")
 	w.at++
@@ -91,14 +94,14 @@ func sqliteInsert(w *walker) error {
 	return w.insert()
 }
 
-// sqliteDates are the functions that read the clock when their time argument
-// is left out or is 'now'. The value tells how many arguments come before it.
+// sqliteDates lists the functions that read the clock if their time argument is omitted or is 'now'. The map's value is
+// the number of arguments before the time argument.
 var sqliteDates = map[string]int{
 	"date": 0, "time": 0, "datetime": 0, "julianday": 0, "unixepoch": 0, "strftime": 1, "timediff": 0,
 }
 
-// sqliteRepeatable takes subqueries for such that mean the same again: a transaction that
-// writes is the file's only writer, so the image query and the statement see the same rows.
+// sqliteRepeatable implements dialect.repeatable for SQLite. Subqueries count as repeatable: a writing transaction is
+// the only writer of the database file, so the image query and the statement see the same rows.
 func sqliteRepeatable(w *walker, where span) (bool, error) {
 	again := true
 	for i := where.from; i < where.to; i++ {
@@ -124,8 +127,8 @@ func sqliteRepeatable(w *walker, where span) (bool, error) {
 	return again, nil
 }
 
-// readsClock looks at the arguments of a date function: their tokens begin at
-// i, and the time is the argument after the first ones.
+// readsClock reports whether a call of one of the sqliteDates reads the clock. Its arguments begin at token i, and
+// before is the number of arguments before the time argument.
 func (w *walker) readsClock(i, before int) bool {
 	depth := w.tokens[i-1].depth + 1
 	arguments := 0
@@ -143,13 +146,14 @@ func (w *walker) readsClock(i, before int) bool {
 	return arguments <= before
 }
 
-// sqlitePragmas are the PRAGMAs with an argument that only read.
+// sqlitePragmas is the set of PRAGMAs that take an argument, but change nothing.
 var sqlitePragmas = map[string]bool{
 	"table_info": true, "table_xinfo": true, "table_list": true, "index_list": true, "index_info": true,
 	"index_xinfo": true, "foreign_key_list": true, "foreign_key_check": true, "integrity_check": true, "quick_check": true,
 }
 
-// sqlitePragma lets through what only reads.
+// sqlitePragma is the rule for PRAGMA. It accepts a PRAGMA without an argument and the sqlitePragmas, and refuses all
+// others.
 func sqlitePragma(w *walker) error {
 	w.st.Kind = Local
 	w.at++

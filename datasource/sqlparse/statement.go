@@ -1,7 +1,16 @@
-// Package sqlparse reduces SQL to the small Statement that AT works on.
+// Package sqlparse analyses SQL statements for AT, the mode that saves images of changed rows so that a global rollback
+// can restore them.
 //
-// [Parse] reads one statement, and returns what AT must do for it or why AT cannot protect it. It works on the text
-// alone, without a connection or a schema.
+// Start with [Parse] and [Statement]. Parse reads one statement, and returns its kind, its table and the clauses from
+// which AT builds the queries for the row images. If AT cannot protect the statement, the error says why. The package
+// works on the text alone, without a connection or a schema. [ReadsOf] describes the rows that a query reads.
+//
+// This is not a complete SQL parser. A scanner (scan.go) tokenizes all dialects. For PostgreSQL and SQLite, a walker
+// (walk.go) then parses only the parts that AT needs, and leaves the rest for the database to check. For MySQL and
+// MariaDB, package tidb does that step.
+//
+// Two terms recur. An image query is the SELECT with which AT reads the rows that a statement changes. A clause is
+// repeatable if it selects the same rows in the image query as in the statement, which a WHERE with RAND() does not.
 package sqlparse
 
 import (
@@ -9,73 +18,72 @@ import (
 	"fmt"
 )
 
-// Kind is what AT has to do for a statement.
+// Kind classifies a statement by the way in which AT must handle it.
 type Kind uint8
 
 // The kinds of statement.
 const (
-	// Read changes nothing and locks nothing: it goes to the driver as it is.
+	// Read is a query that changes nothing and locks no rows for update. It needs no row images.
 	Read Kind = iota + 1
-	// Insert, Update, Delete change rows of one table.
+	// Insert, Update and Delete change rows.
 	Insert
 	Update
 	Delete
-	// SelectForUpdate reads rows of one table and checks their global locks.
+	// SelectForUpdate reads and locks rows. AT checks their global locks.
 	SelectForUpdate
-	// Local has no rows to protect (SET, SAVEPOINT, SHOW …): it goes to the
-	// driver as it is.
+	// Local is a statement with no rows to protect, such as SET, SAVEPOINT or SHOW. It goes to the driver unchanged.
 	Local
 )
 
-// Expr is a piece of SQL with its placeholders.
+// Expr is a fragment of a statement, such as its WHERE condition, with the positions of the arguments that it uses.
 type Expr struct {
-	// SQL is text with "?" for each placeholder; "" when the piece is absent. On
-	// PostgreSQL it is $1, $2 …, counted through Where, OrderBy and Limit in this
-	// order; one that comes again keeps its number.
+	// SQL is the fragment's text, with "?" for each placeholder. It is empty if the fragment is absent.
+	//
+	// On PostgreSQL the placeholders are renumbered as $1, $2 and so on. The numbering continues through Where, OrderBy
+	// and Limit, in that order, and a repeated placeholder keeps its number.
 	SQL string
-	// Params are the zero-based positions, among the whole statement's
-	// placeholders, of SQL's "?" in order; on PostgreSQL, of the numbers that
-	// come in SQL first.
+	// Params holds, for each "?" in SQL, the zero-based position of its argument in the whole statement. On PostgreSQL
+	// it has an entry only for each placeholder number that is first used in this fragment.
 	Params []int
 }
 
-// ValueKind tells what an inserted value is.
+// ValueKind classifies an inserted or assigned Value.
 type ValueKind uint8
 
 // The kinds of value.
 const (
 	ValueParam    ValueKind = iota + 1 // a placeholder; Param is its position
-	ValueLiteral                       // a constant; Literal is it
+	ValueLiteral                       // a constant; Literal holds it
 	ValueNull                          // NULL
 	ValueDefault                       // DEFAULT, or the column is left out
 	ValueExpr                          // anything else: its value is not known before execution
-	ValueSame                          // the value that the assigned column has already
-	ValueInserted                      // the value that the INSERT has for the assigned column
+	ValueSame                          // the current value of the assigned column, as in n = n
+	ValueInserted                      // in an upsert, the column's inserted value, as in n = excluded.n
 )
 
-// Conflict is what an INSERT does to the rows that have a value of its own in a unique
-// index.
+// Conflict is the action that an INSERT takes when a new row collides with existing rows in a unique index.
 type Conflict uint8
 
-// What an INSERT may do; without any of these it fails.
+// The actions on a conflict. The zero value means that the INSERT fails.
 const (
-	Skip    Conflict = iota + 1 // it leaves them and its own row out
-	Change                      // it updates them
-	Replace                     // it deletes them
+	Skip    Conflict = iota + 1 // keep the existing rows, and drop the new row
+	Change                      // update the existing rows
+	Replace                     // delete the existing rows, and insert the new row
 )
 
-// SavepointVerb is what a statement does to a savepoint.
+// SavepointVerb is the operation that a statement performs on a savepoint.
 type SavepointVerb uint8
 
-// The verbs.
+// The operations on a savepoint.
 const (
 	SetSavepoint SavepointVerb = iota + 1
 	RollbackToSavepoint
 	ReleaseSavepoint
 )
 
-// Savepoint is a verb with the savepoint it is about. Names compare in any
-// letter case; PostgreSQL's, which are folded here, as they are.
+// Savepoint describes a SAVEPOINT, ROLLBACK TO or RELEASE statement. On MySQL and SQLite, names must be compared
+// ignoring case. On PostgreSQL they must be compared exactly, since the parser has already converted unquoted names to
+// lower case.
 type Savepoint struct {
 	Verb SavepointVerb
 	Name string
@@ -87,105 +95,111 @@ type Value struct {
 	Param int
 	// Literal is an int64, uint64, float64, string or []byte; MySQL's decimals are strings.
 	Literal any
-	// Expr is the text of a ValueExpr in VALUES, for a query of its own, and From and To where it
-	// is in the Statement's Text. It may be empty.
-	Expr     Expr
+	// Expr is the SQL of a ValueExpr in VALUES, so that AT can evaluate it in a separate query. It may be empty.
+	Expr Expr
+	// From and To are the byte offsets of Expr in Statement.Text.
 	From, To int
 }
 
-// Statement is one parsed statement. Names are as written, without quotes; on
-// PostgreSQL, those that stood without quotes are in lower case.
+// Statement holds the parts of a parsed statement that AT needs. Names are spelled as in the statement, without quotes.
+// On PostgreSQL, unquoted names are converted to lower case.
 type Statement struct {
 	Kind Kind
-	// Schema is the qualifier of the table, "" when not qualified.
+	// Schema and Table name the statement's table. Schema is empty if the name is not qualified.
 	Schema, Table string
-	// Alias is the name by which Where refers to the table, "" when none.
+	// Alias is the table's alias, by which Where refers to it. It is empty if there is none.
 	Alias string
-	// Params counts the statement's placeholders. Names are those of SQLite's, by
-	// position, "" for a "?" or $1; nil where none has a name.
+	// Params is the number of arguments that the statement takes.
 	Params int
-	Names  []string
-	// Shuffled: on SQLite, placeholders such as $2 and $1 come in another order than their numbers. Not every driver heeds these.
+	// Names holds the names of SQLite's named placeholders by position, with "" for a "?" or $1. It is nil if no
+	// placeholder has a name.
+	Names []string
+	// Shuffled is set on SQLite if placeholders such as $2 and $1 do not appear in the order of their numbers. Some
+	// drivers ignore the numbers.
 	Shuffled bool
-	// Calls are the functions that it calls, but for the most frequent ones of the databases.
+	// Calls lists the functions that the statement calls, except for the most common built-in functions.
 	Calls []Call
 	Facts
 
-	// Where, OrderBy and Limit are the clauses of an UPDATE, DELETE or SELECT
-	// … FOR UPDATE, without their keywords, for a query of the row images. They
-	// are as written, but for subqueries on MySQL, which read rows as they are and
-	// not from the transaction's snapshot, as the statement itself would.
-	// A rollback undoes rows in the reverse of OrderBy: on the way back each row
-	// passes the same unique and foreign keys. A SELECT without Limit has none.
+	// Where, OrderBy and Limit are the clauses of an UPDATE, DELETE or SELECT … FOR UPDATE, without their keywords. AT
+	// builds the image query from them.
+	//
+	// They are as written, except that subqueries on MySQL get a locking clause. That makes them read the current rows,
+	// as they would in a write, and not the transaction's snapshot.
+	//
+	// A rollback restores rows in the reverse order of OrderBy, so that each step satisfies the same unique and foreign
+	// keys as it did originally. OrderBy is empty for a SELECT without Limit.
 	Where, OrderBy, Limit Expr
-	// Before and After are the text around those clauses, where they might mean
-	// other rows when they run again: an UPDATE or DELETE then runs with the
-	// primary keys of the imaged rows in their place. "" where they may be repeated.
+	// Before and After are the text of an UPDATE or DELETE before and after Where, OrderBy and Limit. They are set only
+	// if those clauses might select different rows when they run again. AT then replaces the clauses with the primary
+	// keys of the rows that the image query has found.
 	Before, After Expr
-	// Equalities are the conjuncts "column = value" and "column IN (value, …)" of the WHERE of an UPDATE, DELETE or
-	// SELECT … FOR UPDATE, in their order. The WHERE may have other conjuncts as well. In a join, each table has those
-	// whose column it qualifies, and all that are unqualified.
+	// Equalities lists the conjuncts "column = value" and "column IN (value, …)" in the WHERE of an UPDATE, DELETE or
+	// SELECT … FOR UPDATE, in order. The WHERE may have other conjuncts as well. In a join, each table gets the
+	// equalities whose column is qualified with that table, and all unqualified equalities.
 	Equalities []Equality
-	// KeyLists are its conjuncts that compare several columns with constants at once, or one with an array.
+	// KeyLists lists the conjuncts of the WHERE that compare several columns with constants at once, or one column with
+	// an array.
 	KeyLists []KeyList
 
-	// Joined is what a statement says about several tables, nil if it has one.
-	// Schema and Table are then those of the first.
+	// Joined describes a statement that uses several tables or a WITH clause, and is nil otherwise. If it is set,
+	// Schema and Table name the first table.
 	Joined *Joined
 
-	// Ignores: an UPDATE or DELETE leaves rows as they are that it cannot change, and so does an
-	// INSERT that updates, which also leaves out rows that it cannot insert.
+	// Ignores is set for IGNORE. An UPDATE or DELETE then skips the rows that it cannot change. An upsert does the
+	// same, and also skips the rows that it cannot insert.
 	Ignores bool
 
-	// Set lists the columns that an UPDATE assigns, or an INSERT that updates, SetTo
-	// their values.
-	Set   []string
+	// Set lists the columns that an UPDATE or an upsert assigns.
+	Set []string
+	// SetTo holds the value for each column of Set.
 	SetTo []Value
-	// Deltas are the assignments that add or subtract a constant, in an UPDATE of a single table.
-	// Conditions describe the WHERE of any such UPDATE.
-	Deltas     []Delta
+	// Deltas lists the assignments that add or subtract a constant, in an UPDATE of a single table.
+	Deltas []Delta
+	// Conditions describes the conjuncts of the WHERE, in any UPDATE of a single table.
 	Conditions []Condition
 
-	// Columns of an INSERT; nil when the statement lists none (then the
-	// table's own order counts). Rows has one entry per VALUES row.
+	// Columns is the column list of an INSERT. It is nil if the statement has none, and the table's column order then
+	// applies.
 	Columns []string
-	Rows    [][]Value
-	// Listed describes an INSERT for which Rows and Conflict do not: one with a query, and on PostgreSQL and SQLite one
-	// that returns all that it does. It may be nil.
+	// Rows has one entry for each row of VALUES.
+	Rows [][]Value
+	// Listed describes an INSERT for which Rows and Conflict are not filled in. That applies to an INSERT … SELECT, and
+	// on PostgreSQL and SQLite to an INSERT whose changes all come from RETURNING. It may be nil.
 	Listed *Listed
-	// Text is the statement, if a row has a ValueExpr.
+	// Text is the statement's SQL. It is set only if a value in Rows is a ValueExpr.
 	Text string
-	// Selected is the query from which an INSERT of MySQL takes its rows, nil if it lists them.
+	// Selected describes the query of an INSERT … SELECT on MySQL, or on SQLite if it updates or replaces rows. It is
+	// nil if the INSERT lists its rows.
 	Selected *Selected
-	// Conflict tells what the INSERT does to rows that it meets.
+	// Conflict is the action that an INSERT takes on conflicting rows.
 	Conflict Conflict
 
 	// ForUpdateSuffix is the locking clause as written, such as
 	// "FOR UPDATE NOWAIT".
 	ForUpdateSuffix string
-	// Head and Tail are the statement's text around a place in its list of result
-	// columns where others can be put: at the end of RETURNING, and before the FROM
-	// of a SELECT … FOR UPDATE. On PostgreSQL Head adds RETURNING to an INSERT,
-	// UPDATE or DELETE that has none, and on SQLite to an INSERT … SELECT. Otherwise
-	// only an INSERT … RETURNING has them in the other dialects, and a SELECT whose rows
-	// may be others when it runs again.
+	// Head and Tail split the statement at a point where AT can add result columns, by running Head + columns + Tail.
+	// That point is the end of RETURNING, or just before the FROM of a SELECT … FOR UPDATE.
+	//
+	// On PostgreSQL, Head adds RETURNING to any INSERT, UPDATE or DELETE that has none. On SQLite it does so for an
+	// INSERT … SELECT. Apart from that, MySQL and SQLite set these fields only for an INSERT … RETURNING, and for a
+	// SELECT whose rows may differ when it runs again.
 	Head, Tail string
-	// Returns reports that the statement has result columns of its own.
+	// Returns is set if the statement has result columns before AT adds any.
 	Returns bool
-	// Wrapped is set on PostgreSQL for statements that change rows which no query finds
-	// beforehand, and for an INSERT that updates, whose values may be unknown. Kind, Schema and
-	// Table are then those of one of the changes.
+	// Wrapped is set on PostgreSQL for a statement whose rows no query can find beforehand. It is also set for an
+	// upsert, whose values may be unknown. Kind, Schema and Table then describe one of the statement's changes.
 	Wrapped *Wrapped
-	// Savepoint of a Local statement; the zero value when it is about none.
+	// Savepoint describes a Local statement that operates on a savepoint. It is the zero value for other statements.
 	Savepoint Savepoint
-	// Rewritten is what the driver must be given in place of the statement, ""
-	// when that is the statement itself. SQLite has no FOR UPDATE: there it is
-	// the SELECT without it.
+	// Rewritten, if not empty, is the SQL that must be sent to the driver instead of the statement. It is used for
+	// SQLite, which has no FOR UPDATE, and holds the SELECT without that clause.
 	Rewritten string
-	// Reads is the result of ReadsOf, for callers that keep it here. Parse leaves it nil.
+	// Reads is a place for callers to cache the result of ReadsOf. Parse leaves it nil.
 	Reads *Reads
 
-	// insert is the text of an INSERT up to its last token, and rules are how it was read.
+	// insert is the text of an INSERT up to its last token, and rules is the dialect in which it was scanned. The
+	// methods in rewrite.go use them to scan the statement again.
 	insert string
 	rules  *dialect
 }
@@ -197,9 +211,9 @@ var ErrUnsupported = errors.New("AT cannot protect this statement")
 // ErrSyntax means that the statement does not parse in the dialect.
 var ErrSyntax = errors.New("the statement does not parse")
 
-// Unsupported says why, and what to do instead.
+// Unsupported is the error for a statement that AT cannot protect. It matches ErrUnsupported.
 type Unsupported struct {
-	// Reason names the construct; Remedy what the caller can do.
+	// Reason names the unsupported construct, and Remedy suggests an alternative.
 	Reason, Remedy string
 }
 

@@ -6,9 +6,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// WrittenTables returns the tables that a text changes, as "table" or "schema.table" without quotes. A name may be
-// repeated. complete is false if the text may change other tables too, as CALL and MySQL's joined updates do. Like
-// Writes, it goes by keywords, so it also understands statements that AT refuses.
+// WrittenTables returns the tables that sql changes, as "table" or "schema.table" without quotes. A name may be
+// repeated. complete is false if sql may change other tables too, as CALL and MySQL's multi-table updates can. Like
+// Writes, it looks only at keywords, so it also handles statements that AT refuses.
 func WrittenTables(d schema.Dialect, sql string) (tables []string, complete bool) {
 	complete = true
 	for _, mode := range modesFor(d, sql) {
@@ -35,7 +35,7 @@ func WrittenTables(d schema.Dialect, sql string) (tables []string, complete bool
 	return tables, complete
 }
 
-// writtenTables is WrittenTables for one statement that writes.
+// writtenTables does the work of WrittenTables for a single statement that is known to write.
 func (s *source) writtenTables() (tables []string, complete bool) {
 	if !s.word(0, "WITH") {
 		if table, ok := s.writtenTable(0); ok {
@@ -60,7 +60,8 @@ func (s *source) writtenTables() (tables []string, complete bool) {
 // wordsBeforeTable may stand between the verb of a write and its table.
 var wordsBeforeTable = []string{"LOW_PRIORITY", "HIGH_PRIORITY", "IGNORE", "INTO", "FROM", "TABLE", "ONLY"}
 
-// writtenTable returns the table of the write that begins at token verb. ok is false unless it changes only that table.
+// writtenTable returns the table of the write that begins at token verb. ok is true only if the write changes no other
+// table.
 func (s *source) writtenTable(verb int) (table string, ok bool) {
 	at := verb + 1
 	if s.word(at, "OR") { // SQLite's INSERT OR REPLACE

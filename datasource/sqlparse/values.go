@@ -6,8 +6,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// WithoutValues returns a text for logs, without comments and with "?" for each literal, placeholder or list of them. So it
-// is the same for all runs of a statement, and shows no data. It is empty if the text cannot be scanned.
+// WithoutValues returns sql in a form that is suitable for logs. Comments are removed, and each literal, placeholder or
+// list of them becomes a single "?". So the result is the same for all runs of a statement, and reveals no data. It is
+// empty if the text cannot be scanned.
 func WithoutValues(d schema.Dialect, mode Mode, sql string) string {
 	s, err := scanScript(d, mode, sql)
 	if err != nil {

@@ -6,8 +6,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Verb returns the first word of a text in upper case, behind comments, semicolons and opening parentheses. It is empty
-// if something else comes first, such as a comment that MySQL may execute. The rest of the text is not scanned.
+// Verb returns the first word of sql in upper case, skipping comments, semicolons and opening parentheses. It returns
+// "" if anything else comes first, such as a comment that MySQL may execute. The rest of the text is not scanned.
 func Verb(d schema.Dialect, sql string) string {
 	for {
 		sql = strings.TrimLeft(sql, " \t\r\n\f\v(;")
@@ -27,17 +27,18 @@ func Verb(d schema.Dialect, sql string) string {
 	}
 }
 
-// verbWords is how many words of a statement Verbs gives: "ROLLBACK WORK TO".
+// verbWords is the number of words that Verbs returns for each statement. Three are needed to recognize "ROLLBACK WORK
+// TO".
 const verbWords = 3
 
-// Verbs returns the first three words of each statement of a text, in upper case
-// with blanks between them; a statement that does not begin with a word is
-// left out. What follows the words is not looked at. The error is ErrSyntax
-// when a quote or comment does not end, or ErrUnsupported for text of which it
-// depends on the server whether it is executed.
+// Verbs returns up to three leading words of each statement in sql, in upper case and joined by spaces. It omits a
+// statement that does not begin with a word, and does not parse the rest of each statement.
+//
+// The error is ErrSyntax if a quote or comment is not closed. It is ErrUnsupported if sql contains text that only some
+// servers execute, such as /*! … */.
 func Verbs(d schema.Dialect, sql string) ([]string, error) { return VerbsIn(d, 0, sql) }
 
-// VerbsIn is Verbs for a session of MySQL that is in a mode.
+// VerbsIn is like Verbs, but scans MySQL text in the given Mode.
 func VerbsIn(d schema.Dialect, mode Mode, sql string) ([]string, error) {
 	s, err := scanScript(d, mode, sql)
 	if err != nil {
@@ -50,7 +51,7 @@ func VerbsIn(d schema.Dialect, mode Mode, sql string) ([]string, error) {
 		}
 		words = nil
 	}
-	begins := true // the statement has words only, so far
+	begins := true // true while the current statement has consisted only of words
 	for i, t := range s.tokens {
 		switch {
 		case t.kind == tokenPunct && s.punct(i, ';'):

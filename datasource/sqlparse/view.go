@@ -2,17 +2,18 @@ package sqlparse
 
 import "github.com/qiao-tx/qiao/datasource/schema"
 
-// View is what a view shows of a table.
+// View describes a view of a single table. Schema and Table name that base table.
 type View struct {
 	Schema, Table string
 	Columns       []ViewColumn
 }
 
-// ViewColumn is a column of a view. Of is that of the table, "" if the view computes the value.
+// ViewColumn is a column of a view. Of is the column of the base table that it shows, or "" if the view computes the
+// value.
 type ViewColumn struct{ Name, Of string }
 
-// ReadView reads the query of a view as the database's catalogue writes it. It is false for a view
-// of more than one table.
+// ReadView parses the query of a view, in the form in which the database's catalogue prints it. ok is false unless the
+// view selects from exactly one table.
 func ReadView(d schema.Dialect, query string) (v View, ok bool, err error) {
 	rules, err := dialectOf(d, 0)
 	if err != nil {
@@ -44,7 +45,7 @@ func ReadView(d schema.Dialect, query string) (v View, ok bool, err error) {
 	return v, ok && (clause(at) || clause(at+1)), nil // there may be an alias
 }
 
-// shown reads a result column of a view.
+// shown parses the result column of a view in the tokens [begin, end).
 func (s *source) shown(begin, end int) (c ViewColumn) {
 	c.Name, _ = s.name(end - 1)
 	if end-begin > 2 && s.word(end-2, "AS") {

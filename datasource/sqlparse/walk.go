@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// walk reads just enough of a statement to know its kind, its table and its clauses; the
-// database itself judges the rest when the statement runs.
+// walk parses a statement of PostgreSQL or SQLite into st. It reads only enough to find the statement's kind, table and
+// clauses. The database checks the rest when the statement runs.
 func walk(src *source, st *Statement) error {
 	if last := len(src.tokens) - 1; src.tokens[last].depth != 0 || src.punct(last, '(') || src.punct(last, '[') {
 		return src.syntaxAt(len(src.sql), "a parenthesis does not close")
@@ -18,22 +18,24 @@ func walk(src *source, st *Statement) error {
 	return read(&walker{source: src, st: st})
 }
 
-// walker steps over the tokens of one statement. It knows no dialect: what differs is in
-// the tables.
+// walker is a cursor over the tokens of one statement. Its parsing methods consume tokens and fill in st. It has no
+// code for a particular database: all differences come from the fields of the dialect.
 type walker struct {
 	*source
 	st *Statement
+	// at is the index of the next token.
 	at int
-	// verb is where the statement begins behind a WITH clause, own where it names its table.
+	// verb is the index at which the main statement begins after a WITH clause, or 0 if there is no such clause.
 	verb int
-	own  span
-	// made are the names of the WITH clause.
+	// own covers the name and alias of the statement's table.
+	own span
+	// made lists the names that the WITH clause defines.
 	made []string
-	// merged is what a MERGE does.
+	// merged lists the actions of a MERGE, one for each WHEN clause that changes rows.
 	merged []*Statement
 }
 
-// accept steps over keywords if they come next.
+// accept consumes the given keywords if they come next, and reports whether they did.
 func (w *walker) accept(keywords ...string) bool {
 	if !w.word(w.at, keywords...) {
 		return false
@@ -50,7 +52,7 @@ func (w *walker) acceptPunct(c byte) bool {
 	return true
 }
 
-// unexpected is the ErrSyntax of the next token.
+// unexpected returns an ErrSyntax which says that wanted is missing at the current position.
 func (w *walker) unexpected(wanted string) error {
 	if w.at >= len(w.tokens) {
 		return w.syntaxAt(len(w.sql), wanted+" is missing")
@@ -58,14 +60,14 @@ func (w *walker) unexpected(wanted string) error {
 	return w.syntaxAt(w.tokens[w.at].start, wanted+" is missing before "+strconv.Quote(w.text(w.at)))
 }
 
-// skip steps to the next c at a depth, or to where that depth ends.
+// skip advances to the next punctuation mark c at the given depth, or to the parenthesis that closes that depth.
 func (w *walker) skip(depth int, c byte) {
 	for w.at < len(w.tokens) && w.tokens[w.at].depth >= depth && !(w.tokens[w.at].depth == depth && w.punct(w.at, c)) {
 		w.at++
 	}
 }
 
-// identifier takes a name.
+// identifier consumes a name. The parameter what describes the expected name in an error message.
 func (w *walker) identifier(what string) (string, error) {
 	name, ok := w.name(w.at)
 	if !ok {
@@ -75,7 +77,7 @@ func (w *walker) identifier(what string) (string, error) {
 	return name, nil
 }
 
-// table takes [ONLY] [schema.]table [*] [[AS] alias] [INDEXED BY index | NOT INDEXED].
+// table parses [ONLY] [schema.]table [*] [[AS] alias] [INDEXED BY index | NOT INDEXED].
 func (w *walker) table() (err error) {
 	begin := w.at
 	defer func() { w.own = span{begin, w.at} }()
@@ -83,7 +85,7 @@ func (w *walker) table() (err error) {
 		return w.unexpected("a table")
 	}
 	if w.supportsReturning && w.word(w.at, "ONLY") && !w.punct(w.at+1, '.') {
-		w.at++ // tables with children are refused, so it says nothing
+		w.at++ // ONLY makes no difference, because AT refuses tables that have child tables.
 	}
 	if w.st.Table, err = w.identifier("a table"); err != nil {
 		return err
@@ -114,11 +116,11 @@ func (w *walker) table() (err error) {
 	return nil
 }
 
-// notAliases may follow a table, and are reserved or taken for keywords there.
+// notAliases lists the keywords that may follow a table name, and must not be mistaken for an alias.
 const notAliases = " SET FROM USING DEFAULT VALUES SELECT WITH TABLE ON NOT INDEXED JOIN LEFT RIGHT FULL INNER CROSS NATURAL " +
 	"OUTER TABLESAMPLE FOR UNION EXCEPT INTERSECT "
 
-// aliasNext tells an alias without AS from what may follow a table. An INSERT's needs AS.
+// aliasNext reports whether the next token is a table alias without AS. The alias of an INSERT always needs AS.
 func (w *walker) aliasNext() bool {
 	if _, ok := w.name(w.at); !ok || w.st.Kind == Insert {
 		return false
@@ -127,7 +129,7 @@ func (w *walker) aliasNext() bool {
 	return width == 0 && (w.tokens[w.at].kind == tokenQuoted || !strings.Contains(notAliases, " "+strings.ToUpper(w.text(w.at))+" "))
 }
 
-// value judges the tokens of one value.
+// value classifies the expression in v as a placeholder, a literal, NULL, DEFAULT or a ValueExpr.
 func (w *walker) value(v span) Value {
 	negative := v.to-v.from == 2 && w.punct(v.from, '-') && w.tokens[v.from+1].kind == tokenNumber
 	if negative {
@@ -163,7 +165,8 @@ func (w *walker) value(v span) Value {
 	return Value{Kind: ValueExpr}
 }
 
-// number is an integer literal where it fits 64 bits, else a float, as in SQLite.
+// number converts a numeric literal. As in SQLite, the result is an integer if it fits into 64 bits, and a float
+// otherwise.
 func number(text string, negative bool) Value {
 	if negative {
 		text = "-" + text
@@ -177,8 +180,7 @@ func number(text string, negative bool) Value {
 	return Value{Kind: ValueExpr}
 }
 
-// savepoint takes SAVEPOINT name, RELEASE [SAVEPOINT] name and
-// ROLLBACK [WORK | TRANSACTION] TO [SAVEPOINT] name.
+// savepoint parses SAVEPOINT name, RELEASE [SAVEPOINT] name and ROLLBACK [WORK | TRANSACTION] TO [SAVEPOINT] name.
 func (w *walker) savepoint() (err error) {
 	w.st.Kind = Local
 	verb := SetSavepoint

@@ -2,13 +2,14 @@ package sqlparse
 
 import "strings"
 
-// cte is one query of a WITH clause.
+// cte is a common table expression: one query of a WITH clause.
 type cte struct {
-	// name includes the list of columns, and whole also SEARCH and CYCLE.
+	// name covers the name and any column list, and body the query inside the parentheses. whole covers the entire
+	// definition, including SEARCH and CYCLE.
 	name, body, whole span
 }
 
-// withClause takes a WITH clause if one comes next, and stops at the statement behind it.
+// withClause parses a WITH clause if one comes next, and stops at the statement after it.
 func (w *walker) withClause() (ctes []cte, recursive bool, err error) {
 	if !w.accept("WITH") {
 		return nil, false, nil
@@ -47,7 +48,7 @@ func (w *walker) withClause() (ctes []cte, recursive bool, err error) {
 	return ctes, recursive, nil
 }
 
-// parenthesized takes a pair of parentheses if one comes next, and returns what is between them.
+// parenthesized consumes a pair of parentheses if one comes next, and returns the span between them.
 func (w *walker) parenthesized() span {
 	if !w.acceptPunct('(') {
 		return span{}
@@ -60,11 +61,11 @@ func (w *walker) parenthesized() span {
 	return inside
 }
 
-// maxWithDepth bounds the nesting of WITH clauses, as each level passes over the tokens of the next.
+// maxWithDepth limits the nesting of WITH clauses, because each level makes another pass over the tokens inside it.
 const maxWithDepth = 1000
 
 // proveRead returns nil only if the statement at token i and all queries of its WITH clauses are recognized as reads.
-// Subqueries elsewhere need no proof: no database lets them write.
+// Other subqueries need no check, because no database allows them to write.
 func (s *source) proveRead(i, depth int) error {
 	if depth > maxWithDepth {
 		return Refuse("WITH clauses nested more than 1,000 deep", "list the queries in one clause")
@@ -105,7 +106,7 @@ func (w *walker) changeNext() bool {
 	return w.word(w.at, "INSERT") || w.word(w.at, "UPDATE") || w.word(w.at, "DELETE") || w.word(w.at, "REPLACE") || w.word(w.at, "MERGE")
 }
 
-// with takes a statement, and before it any WITH clause that only reads.
+// with parses a statement with an optional WITH clause. It refuses a WITH clause that writes.
 func (w *walker) with() error {
 	ctes, _, err := w.withClause()
 	if err != nil {

@@ -1,11 +1,12 @@
 package sqlparse
 
-// Refuse says why AT cannot protect a statement, and what to do instead.
+// Refuse returns the error for a statement that AT cannot protect. reason names the unsupported construct, and remedy
+// suggests an alternative.
 func Refuse(reason, remedy string) *Unsupported {
 	return &Unsupported{Reason: reason, Remedy: remedy}
 }
 
-// The words that several refusals share.
+// Reasons and remedies that several refusals share.
 const (
 	ReasonGroups = "FOR UPDATE with LIMIT, or with a WHERE that may select other rows when it runs again, of rows that are grouped or made distinct"
 	ReasonInto   = "SELECT … INTO"

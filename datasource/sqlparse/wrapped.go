@@ -5,38 +5,42 @@ import (
 	"strings"
 )
 
-// Wrapped is a statement of PostgreSQL that changes rows which no query finds beforehand. It is
-// run as queries of a WITH clause, around which another query reads each row as it was before the
-// statement: all queries of such a clause see the same snapshot.
+// Wrapped describes a PostgreSQL statement whose changed rows no query can find beforehand, such as a MERGE or a WITH
+// clause that writes.
+//
+// AT wraps such a statement: it runs each part as a query of a WITH clause, and adds an outer query that reads the
+// changed rows from the table. All queries of one statement see the same snapshot, so the outer query returns the rows
+// as they were before the change.
 type Wrapped struct {
 	Recursive bool
-	// Queries are those of the statement's own WITH clause, and the statement itself at the end.
+	// Queries holds the queries of the statement's WITH clause, followed by the main statement.
 	Queries []Query
 }
 
 // Query is a part of a Wrapped statement.
 type Query struct {
-	// Name is the name in the WITH clause, with the list of its columns, of a query that changes rows.
+	// Name is the name and any column list of a WITH query that changes rows.
 	Name string
-	// Text is a query that only reads, with its name if it has one.
+	// Text is the SQL of a read-only query. For a WITH query, it is the whole definition, including the name.
 	Text string
-	// Changes are what it does to the rows of one table, nil if it only reads. A MERGE may do
-	// several things. The Head of the first is the text to which result columns can be added.
+	// Changes describes how the query changes the rows of one table. It is nil for a read-only query, and a MERGE may
+	// have several entries. Changes[0].Head is the query's text, to which result columns can be appended.
 	Changes []*Statement
-	// Merges reports that it is a MERGE.
+	// Merges is set if the query is a MERGE.
 	Merges bool
-	// Results are the names of its result columns, for the queries that read it. "*" stands for
-	// all columns of its table.
+	// Results lists the names of the query's result columns, by which other queries refer to them. "*" stands for all
+	// columns of its table.
 	Results []string
-	// Standalone is a DELETE as a statement of its own, with the queries that it may read. It is nil for other kinds,
-	// and if the DELETE may depend on a query that writes.
+	// Standalone is set for a DELETE. It holds the DELETE as an independent statement, with the read-only WITH queries
+	// that it may use, so that AT can find its rows beforehand. It is nil if the DELETE may depend on a query that
+	// writes.
 	Standalone *Statement
 }
 
 const remedyResults = "list the columns behind RETURNING, and name expressions with AS"
 
-// wrap reads a statement that the rules of its dialect refuse, if it can be wrapped. It returns
-// nil otherwise.
+// wrap parses a statement as a Wrapped statement, which allows forms that the dialect's rules otherwise refuse. It
+// returns nil if the statement cannot be wrapped.
 func wrap(rules *dialect, sql string) (*Statement, error) {
 	told := *rules
 	told.wrapped = true
@@ -84,11 +88,12 @@ func wrap(rules *dialect, sql string) (*Statement, error) {
 	return st, nil
 }
 
-// detachDeletes sets Query.Standalone. The walker is at the main query.
+// detachDeletes sets Query.Standalone for each DELETE that does not depend on a write. The walker must be at the main
+// query.
 func (w *walker) detachDeletes(all *Wrapped, ctes []cte) {
 	var reads []string
 	with, unusable := "WITH ", map[string]bool{}
-	if all.Recursive { // a query can name later ones
+	if all.Recursive { // with RECURSIVE, a query can refer to later queries
 		with += "RECURSIVE "
 		for _, c := range ctes {
 			name, _ := w.name(c.name.from)
@@ -120,7 +125,7 @@ func (w *walker) detachDeletes(all *Wrapped, ctes []cte) {
 	}
 }
 
-// change reads a query that writes.
+// change parses text as a separate statement that writes, and returns the walker that holds the result.
 func (w *walker) change(text string) (*walker, error) {
 	src, err := scan(w.dialect, text)
 	if err != nil {
@@ -130,7 +135,7 @@ func (w *walker) change(text string) (*walker, error) {
 	return one, one.with()
 }
 
-// queryOf reads the query of some tokens.
+// queryOf parses the tokens [from, to) as one Query.
 func (w *walker) queryOf(from, to int) (q Query, err error) {
 	text := w.textOf(from, to)
 	if w.proveRead(from, 0) == nil {
@@ -147,7 +152,7 @@ func (w *walker) queryOf(from, to int) (q Query, err error) {
 		}
 	}
 	if q.Results, err = one.results(); err != nil && from > 0 && w.tokens[from].depth > 0 {
-		return q, err // nobody reads the columns of the statement itself by name
+		return q, err // Only a WITH query needs named results. No other query reads the columns of the main statement.
 	}
 	return q, nil
 }
@@ -165,7 +170,7 @@ func (w *walker) readsOnly(from, to int) error {
 	return nil
 }
 
-// results are the names of the columns behind RETURNING.
+// results returns the names of the columns in the RETURNING clause. It refuses an expression without a plain name.
 func (w *walker) results() (names []string, err error) {
 	found, _ := w.sections(0)
 	clause := found[sectionReturning]
@@ -190,12 +195,14 @@ func (w *walker) results() (names []string, err error) {
 	return names, nil
 }
 
-// conflictAt tells that ON CONFLICT begins at token i, and no condition of a join.
+// conflictAt reports whether an ON CONFLICT clause begins at token i, as opposed to a join condition that starts with
+// the name "conflict".
 func (w *walker) conflictAt(i int) bool {
 	return w.tokens[i].depth == 0 && w.word(i, "ON", "CONFLICT") && (w.punct(i+2, '(') || w.word(i+2, "DO") || w.word(i+2, "ON", "CONSTRAINT"))
 }
 
-// insertWrapped takes the rest of an INSERT, whose rows its answer tells.
+// insertWrapped parses the rest of an INSERT in a Wrapped statement. It skips the values, because RETURNING reports the
+// rows.
 func (w *walker) insertWrapped(found [sectionCount]span) error {
 	for i := w.at; i < len(w.tokens); i++ {
 		if w.conflictAt(i) {
@@ -209,13 +216,13 @@ func (w *walker) insertWrapped(found [sectionCount]span) error {
 	return w.returned(found, true)
 }
 
-// merge takes a MERGE.
+// merge parses a MERGE into w.merged. It refuses the statement unless it is being parsed by wrap.
 func (w *walker) merge() error {
 	if !w.wrapped {
 		return Refuse("MERGE changes rows whose values are not known beforehand", RemedyPlain)
 	}
 	w.at++
-	w.st.Kind = Update // an alias needs no AS
+	w.st.Kind = Update // Any kind but Insert makes table accept an alias without AS.
 	if !w.accept("INTO") {
 		return w.unexpected("INTO")
 	}
@@ -277,8 +284,8 @@ func (w *walker) mergeVerb(i int) bool {
 	return w.word(i, "UPDATE", "SET") || w.word(i, "INSERT") || w.word(i, "DELETE") || w.word(i, "DO", "NOTHING")
 }
 
-// wrapRefused wraps a statement that was refused, where the dialect allows it. A refusal of the
-// wrapped statement says more than the first.
+// wrapRefused tries to parse a refused statement as a Wrapped statement, if the dialect allows that. If wrap refuses it
+// too, wrapRefused returns the second refusal, which is more specific.
 func wrapRefused(rules *dialect, sql string, refusal error) (*Statement, error) {
 	if !rules.supportsReturning || !errors.Is(refusal, ErrUnsupported) {
 		return nil, refusal

@@ -10,15 +10,15 @@ import (
 
 var anyWriteWord = regexp.MustCompile(`(?i)\b(` + strings.Join(writeWords, "|") + `)\b`)
 
-// Writes reports whether a text may change rows, as far as its keywords show. DDL does not count, nor does what
-// stored functions do.
+// Writes reports whether sql may change rows, judging by its keywords. It ignores DDL, and any changes that stored
+// functions make.
 func Writes(d schema.Dialect, sql string) bool {
 	verbs, err := Verbs(d, sql)
 	if err != nil {
 		return anyWriteWord.MatchString(sql)
 	}
 	if Verb(d, sql) == "WITH" {
-		verbs = append(verbs, "WITH") // Verbs leaves it out if it is in parentheses
+		verbs = append(verbs, "WITH") // Verbs omits a statement that begins with a parenthesis.
 	}
 	for _, verb := range verbs {
 		word, rest, _ := strings.Cut(verb, " ")

@@ -6,39 +6,43 @@ import (
 	"strings"
 )
 
-// Context is what undo_log's context column says of a record: pairs of Java's
-// form "key=value&key=value". The zero value is a plain record of ours.
+// Context is the metadata of an undo record, which is stored in the column "context" of the table undo_log. As in Java,
+// the column has the form "key=value&key=value". The zero value describes an uncompressed record in a single row,
+// written by Qiao.
 type Context struct {
-	// Serializer is the name of Java's parser; "" is Jackson.
+	// Serializer is the name of the record's format, which selects the parser in Java. "" means Jackson.
 	Serializer string
-	// Compressor is the name of Java's CompressorType; "" is NONE.
+	// Compressor is the name of Java's CompressorType. "" means NONE.
 	Compressor string
-	// Parts are the branch ids of the rows that hold the rest of the content,
-	// in its order.
+	// Parts is set if a large record is split over several rows of undo_log. It lists the branch ids of the rows that
+	// hold the rest of the content, in order.
 	Parts []int64
-	// Java: a Java resource manager wrote the record, so that its images hold
-	// what MySQL Connector/J reads.
+	// Java is set if a Java resource manager wrote the record. Its images then hold the values as MySQL Connector/J
+	// reads them.
 	Java bool
-	// GoOnly keeps Java from undoing the record. It is only written.
+	// GoOnly prevents Java services from rolling the record back. String writes it, but ParseContext never sets it.
 	GoOnly bool
 }
 
-// writtenByUs marks our records; Java passes over pairs that it does not know.
+// writtenByUs is the pair that marks records written by Qiao. Java ignores pairs that it does not know.
 const writtenByUs = "by=qiao"
 
-// extendedSerializer is Jackson's form with entries that have an Extension. It is no longer than "jackson", so the
-// context has space for as many parts.
+// extendedSerializer is the serializer name of a record in Jackson's format that has entries with an Extension. The
+// name is no longer than "jackson", so that the context has room for the same number of parts.
 const extendedSerializer = "qiao-v2"
 
-// goOnlySerializer is Jackson's form for Go alone. A new name would also lock out earlier releases of this SDK, so the
-// key is repeated without a value. Java drops such a pair, has no parser named "qiao", and answers "retry". In every
-// release, ParseContext lets the second pair reset the name.
+// goOnlySerializer is the serializer name of a record in Jackson's format that only Go services may roll back. It
+// produces "serializer=qiao&serializer", in which the key appears a second time without a value.
+//
+// Java drops the second pair, finds no parser named "qiao", and asks the coordinator to retry. In every release of this
+// SDK, ParseContext lets the second pair reset the name to the default. Simply using a new name would lock out earlier
+// releases too.
 const goOnlySerializer = "qiao&serializer"
 
 // MaxContext is the width of the column context, in characters.
 const MaxContext = 128
 
-// String is the text of a record that we write.
+// String returns the value of the context column for a record that Qiao writes.
 func (c Context) String() string {
 	compressor := c.Compressor
 	if compressor == "" {
@@ -61,10 +65,10 @@ func (c Context) String() string {
 	return text + "&subId=" + strings.Join(ids, ",")
 }
 
-// PartContext is the context of the rows that hold more of a branch's record.
+// PartContext returns the value of the context column for the rows that hold the further parts of a branch's record.
 func PartContext(branchID int64) string { return fmt.Sprintf("branchId=%d", branchID) }
 
-// ParseContext reads a row's context column. The error is ErrUndecodable.
+// ParseContext parses the context column of a row. The error is ErrUndecodable.
 func ParseContext(text string) (Context, error) {
 	c := Context{Java: true}
 	for pair := range strings.SplitSeq(text, "&") {
@@ -91,8 +95,8 @@ func ParseContext(text string) (Context, error) {
 	return c, nil
 }
 
-// Readable returns ErrForeign when the record is not in Jackson's form. Nothing
-// has to be read of it then.
+// Readable returns ErrForeign if the record is not in Jackson's format. The caller then does not need to read the
+// record's content.
 func (c Context) Readable() error {
 	if c.Serializer == "" || c.Serializer == extendedSerializer {
 		return nil

@@ -9,8 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Decode reads a record, joined and decompressed. The error is ErrUndecodable
-// or ErrForeign.
+// Decode parses an undo record. The caller must have joined the record's parts and decompressed it. The error is
+// ErrUndecodable or ErrForeign.
 func (c Codec) Decode(content []byte) (Record, error) {
 	if len(content) > MaxSize {
 		return Record{}, undecodable("%d bytes, at most %d are read", len(content), MaxSize)
@@ -25,7 +25,7 @@ func (c Codec) Decode(content []byte) (Record, error) {
 	return r, err
 }
 
-// wantClass takes the class in either of Java's packages.
+// wantClass checks that class is one of the named Seata classes, in either ApachePackage or IOPackage.
 func wantClass(class string, names ...string) error {
 	for _, javaPackage := range []string{ApachePackage, IOPackage} {
 		path, ours := strings.CutPrefix(class, javaPackage)
@@ -36,7 +36,8 @@ func wantClass(class string, names ...string) error {
 	return undecodable("class %q where %s was expected", class, strings.Join(names, " or "))
 }
 
-// check sees that an entry has the rows that its kind has.
+// check verifies that the entry's kind is known, and that its images fit that kind. An INSERT has no rows before, a
+// DELETE has no rows after, and an UPDATE has the same number in both images.
 func (e Entry) check(sqlType string) error {
 	if e.Kind == 0 {
 		return undecodable("SQL type %q", sqlType)

@@ -5,19 +5,21 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// dialect is what differs between the databases.
+// dialect holds the parts of this package's behaviour that depend on the database.
 type dialect struct {
-	// insert and update build the statements that undo a DELETE and an UPDATE.
+	// insert builds the statement that undoes a DELETE, and update builds the statement that undoes an UPDATE.
 	insert, update func(*rowSet) Statement
-	// before and after encode a field of those images. They are nil where Java's driver loses nothing of a value.
+	// before and after encode a field of the before image and of the after image. They are nil for databases whose Java
+	// driver handles all values without loss.
 	before, after fieldEncoder
-	// java lists the types that Java's resource manager handles exactly.
+	// java lists the column types that Java's resource manager handles exactly, by name. It is nil if Seata does not
+	// support the database.
 	java map[string]javaType
-	// generatesForZero means that by default an inserted 0 asks for the next auto-increment value.
+	// generatesForZero is set if, by default, inserting 0 into an auto-increment column generates the next value.
 	generatesForZero bool
 }
 
-// fieldEncoder completes w, whose Value is an empty buffer, with the value of f.
+// fieldEncoder encodes the value of f into w, and returns w. On entry, w.Value is an empty buffer to append to.
 type fieldEncoder func(c Codec, f image.Field, w wireField) (wireField, error)
 
 var dialects = map[schema.Dialect]dialect{

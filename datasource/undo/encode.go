@@ -12,9 +12,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/image"
 )
 
-// Encode writes a record. The error is ErrUnwritable.
+// Encode serializes an undo record to JSON. The error is ErrUnwritable.
 func (c Codec) Encode(r Record) ([]byte, error) {
-	const envelope = 900 // about what an entry takes beside its rows
+	const envelope = 900 // the approximate size of an entry without its rows, in bytes
 	size := 0
 	for _, e := range r.Entries {
 		size += envelope + (LeastSize(e.Before)+LeastSize(e.After))*5/4
@@ -32,19 +32,22 @@ func (c Codec) Encode(r Record) ([]byte, error) {
 	return w.out, nil
 }
 
-// listStart begins a Java list. listEnd ends it, and the object whose last member it is.
+// listStart begins a Java list. listEnd closes both the list and the enclosing object, in which the list must be the
+// last member.
 const (
 	listStart = `["` + classList + `",[`
 	listEnd   = "]]}"
 )
 
-// writer appends Jackson's rendering of Seata's undo classes, with default typing: objects carry "@class". It runs in
-// every commit, so it does without reflection. Java ignores the members that it does not know.
+// writer produces the JSON that Java's Jackson library writes for Seata's undo classes. It follows Jackson's "default
+// typing", in which each object names its class in the member "@class". Java ignores the members that Qiao adds.
+//
+// The writer runs in every commit, so it avoids reflection.
 type writer struct {
 	c       Codec
 	out     []byte
-	err     error  // the first one
-	scratch []byte // for the value of one field after another
+	err     error  // the first error
+	scratch []byte // reused to encode the value of each field
 }
 
 func (w *writer) entry(e Entry) {
@@ -132,12 +135,12 @@ func (w *writer) column(f image.Field, encode fieldEncoder) (err error) {
 	return err
 }
 
-// object begins an object of one of Seata's classes.
+// object begins a JSON object for one of Seata's classes.
 func (w *writer) object(class string) *writer {
 	return w.raw(`{"@class":"`).raw(w.c.javaPackage()).raw(classPath).raw(class).raw(`"`)
 }
 
-// comma precedes element i of a list.
+// comma writes the comma before element i of a list, unless i is 0.
 func (w *writer) comma(i int) *writer { return w.raw(","[:min(i, 1)]) }
 
 func (w *writer) raw(s string) *writer {
@@ -173,7 +176,7 @@ func (w *writer) fail(err error) {
 
 func (c Codec) javaPackage() string { return cmp.Or(c.Package, ApachePackage) }
 
-// appendJSON writes JSON without escaping for HTML.
+// appendJSON appends the JSON encoding of v to dst, without HTML escaping.
 func appendJSON(dst []byte, v any) ([]byte, error) {
 	switch v := v.(type) {
 	case json.RawMessage:
@@ -188,7 +191,7 @@ func appendJSON(dst []byte, v any) ([]byte, error) {
 	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), err
 }
 
-// LeastSize is a length that an image of a statement's rows takes at least in a record, in bytes.
+// LeastSize returns a lower bound for the encoded size of an image, in bytes.
 func LeastSize(img image.Image) int {
 	row := len(IOPackage + classPath + classRow)
 	field := len(`{"@class":"","name":"","keyType":"NULL","type":4,"value":0},` + IOPackage + classPath + classField)

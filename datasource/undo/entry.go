@@ -9,31 +9,36 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Entry is what one statement changed.
+// Entry records the changes that one statement made to one table. It corresponds to Java's SQLUndoLog.
 type Entry struct {
 	// Kind is Insert, Update or Delete.
 	Kind sqlparse.Kind
-	// Table is the table's name as the statement wrote it.
+	// Table is the table's name as it appears in SQL, so it may be quoted.
 	Table string
-	// Before has no rows for an insert, After none for a delete.
+	// Before and After are the images of the rows before and after the statement. Before is empty for an INSERT, and
+	// After is empty for a DELETE.
 	Before, After image.Image
-	// Set lists the columns that an UPDATE assigned, whether or not they changed. It is empty for the action of a foreign
-	// key. Nil stands for all columns, as in the records of Java and of older versions.
+	// Set lists the columns that an UPDATE assigned, whether or not their values changed. It is empty but not nil for a
+	// change made by the action of a foreign key. Nil stands for all columns, as in records from Java and from older
+	// versions.
 	Set []string
-	// Settings are those of the session that the table's policies and triggers read.
+	// Settings holds the values of the session settings that the table's policies and triggers read.
 	Settings map[string]string
-	// Session has PostgreSQL's role, search_path and client_encoding, where a rollback might have others. They are not
-	// among Settings, because older readers would keep them for the following entries.
+	// Session holds PostgreSQL's role, search_path and client_encoding, if the connection that rolls back might have
+	// different values. They are separate from Settings, because older readers would leave them in effect for the
+	// following entries.
 	Session map[string]string
-	// Shape describes the table as the statement found it.
+	// Shape describes the table's definition at the time of the statement.
 	Shape Shape
-	// Extension is "" for an entry that every reader can undo.
+	// Extension is set if the entry must be undone in a special way. It is empty for an entry that every reader can
+	// undo.
 	Extension Extension
-	// GoOnly means that Java might not restore the rows exactly. It is stored in the record's Context.
+	// GoOnly is set if Java might not restore the rows exactly. It is stored in the record's Context, not in the entry.
 	GoOnly bool
 }
 
-// NewEntry builds an entry from the whole rows before and after a statement. It keeps only what a rollback needs.
+// NewEntry builds an entry from the complete rows before and after a statement. It keeps only the columns that a
+// rollback needs.
 func NewEntry(d schema.Dialect, t *schema.Table, kind sqlparse.Kind, before, after image.Image) (_ Entry, err error) {
 	if kind == sqlparse.Update {
 		if before, err = image.Narrow(t, before, after); err != nil {
@@ -42,7 +47,7 @@ func NewEntry(d schema.Dialect, t *schema.Table, kind sqlparse.Kind, before, aft
 	}
 	before = image.Written(t, before)
 	after = image.Compared(t, before, image.Written(t, after))
-	// The name is quoted because Java puts it into its undo SQL as it stands.
+	// The name is quoted because Java copies it into its undo SQL unchanged.
 	e := Entry{Kind: kind, Table: t.Quoted(d), Before: before, After: after, Shape: ShapeOf(t, kind, before)}
 	if len(t.PrimaryKey) == 0 {
 		e.Extension = Keyless
@@ -53,20 +58,23 @@ func NewEntry(d schema.Dialect, t *schema.Table, kind sqlparse.Kind, before, aft
 }
 
 // Extension names a way to undo an entry that Java's format cannot express. A record with such an entry is stored under
-// a serializer name of its own. Readers that know neither keep the record and have the coordinator retry.
+// the serializer name "qiao-v2". A reader that does not know that name or the extension leaves the record in place, and
+// asks the coordinator to retry.
 type Extension string
 
-// Debit marks an UPDATE that is undone by adding the difference of its images to the current values. Both have their
-// rows in the same order. A column of the before image that is NULL in either is a timestamp, and no counter.
+// Debit marks an UPDATE of counter columns. It is undone by adding the difference between its images to the current
+// values, instead of restoring the before image. Both images list their rows in the same order. If a column of the
+// before image is NULL in either image, it is a timestamp and not a counter.
 const Debit Extension = "debit"
 
-// Keyless marks an INSERT into a table without a key. Its rows are found by all of their values.
+// Keyless marks an INSERT into a table without a key. The rollback finds the rows by comparing all of their values.
 const Keyless Extension = "keyless"
 
-// indexKey marks rows whose key is a unique index. Older readers would use a primary key that the table gets later.
+// indexKey marks an entry whose rows are identified by a unique index, because the table has no primary key. It keeps
+// older readers away, which would use a primary key that is added to the table later.
 const indexKey Extension = "index-key"
 
-// extensions are those that this version can undo.
+// extensions lists the extensions that this version can undo.
 var extensions = []Extension{"", Debit, Keyless, indexKey}
 
 func (x Extension) check() error {
@@ -76,7 +84,8 @@ func (x Extension) check() error {
 	return fmt.Errorf("%w, or a newer Qiao (extension %q): run a service with the version that wrote it", ErrForeign, x)
 }
 
-// Context returns the context of the record as it is before compression and splitting.
+// Context returns the record's context, without the Compressor and Parts, which are known only when the record is
+// stored.
 func (r Record) Context() Context {
 	if slices.ContainsFunc(r.Entries, func(e Entry) bool { return e.Extension != "" }) {
 		return Context{Serializer: extendedSerializer}

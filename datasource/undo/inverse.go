@@ -16,11 +16,11 @@ type Statement struct {
 	Args []any
 }
 
-// Inverse returns the one statement that undoes the change of some rows of one
-// table: of an INSERT those that it made, of an UPDATE or DELETE those that it
-// found. Its SQL is "" when there is nothing to write. Generated columns, which
-// Java's images may hold, are left to the database. The error says that an image
-// does not fit the table.
+// Inverse returns a single statement that undoes a change to rows of one table. For an INSERT, rows are the inserted
+// rows. For an UPDATE or DELETE, they are the rows as they were before.
+//
+// The statement's SQL is empty if there is nothing to write. Generated columns, which Java's images may include, are
+// left for the database to compute. An error means that the rows do not fit the table.
 func Inverse(d schema.Dialect, t *schema.Table, kind sqlparse.Kind, rows []image.Row) (Statement, error) {
 	if len(rows) == 0 {
 		return Statement{}, nil
@@ -51,32 +51,33 @@ func Inverse(d schema.Dialect, t *schema.Table, kind sqlparse.Kind, rows []image
 		return build.insert(&set), nil
 	case kind != sqlparse.Update:
 		return Statement{}, fmt.Errorf("kind %d of table %s has no inverse", kind, t.Name)
-	case len(set.columns) == 0: // rows that were imaged with their key only
+	case len(set.columns) == 0: // the image contains only the key
 		return Statement{}, nil
 	}
 	return build.update(&set), nil
 }
 
-// rowSet is rows that one statement writes.
+// rowSet holds the rows that one undo statement writes.
 type rowSet struct {
 	d    schema.Dialect
 	t    *schema.Table
 	rows []image.Row
 	keys [][]any
-	// columns are those to write, places where they are in each row.
+	// columns lists the columns to write, and places holds the index of each within a row.
 	columns []schema.Column
 	places  []int
 }
 
-// chooseColumns finds the columns that the statement writes. All rows of an
-// image have the same.
+// chooseColumns determines the columns that the undo statement writes. It also checks that all rows have the same
+// columns.
 func (s *rowSet) chooseColumns(kind sqlparse.Kind) error {
 	for i, f := range s.rows[0] {
 		c, ok := s.t.Column(f.Name)
 		if !ok {
 			return fmt.Errorf("table %s has lost the column %s since the undo record was written", s.t.Name, f.Name)
 		}
-		if c.Generated || kind == sqlparse.Update && (s.t.IsKey(f.Name) || c.Identity) { // no UPDATE has changed those
+		if c.Generated || kind == sqlparse.Update && (s.t.IsKey(f.Name) || c.Identity) {
+			// These columns are computed, or the UPDATE cannot have changed them.
 			continue
 		}
 		s.columns, s.places = append(s.columns, c), append(s.places, i)
@@ -100,10 +101,11 @@ func (s *rowSet) names() string {
 	return strings.Join(names, ", ")
 }
 
-// valueSyntax builds statements that have one argument for each value.
+// valueSyntax builds the undo statements for MySQL and SQLite, which pass each value as a separate argument. Its fields
+// supply the SQL around the placeholders.
 type valueSyntax struct {
-	// assigned is the placeholder of a value that goes straight into the column, and operand that of one within an
-	// expression.
+	// assigned returns the placeholder for a value that is assigned directly to the column. operand returns the
+	// placeholder for a value inside an expression.
 	assigned, operand func(c schema.Column, v any) string
 	// computed wraps an expression that is assigned to the column.
 	computed func(c schema.Column, expression string) string
@@ -115,6 +117,7 @@ var plainValues = valueSyntax{
 	computed: func(_ schema.Column, expression string) string { return expression },
 }
 
+// insert builds the INSERT that restores deleted rows.
 func (v valueSyntax) insert(s *rowSet) Statement {
 	var st Statement
 	var b strings.Builder
@@ -136,7 +139,8 @@ func (v valueSyntax) insert(s *rowSet) Statement {
 	return st
 }
 
-// update chooses each row's value by its key.
+// update builds one UPDATE that restores all rows. With several rows, each column is set to a CASE expression that
+// picks the value by the row's key.
 func (v valueSyntax) update(s *rowSet) Statement {
 	var st Statement
 	set := make([]string, len(s.columns))
@@ -158,7 +162,7 @@ func (v valueSyntax) update(s *rowSet) Statement {
 				where = "?"
 			}
 			st.Args = append(st.Args, key...)
-			result := "NULL" // as an argument it would have no type
+			result := "NULL" // a literal, because a NULL argument would have no type
 			if value := image.Arg(s.d, c, s.value(row, i)); value != nil {
 				result, st.Args = v.operand(c, value), append(st.Args, value)
 			}
@@ -172,8 +176,8 @@ func (v valueSyntax) update(s *rowSet) Statement {
 	return st
 }
 
-// integerKeys reports whether CASE can compare the keys by themselves, which takes a fraction of the
-// time of conditions.
+// integerKeys reports whether each key is a single integer. update can then write "CASE id WHEN ? THEN …", which is
+// several times faster than a full condition for each row.
 func (s *rowSet) integerKeys() bool {
 	return len(s.t.PrimaryKey) == 1 && !slices.ContainsFunc(s.keys, func(key []any) bool {
 		_, integer := key[0].(int64)

@@ -13,23 +13,27 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Java's resource manager verifies nothing that it writes, and takes a row that it does not find for undone. So it may
-// undo only what TestSpringBootUndoesOnlyWhatItRestores in test/javaclient shows it to restore. Whatever is added to
-// the lists below needs a case there.
+// This file decides whether a Java service may roll back a record that Qiao writes.
+//
+// Java's resource manager does not verify the values that it writes, and assumes that a row which it cannot find is
+// already undone. So a wrong rollback would go unnoticed. Java may therefore undo only the cases that
+// TestSpringBootUndoesOnlyWhatItRestores in test/javaclient shows it to restore correctly. Any addition to the lists
+// below needs a case in that test.
 
-// javaUse is what Java does with a value. Each use includes those before it.
+// javaUse is a way in which Java uses a value during a rollback. The values are ordered: a type that is safe for one
+// use is also safe for the uses before it.
 type javaUse uint8
 
 const (
-	javaCompares javaUse = iota + 1 // with the current row
+	javaCompares javaUse = iota + 1 // compares it with the current row
 	javaWrites
-	javaFindsBy // as a key
+	javaFindsBy // finds the row by it, as a key
 )
 
-// javaType says how far Java can be trusted with a type of column.
+// javaType says which uses and values of a column type Java handles correctly.
 type javaType struct {
 	use javaUse
-	// exact narrows that to some values. It may be nil.
+	// exact reports whether Java handles a particular value correctly. If it is nil, Java handles all values.
 	exact func(c Codec, v any) bool
 }
 
@@ -46,7 +50,8 @@ var mysqlForJava = map[string]javaType{
 	"binary": javaValue, "varbinary": javaValue, "tinyblob": javaValue, "blob": javaValue, "mediumblob": javaValue, "longblob": javaValue,
 	"enum": javaValue, "set": javaValue, "json": {javaWrites, parsedExactly}, "geometry": javaValue, "point": javaValue,
 	"date": {javaWrites, ordinaryTime}, "time": {javaWrites, ordinaryTime}, "datetime": {javaWrites, ordinaryTime}, "year": {javaWrites, ordinaryTime},
-	// Java would write it in the time_zone of its own session, in which an hour may also occur twice.
+	// Java would write a TIMESTAMP in its own session's time_zone, which may differ, and in which an hour may occur
+	// twice.
 	"timestamp": {javaCompares, ordinaryTime},
 }
 
@@ -59,7 +64,8 @@ var postgresForJava = map[string]javaType{
 	"timestamp": {javaWrites, ordinaryTime}, "timestamptz": {javaWrites, ordinaryTime},
 }
 
-// mariaDBForJava is for MariaDB's own JDBC driver, which reads some types into other classes than MySQL's.
+// mariaDBForJava replaces mysqlForJava for MariaDB's JDBC driver, which reads some types into different classes than
+// MySQL's driver does.
 var mariaDBForJava = func() map[string]javaType {
 	types := maps.Clone(mysqlForJava)
 	for _, name := range []string{"tinyint", "smallint", "enum", "set", "geometry", "point", "datetime"} {
@@ -69,8 +75,8 @@ var mariaDBForJava = func() map[string]javaType {
 	return types
 }()
 
-// GoOnly reports whether an entry of table t must be kept from Java services. The id of their resource is a JDBC URL,
-// and so names their driver.
+// GoOnly reports whether an entry for table t must not be rolled back by a Java service, because Java might not restore
+// it exactly. resourceID is the JDBC URL that identifies the database, and shows which driver the Java services use.
 func (c Codec) GoOnly(resourceID string, t *schema.Table, e Entry) bool {
 	types := dialects[c.Dialect].java
 	if types == nil { // Seata does not support the database
@@ -93,8 +99,11 @@ func hasSideEffects(t *schema.Table, e Entry) bool {
 		slices.ContainsFunc(t.Triggers, fires) || slices.ContainsFunc(t.Columns, func(c schema.Column) bool { return c.Stamped })
 }
 
-// rowsInterfere reports whether the rows cannot be handled one by one. Java keeps their order, and repeats a rollback
-// that violates a constraint without end. It also tells rows apart by their keys joined with "_".
+// rowsInterfere reports whether Java might fail to undo an entry because its rows depend on each other.
+//
+// Java undoes the rows one by one in their recorded order, which can violate a unique or foreign key. It then retries
+// the rollback forever. Java also identifies a row by its key values joined with "_", which is ambiguous if a value
+// contains that character.
 func rowsInterfere(t *schema.Table, e Entry) bool {
 	rows := e.Before.Rows
 	if e.Kind == sqlparse.Insert {
@@ -114,7 +123,8 @@ func rowsInterfere(t *schema.Table, e Entry) bool {
 		len(t.PrimaryKey) > 1 && slices.ContainsFunc(rows, ambiguous)
 }
 
-// javaHandles checks the values that Java writes, or those that it compares. All rows of an image have the same columns.
+// javaHandles reports whether Java handles all values of one image correctly. It checks the before image if use is
+// javaWrites, and the after image if use is javaCompares. All rows of an image have the same columns.
 func (c Codec) javaHandles(types map[string]javaType, t *schema.Table, e Entry, use javaUse) bool {
 	img, inserts := e.After, e.Kind == sqlparse.Delete
 	if use == javaWrites {
@@ -143,7 +153,7 @@ func (c Codec) javaHandles(types map[string]javaType, t *schema.Table, e Entry, 
 	return true
 }
 
-// typeName is the type of a column without its size and attributes.
+// typeName returns a column's type without its size and attributes, such as "int" for "int(11) unsigned".
 func typeName(c schema.Column) string {
 	if end := strings.IndexAny(c.DatabaseType, "( "); end >= 0 {
 		return c.DatabaseType[:end]
@@ -151,7 +161,8 @@ func typeName(c schema.Column) string {
 	return c.DatabaseType
 }
 
-// plainName reports whether a name has only letters, digits and underscores: Java does not quote for other characters.
+// plainName reports whether a name has only letters, digits and underscores. Java does not quote names that contain
+// other characters.
 func plainName(name string) bool {
 	return !strings.ContainsFunc(name, func(r rune) bool { return r != '_' && !unicode.IsLetter(r) && !unicode.IsDigit(r) })
 }
@@ -164,8 +175,8 @@ func isZero(v any) bool {
 	return false
 }
 
-// fitsJDBCType reports whether a key survives the conversion to its column's JDBC type, which is signed, and a boolean
-// for TINYINT(1).
+// fitsJDBCType reports whether a key value survives the conversion to its column's JDBC type. JDBC's integers are
+// signed, and TINYINT(1) becomes a boolean.
 func fitsJDBCType(jdbcType int, v any) bool {
 	switch v := v.(type) {
 	case int64:
@@ -176,7 +187,7 @@ func fitsJDBCType(jdbcType int, v any) bool {
 	return jdbcType != schema.JDBCBit
 }
 
-// ordinaryNumber rules out NaN, the infinities and negative zero.
+// ordinaryNumber reports whether v is anything but NaN, an infinity or negative zero.
 func ordinaryNumber(_ Codec, v any) bool {
 	f, _ := v.(float64)
 	if narrow, ok := v.(float32); ok {
@@ -185,14 +196,14 @@ func ordinaryNumber(_ Codec, v any) bool {
 	return !math.IsNaN(f) && !math.IsInf(f, 0) && (f != 0 || !math.Signbit(f))
 }
 
-// parsedExactly reports whether MySQL reads all numbers of a JSON document back from its text.
+// parsedExactly reports whether MySQL parses all numbers in the text of a JSON document without loss. See documentMark.
 func parsedExactly(_ Codec, v any) bool {
 	text, ok := v.(string)
 	return ok && documentMark(text) == plainDocument
 }
 
-// ordinaryTime reports whether Java's classes hold a date or time exactly. Most of them count from a moment in the
-// JVM's zone, which is known only if the user has stated it.
+// ordinaryTime reports whether Java's classes hold a date or time exactly. Most of these classes store an instant,
+// which they interpret in the JVM's time zone. That zone is known only if the user has configured it (Codec.Zone).
 func ordinaryTime(c Codec, v any) bool {
 	var text string
 	switch v := v.(type) {
@@ -221,8 +232,9 @@ func ordinaryTime(c Codec, v any) bool {
 }
 
 const (
-	// firstAgreed is the year from which on the zone databases of Go and Java are meant to agree.
+	// firstAgreed is the first year for which the time zone databases of Go and Java are expected to agree.
 	firstAgreed = 1970
-	// clockChange bounds the step of daylight saving, around which a local time may be ambiguous.
+	// clockChange is an upper bound for a daylight saving shift. A local time within this distance of a shift may be
+	// ambiguous.
 	clockChange = 2 * time.Hour
 )

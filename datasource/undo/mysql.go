@@ -10,12 +10,14 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Java compares an after image with the rows as its driver reads them, and
-// writes a before image back as the types beside its values say. Its own
-// records lose values on both ways; ours need not.
+// This file encodes MySQL's values so that a Java service can roll them back without loss.
+//
+// Java compares the after image with the current rows as its driver reads them. It writes the before image back using
+// the JDBC type that is stored with each value. Java's own records lose information in both steps. Qiao avoids that by
+// choosing the values and types that it stores.
 
-// mysqlAfter writes a value as Java's driver reads it, and beside it, where
-// that is another, the value itself.
+// mysqlAfter encodes a field of an after image. It stores the value as Java's driver would read it, so that Java's
+// comparison succeeds. If the true value is different, it stores that in w.Exact.
 func (c Codec) mysqlAfter(f image.Field, w wireField) (_ wireField, err error) {
 	read := image.AsJavaReads(f.Type, f.Value)
 	if w.Value, err = c.appendValue(w.Value, f.Type, read); err != nil || image.Equal(read, f.Value) {
@@ -28,9 +30,11 @@ func (c Codec) mysqlAfter(f image.Field, w wireField) (_ wireField, err error) {
 	return w, err
 }
 
-// withMillis is a TIME as the moment that Java's driver reads, to the
-// millisecond, and compares; whole is returned for one that is not of one day.
-// java.sql.Time itself has no fraction in JSON, but equals its parent class.
+// withMillis encodes a TIME as the instant that Java's driver reads and compares, with millisecond precision. If clock
+// is not a time of day, such as 25:00:00, it returns whole instead.
+//
+// It uses the class java.util.Date, because java.sql.Time has no fraction in JSON. A java.sql.Time compares equal to
+// its parent class java.util.Date.
 func (c Codec) withMillis(clock string, whole json.RawMessage) json.RawMessage {
 	t, err := time.ParseInLocation(dateTimeLayout, "1970-01-01 "+clock, c.zone())
 	if err != nil {
@@ -39,8 +43,8 @@ func (c Codec) withMillis(clock string, whole json.RawMessage) json.RawMessage {
 	return appendTypedInt(nil, classDate, t.UnixMilli())
 }
 
-// mysqlBefore writes a value from which Java's driver makes exactly that value
-// again. A key stays as it is: Java finds the row by it.
+// mysqlBefore encodes a field of a before image, in a form that Java's driver writes back exactly. A key column is left
+// unchanged, because Java finds the row by it.
 func (c Codec) mysqlBefore(f image.Field, w wireField) (_ wireField, err error) {
 	value := f.Value
 	if !f.Key {
@@ -50,12 +54,11 @@ func (c Codec) mysqlBefore(f image.Field, w wireField) (_ wireField, err error) 
 	return w, err
 }
 
-// restorable replaces what Java's driver, given the column's type, would write
-// back changed or not at all.
+// restorable returns a JDBC type and a value with which Java's driver restores v exactly. With the column's real type,
+// the driver would alter some values or fail to write them.
 //
-// A type other than the column's also keeps Java from taking values for equal
-// that it reads alike, such as 1 and 5 of a TINYINT(1): it would take the
-// statement for one without effect, and leave the row as it is.
+// A different type also keeps Java from treating distinct values as equal, such as 1 and 5 in a TINYINT(1), which it
+// reads as booleans. Java would conclude that the statement had no effect, and would not restore the row.
 func (c Codec) restorable(jdbcType int, v any) (int, any) {
 	switch v := v.(type) {
 	case bool:
@@ -67,7 +70,7 @@ func (c Codec) restorable(jdbcType int, v any) (int, any) {
 		if jdbcType == schema.JDBCBit {
 			return schema.JDBCTinyInt, v
 		}
-	case int64: // of an INT UNSIGNED, too
+	case int64: // also covers INT UNSIGNED
 		return schema.JDBCBigInt, v
 	case uint64:
 		if v > math.MaxInt64 {
@@ -97,8 +100,8 @@ func (c Codec) restorable(jdbcType int, v any) (int, any) {
 	return jdbcType, v
 }
 
-// wholeSecond reports whether s is a moment of Java's calendar without a fraction of a
-// second; such a fraction Java's driver does not send to MariaDB.
+// wholeSecond reports whether s is a valid time in Java's calendar, and has no fractional seconds. Java's driver does
+// not send the fraction to MariaDB.
 func (c Codec) wholeSecond(s string) bool {
 	_, ok := c.moment(s)
 	return ok && !strings.Contains(s, ".")
@@ -106,7 +109,7 @@ func (c Codec) wholeSecond(s string) bool {
 
 var mysqlValues = valueSyntax{assigned: mysqlAssigned, operand: mysqlOperand, computed: mysqlComputed}
 
-// mysqlJSON is MySQL's type for documents. MariaDB's is a text.
+// mysqlJSON is the name of MySQL's JSON type. MariaDB stores JSON as text, and does not report this type.
 const mysqlJSON = "json"
 
 func mysqlAssigned(c schema.Column, v any) string {
@@ -116,7 +119,8 @@ func mysqlAssigned(c schema.Column, v any) string {
 	return "?"
 }
 
-// mysqlOperand gives a value its type, which MySQL does not take from the column within an expression.
+// mysqlOperand returns a placeholder with a cast to the value's type. Inside an expression, MySQL does not infer the
+// type from the column.
 func mysqlOperand(c schema.Column, v any) string {
 	if placeholder := mysqlAssigned(c, v); placeholder != "?" {
 		return placeholder
@@ -138,7 +142,8 @@ func mysqlOperand(c schema.Column, v any) string {
 
 func mysqlComputed(c schema.Column, expression string) string {
 	if c.DatabaseType == mysqlJSON {
-		return "JSON_EXTRACT(" + expression + ", '$')" // MySQL would store the text of a CASE, parsed again
+		// MySQL would otherwise convert the result of the CASE to text, and parse it again.
+		return "JSON_EXTRACT(" + expression + ", '$')"
 	}
 	return expression
 }

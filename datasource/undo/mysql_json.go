@@ -7,16 +7,19 @@ import (
 	"strings"
 )
 
+// plainDocument is the placeholder for a JSON document that MySQL parses without loss.
 const plainDocument = "CAST(? AS JSON)"
 
-// documentMark is the place of a JSON document in a statement of MySQL, whose parser of JSON
-// does not read every number exactly: 109.98899999999999 becomes 109.989, and 9.90, which a
-// DECIMAL within a document is shown as, becomes 9.9. Those numbers are set again as SQL's.
+// documentMark returns the SQL expression that stands for a JSON document in a MySQL statement. The expression has one
+// placeholder, for the document's text.
+//
+// MySQL's JSON parser does not read every number exactly. For example, 109.98899999999999 becomes 109.989, and the
+// DECIMAL 9.90 becomes 9.9. The expression uses JSON_SET to overwrite each such number with an exact SQL literal.
 func documentMark(text string) string {
 	var b strings.Builder
 	decoder := json.NewDecoder(strings.NewReader(text))
 	decoder.UseNumber()
-	_ = eachNumber(decoder, "$", func(path, number string) { // an error is left for the database to tell
+	_ = eachNumber(decoder, "$", func(path, number string) { // the database will report invalid JSON
 		if literal := numberLiteral(number); literal != "" {
 			b.WriteString(", _utf8mb4 x'" + hex.EncodeToString([]byte(path)) + "', " + literal)
 		}
@@ -27,7 +30,8 @@ func documentMark(text string) string {
 	return "JSON_SET(" + plainDocument + b.String() + ")"
 }
 
-// eachNumber visits the numbers of the next value, each with its path in MySQL's form.
+// eachNumber calls visit for each number in the decoder's next value, with the number's path in MySQL's syntax, such as
+// $."a"[0].
 func eachNumber(decoder *json.Decoder, path string, visit func(path, number string)) error {
 	token, err := decoder.Token()
 	if err != nil {
@@ -57,19 +61,19 @@ func eachNumber(decoder *json.Decoder, path string, visit func(path, number stri
 			return err
 		}
 	}
-	_, err = decoder.Token() // what closes it
+	_, err = decoder.Token() // the closing bracket or brace
 	return err
 }
 
 const (
-	// exactDigits is how many digits a number may have, and exactPower by which power of ten it
-	// may be multiplied or divided, for MySQL's parser of JSON to read it exactly.
+	// MySQL's JSON parser reads a number exactly if it has at most exactDigits digits, and is scaled by a power of ten
+	// between -exactPower and exactPower.
 	exactDigits = 15
 	exactPower  = 22
 )
 
-// numberLiteral is a number of a document as a literal of SQL with its type, "" if MySQL's parser
-// of JSON reads it exactly.
+// numberLiteral converts a number from a JSON document to an SQL literal of the right type, DECIMAL or DOUBLE. It
+// returns "" if MySQL's JSON parser reads the number exactly.
 func numberLiteral(number string) string {
 	mantissa, exponent, scientific := strings.Cut(number, "e")
 	whole, fraction, fractional := strings.Cut(strings.TrimPrefix(mantissa, "-"), ".")
@@ -80,13 +84,13 @@ func numberLiteral(number string) string {
 	case number != plainDouble(number):
 		return "CAST('" + number + "' AS DECIMAL(" + strconv.Itoa(len(whole)+len(fraction)) + "," + strconv.Itoa(len(fraction)) + "))"
 	}
-	power, _ := strconv.Atoi(exponent) // without one it is 0
+	power, _ := strconv.Atoi(exponent) // 0 if there is no exponent
 	power -= len(fraction)
 	if len(strings.TrimLeft(whole+fraction, "0")) <= exactDigits && -exactPower <= power && power <= exactPower {
 		return ""
 	}
 	if !scientific {
-		number += "e0" // without it the literal would be a DECIMAL
+		number += "e0" // without an exponent, the literal would be a DECIMAL
 	}
 	return number
 }
@@ -99,10 +103,10 @@ func fitsInteger(number string) bool {
 	return err == nil
 }
 
-// plainDouble is how MySQL shows a number in a document if it is a DOUBLE, and neither very large
-// nor very small. A DECIMAL may have other digits, such as the last of 9.90.
+// plainDouble returns the text that MySQL prints for a number in a JSON document, if the number is a DOUBLE that is
+// neither very large nor very small. A number that was printed differently, such as 9.90, must be a DECIMAL.
 func plainDouble(number string) string {
-	f, _ := strconv.ParseFloat(number, 64) // an infinity has no digits
+	f, _ := strconv.ParseFloat(number, 64) // On overflow f is infinite, and its text matches no number.
 	text := strconv.FormatFloat(f, 'f', -1, 64)
 	if !strings.Contains(text, ".") {
 		text += ".0"

@@ -18,18 +18,18 @@ const (
 	classUUID       = "java.util.UUID"
 	classPGobject   = "org.postgresql.util.PGobject"
 	classPGInterval = "org.postgresql.util.PGInterval"
-	arrayClass      = "sql.serial.SerialArray" // behind Seata's own prefix
+	arrayClass      = "sql.serial.SerialArray" // relative to Seata's package and classPath
 )
 
 type (
-	// wireObject is Jackson's rendering of pgjdbc's PGobject.
+	// wireObject is Jackson's JSON form of the class PGobject of pgjdbc, PostgreSQL's JDBC driver.
 	wireObject struct {
 		Class string `json:"@class"`
 		Type  string `json:"type"`
 		Value string `json:"value"`
 		Null  bool   `json:"null"`
 	}
-	// wireInterval is that of PGInterval.
+	// wireInterval is Jackson's JSON form of pgjdbc's PGInterval.
 	wireInterval struct {
 		Class        string      `json:"@class"`
 		Type         string      `json:"type"`
@@ -44,8 +44,8 @@ type (
 		Seconds      json.Number `json:"seconds"`
 		Null         bool        `json:"null"`
 	}
-	// wireArray is that of Seata's SerialArray. Array repeats the elements;
-	// Java writes and does not read it.
+	// wireArray is Jackson's JSON form of Seata's SerialArray. Array repeats Elements. Java writes that member, but
+	// never reads it.
 	wireArray struct {
 		Class     string          `json:"@class"`
 		Elements  json.RawMessage `json:"elements"`
@@ -56,11 +56,12 @@ type (
 	}
 )
 
-// appendPostgres writes the values that only PostgreSQL has.
+// appendPostgres encodes a value of a type that only PostgreSQL has.
 func (c Codec) appendPostgres(dst []byte, v any) ([]byte, error) {
 	switch v := v.(type) {
 	case image.Instant:
-		return Codec{Package: c.Package}.appendMoment(dst, classTimestamp, string(v)) // Java's Timestamp is a moment, whatever the zone
+		// An Instant is in UTC, and Java's Timestamp is an absolute time, so Codec.Zone must not apply.
+		return Codec{Package: c.Package}.appendMoment(dst, classTimestamp, string(v))
 	case image.UUID:
 		return appendTyped(dst, classUUID, string(v))
 	case image.Object:
@@ -73,21 +74,22 @@ func (c Codec) appendPostgres(dst []byte, v any) ([]byte, error) {
 	return nil, fmt.Errorf("a %T has no Java form", v)
 }
 
-// microsPer are the microseconds of an interval's units.
+// The number of microseconds in each unit of an interval.
 const (
 	microsPerSecond = int64(time.Second / time.Microsecond)
 	microsPerMinute = 60 * microsPerSecond
 	microsPerHour   = 60 * microsPerMinute
 )
 
-// appendInterval divides an interval into the fields that pgjdbc keeps.
+// appendInterval encodes an interval as a PGInterval, split into the fields of that class.
 func appendInterval(dst []byte, i image.Interval) ([]byte, error) {
 	w := wireInterval{
 		Class: classPGInterval, Type: "interval", Years: int64(i.Months / 12), Months: int64(i.Months % 12), Days: int64(i.Days),
 		Hours: i.Micros / microsPerHour, Minutes: i.Micros % microsPerHour / microsPerMinute,
 		WholeSeconds: i.Micros % microsPerMinute / microsPerSecond, MicroSeconds: i.Micros % microsPerSecond,
 	}
-	if w.Hours > math.MaxInt32 || w.Hours < math.MinInt32 { // more than that class holds: above all 'infinity', which PostgreSQL has since version 17
+	if w.Hours > math.MaxInt32 || w.Hours < math.MinInt32 {
+		// PGInterval cannot hold this value. The main example is 'infinity', which exists since PostgreSQL 17.
 		return appendJSON(dst, wireObject{Class: classPGobject, Type: "interval", Value: i.String()})
 	}
 	seconds := decimalSeconds(w.WholeSeconds, w.MicroSeconds)
@@ -96,7 +98,7 @@ func appendInterval(dst []byte, i image.Interval) ([]byte, error) {
 	return appendJSON(dst, w)
 }
 
-// decimalSeconds writes seconds with at least one digit of their fraction.
+// decimalSeconds formats seconds with at least one fractional digit, such as "3.0" or "-0.25".
 func decimalSeconds(whole, micros int64) string {
 	sign := ""
 	if whole < 0 || micros < 0 {
@@ -109,7 +111,7 @@ func decimalSeconds(whole, micros int64) string {
 	return fmt.Sprintf("%s%d.%s", sign, whole, fraction)
 }
 
-// decodeObject reads what Jackson writes as an object with its class.
+// decodeObject decodes a value that Jackson writes as a JSON object with an "@class" member.
 func (c Codec) decodeObject(raw json.RawMessage) (any, error) {
 	head, err := decodeAs[struct {
 		Class string `json:"@class"`
@@ -176,7 +178,7 @@ func decodeUUID(raw json.RawMessage) (any, error) {
 	return image.UUID(text), nil
 }
 
-// arrayElements are the Java classes and java.sql.Types numbers of elements.
+// arrayElements maps the PostgreSQL type of an array's elements to their Java class and java.sql.Types number.
 var arrayElements = map[string]struct {
 	class string
 	jdbc  int
@@ -186,9 +188,9 @@ var arrayElements = map[string]struct {
 	"float4": {classFloat, 7}, "float8": {classDouble, 8},
 }
 
-// appendArray writes an array in Java's form, or as its text when that has no
-// place for it: an array of arrays, which Java itself cannot read back, or one
-// with a NaN among numbers.
+// appendArray encodes an array as a SerialArray. It falls back to PostgreSQL's text form for arrays that a SerialArray
+// cannot hold: unknown element types, numbers that include NaN, and arrays of arrays, which Java itself cannot read
+// back.
 func (c Codec) appendArray(dst []byte, a image.Array) ([]byte, error) {
 	of, known := arrayElements[a.Elements]
 	elements, flat := splitArray(a.Text)
@@ -207,7 +209,7 @@ func (c Codec) appendArray(dst []byte, a image.Array) ([]byte, error) {
 		}
 		inner[i] = outer[i]
 		if parts := [2]json.RawMessage{}; of.class != classBigDecimal && json.Unmarshal(outer[i], &parts) == nil && parts[1] != nil {
-			inner[i] = parts[1] // the array's own class says what its elements are
+			inner[i] = parts[1] // Drop the element's class, because the array's class already implies it.
 		}
 	}
 	class := "[L" + of.class + ";"
@@ -248,8 +250,8 @@ func appendElement(dst []byte, class, text string) ([]byte, error) {
 
 func noNumber(text *string) bool { return text != nil && !isNumber(*text) }
 
-// splitArray takes the elements out of an array's text; a nil one is NULL. It
-// reports whether it is an array of one dimension that begins at 1.
+// splitArray splits the text form of an array, such as {1,NULL,3}, into its elements. A nil element means NULL. flat is
+// false unless the array has one dimension, with a lower bound of 1.
 func splitArray(text string) (elements []*string, flat bool) {
 	if len(text) < 2 || text[0] != '{' || text[len(text)-1] != '}' {
 		return nil, false
@@ -290,7 +292,7 @@ func splitArray(text string) (elements []*string, flat bool) {
 	return elements, true
 }
 
-// maxDimensions is how many PostgreSQL's arrays have at most.
+// maxDimensions is PostgreSQL's limit on the dimensions of an array.
 const maxDimensions = 6
 
 func (c Codec) decodeArray(raw json.RawMessage) (any, error) {
@@ -306,8 +308,10 @@ func (c Codec) decodeArray(raw json.RawMessage) (any, error) {
 	return image.Array{Elements: w.BaseName, Text: text}, err
 }
 
-// arrayText is an array as PostgreSQL writes it. Up to Seata 2.5 each dimension is [class, elements]; 2.6 leaves most
-// classes out. The two cannot be confused, because no array has both a string and an array as its elements.
+// arrayText converts the JSON elements of a SerialArray to PostgreSQL's text form.
+//
+// Up to Seata 2.5, each dimension is written as [class, elements]. Seata 2.6 omits most classes. The two forms cannot
+// be confused, because no array has both a string and an array as its elements.
 func (c Codec) arrayText(raw json.RawMessage, class string, dimensions int) (string, error) {
 	elements, err := decodeAs[[]json.RawMessage](raw)
 	if err == nil && len(elements) == 2 && bytes.HasPrefix(elements[0], []byte(`"[`)) && elements[1][0] == '[' {
@@ -337,7 +341,8 @@ func (c Codec) arrayText(raw json.RawMessage, class string, dimensions int) (str
 	return "{" + strings.Join(texts, ",") + "}", nil
 }
 
-// withoutExponent spells out a small number, which BigDecimal writes as 1.0E-8.
+// withoutExponent converts a small number from BigDecimal's scientific notation to plain digits. For example, 1.0E-8
+// becomes 0.000000010.
 func withoutExponent(number string) string {
 	mantissa, exponent, _ := strings.Cut(number, "E-")
 	places, err := strconv.ParseInt(exponent, 10, 16)
@@ -349,7 +354,7 @@ func withoutExponent(number string) string {
 	return sign + "0." + strings.Repeat("0", int(places)-1) + strings.Replace(digits, ".", "", 1)
 }
 
-// elementText is one element as PostgreSQL writes it.
+// elementText formats one array element as PostgreSQL does.
 func elementText(v any) string {
 	switch v := v.(type) {
 	case nil:
@@ -368,7 +373,8 @@ func elementText(v any) string {
 	return fmt.Sprint(v)
 }
 
-// insertPostgres gives identity columns back what they were.
+// insertPostgres builds the INSERT that restores deleted rows. OVERRIDING SYSTEM VALUE lets it restore identity columns
+// too.
 func (s *rowSet) insertPostgres() Statement {
 	from, args := image.RowSet(s.columns, len(s.rows), 1, s.value)
 	members := make([]string, len(s.columns))
@@ -378,6 +384,8 @@ func (s *rowSet) insertPostgres() Statement {
 	return Statement{SQL: "INSERT INTO " + s.t.Quoted(s.d) + " (" + s.names() + ") OVERRIDING SYSTEM VALUE SELECT " + strings.Join(members, ", ") + " FROM " + from, Args: args}
 }
 
+// updatePostgres builds one UPDATE that restores all rows. It joins the table by its key with a row set of the old
+// values.
 func (s *rowSet) updatePostgres() Statement {
 	columns := slices.Clone(s.columns)
 	set := make([]string, len(columns))

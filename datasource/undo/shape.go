@@ -12,24 +12,26 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Shape is what an entry keeps of its table's definition, so that a rollback can tell what a migration has changed.
-// Other readers ignore it. It is zero in the records of Java and of older versions.
+// Shape is a summary of a table's definition at the time of a statement. It is stored in the entry, so that a rollback
+// can detect changes that a migration has made since. Readers that do not know it ignore it. It is zero in records from
+// Java and from older versions.
 type Shape struct {
-	// OID is that of schema.Table.
+	// OID is the table's schema.Table.OID.
 	OID uint32 `json:"oid"`
-	// Columns are the name and the type of every column, in the table's order.
+	// Columns holds the name and the type of every column, in the table's order.
 	Columns [][2]string `json:"columns"`
-	// Cascades names the foreign keys that act on the statement.
+	// Cascades names the foreign keys whose actions the statement triggers.
 	Cascades []string `json:"cascades"`
-	// Hidden means that the statement or its undo fires a trigger which the user cannot see, and which uses other tables.
+	// Hidden is set if the statement or its undo fires a trigger that the user cannot see, and that uses other tables.
 	Hidden bool `json:"hidden"`
-	// NoOrphans means that the branch has deleted rows of the table before this update, and no row referred to them by then.
+	// NoOrphans is set if the branch deleted rows of the table before this UPDATE, and no rows referred to the deleted
+	// rows when the UPDATE ran. See schema.Reference.CascadesToOrphans.
 	NoOrphans bool `json:"noOrphans"`
 }
 
 // ShapeOf returns the shape of t for a statement with the given kind and recorded before image.
 func ShapeOf(t *schema.Table, kind sqlparse.Kind, before image.Image) Shape {
-	const longestType = 40 // an enumeration lists all its values
+	const longestType = 40 // Longer types are abbreviated with a checksum, because an ENUM lists all of its values.
 	s := Shape{OID: t.OID, Columns: make([][2]string, len(t.Columns))}
 	for i, c := range t.Columns {
 		declared := cmp.Or(c.Cast, c.DatabaseType)
@@ -48,7 +50,8 @@ func ShapeOf(t *schema.Table, kind sqlparse.Kind, before image.Image) Shape {
 	return s
 }
 
-// NewCascades returns the foreign keys of t that act on such a statement and are not in its shape.
+// NewCascades returns the foreign keys to t whose actions the entry's statement would trigger, but which are not in the
+// entry's Shape. Such keys were added after the statement ran.
 func (e Entry) NewCascades(t *schema.Table) []schema.Reference {
 	if e.Kind == sqlparse.Insert || len(t.References) == 0 {
 		return nil

@@ -13,18 +13,19 @@ import (
 	"github.com/qiao-tx/qiao/datasource/image"
 )
 
-// reader reads a record part by part. Its lists are within each other, and encoding/json would
-// read what a list holds again for each level above it, and keep all of it.
+// reader is a streaming decoder for undo records. A record consists of deeply nested lists. With encoding/json, the
+// contents of each list would be parsed again for every enclosing level, and all of it would be kept in memory.
 type reader struct {
 	*jsontext.Decoder
 	c Codec
-	// known are the short texts so far, by their JSON: names and classes are in every row.
+	// known caches short decoded strings by their JSON text, because the same column and class names occur in every
+	// row.
 	known map[string]string
-	// value is room for that of a field.
+	// value is a buffer that is reused for the raw value of each field.
 	value *[]byte
 }
 
-// readRecord reads all of content, which is UTF-8.
+// readRecord decodes a record, which must take up all of content. The caller has checked that content is valid UTF-8.
 func (c Codec) readRecord(content []byte) (record Record, err error) {
 	d := jsontext.NewDecoder(bytes.NewBuffer(content), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
 	r := reader{d, c, map[string]string{}, new([]byte)}
@@ -69,7 +70,7 @@ func (r reader) entry(e *Entry) error {
 		case "tableName":
 			e.Table, err = r.text()
 			return err
-		case "extension": // it precedes what it may give another meaning
+		case "extension": // The extension is written first, because it may change the meaning of the other members.
 			if err := r.any(&e.Extension); err != nil {
 				return err
 			}
@@ -186,7 +187,7 @@ func (r reader) field(f *image.Field) error {
 	return nil
 }
 
-// any reads a value into v.
+// any decodes the next JSON value into v.
 func (r reader) any(v any) error {
 	raw, err := r.ReadValue()
 	if err != nil {
@@ -200,10 +201,10 @@ func (r reader) any(v any) error {
 	return json.Unmarshal(raw, v)
 }
 
-// longestKnown bounds the texts that are kept to be used again, in bytes.
+// longestKnown is the maximum length of the strings that reader.known caches, in bytes.
 const longestKnown = 100
 
-// text reads a text that may come again.
+// text decodes the next JSON string, using the cache r.known.
 func (r reader) text() (string, error) {
 	raw, err := r.ReadValue()
 	if err != nil {
@@ -220,7 +221,7 @@ func (r reader) text() (string, error) {
 	return s, nil
 }
 
-// object reads an object. member reads the value of each of its members.
+// object decodes a JSON object. It calls member with the name of each member, and member must consume the value.
 func (r reader) object(member func(name string) error) error {
 	if err := r.delimiter('{'); err != nil {
 		return err
@@ -239,7 +240,7 @@ func (r reader) object(member func(name string) error) error {
 
 var errList = errors.New(`a list must be written ["java.util.ArrayList", […]]`)
 
-// readList reads a Java list.
+// readList decodes a Java list, which has the form ["java.util.ArrayList", […]]. It calls item to decode each element.
 func readList[T any](r reader, into *[]T, item func(*T) error) error {
 	*into = nil
 	if err := r.delimiter('['); err != nil {

@@ -18,17 +18,17 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Codec reads and writes undo records.
+// Codec encodes and decodes undo records. Its fields describe the database, and the Java services that may share it.
 type Codec struct {
-	// Zone is the time zone of the Java processes on the same resource: Java
-	// writes a date as a moment in its own zone. Nil is UTC. Without Java
-	// writers any constant zone does.
+	// Zone is the time zone of the Java processes that use the same database. It matters because Java stores a date as
+	// an instant, converted in the JVM's zone. Nil means UTC. If no Java service writes records, any zone works, as
+	// long as it stays the same.
 	Zone *time.Location
-	// Dialect is that of the database; MySQL's values are written so that Java
-	// restores even what it loses of its own records.
+	// Dialect is the database's dialect. For MySQL, values are encoded so that Java can restore them exactly, even
+	// where Java's own records would lose information.
 	Dialect schema.Dialect
-	// Package is Java's package in the names of classes that are written:
-	// ApachePackage, which "" means, or IOPackage. Both are read.
+	// Package is the Java package in the class names that Encode writes: ApachePackage or IOPackage. "" means
+	// ApachePackage. Decode accepts both.
 	Package string
 }
 
@@ -54,7 +54,7 @@ const (
 	classClob       = "javax.sql.rowset.serial.SerialClob"
 )
 
-// Numbers of java.sql.Types whose values Java wraps.
+// Constants of java.sql.Types for large objects, whose values Java wraps in a SerialBlob or SerialClob.
 const (
 	jdbcBlob  = 2004
 	jdbcClob  = 2005
@@ -73,10 +73,11 @@ func (c Codec) zone() *time.Location {
 	return c.Zone
 }
 
-// appendValue writes a value in the class that Java's driver would give it. A
-// date or time that this class cannot hold exactly (a zero date, 25:00:00, an
-// hour that daylight saving skips) is written as text: it comes back unchanged
-// here, and Java refuses it as dirty instead of restoring something else.
+// appendValue encodes a value with the class that Java's driver would use for it.
+//
+// Some dates and times do not fit that class exactly, such as a zero date, 25:00:00, or an hour that daylight saving
+// skips. They are written as strings. This package reads them back unchanged, and Java refuses the rollback because of
+// a dirty row, instead of restoring a wrong value.
 func (c Codec) appendValue(dst []byte, jdbcType int, v any) ([]byte, error) {
 	switch v := v.(type) {
 	case nil:
@@ -120,14 +121,15 @@ func (c Codec) appendValue(dst []byte, jdbcType int, v any) ([]byte, error) {
 	return c.appendPostgres(dst, v)
 }
 
-// isTimeOfDay reports whether s is a TIME that java.sql.Time can be: of one day, without a
-// fraction.
+// isTimeOfDay reports whether java.sql.Time can hold the TIME value s. It must lie within one day, and have no
+// fractional seconds.
 func isTimeOfDay(s string) bool {
 	t, err := time.Parse(time.TimeOnly, s)
 	return err == nil && t.Format(time.TimeOnly) == s
 }
 
-// appendClass begins a value with its class. A bracket ends it.
+// appendClass begins a value in Jackson's typed form, ["class",value]. The caller appends the value and the closing
+// bracket.
 func appendClass(dst []byte, class string) []byte {
 	dst = append(dst, `["`...)
 	dst = append(dst, class...)
@@ -139,7 +141,7 @@ func appendTyped(dst []byte, class string, v any) ([]byte, error) {
 	return append(dst, ']'), err
 }
 
-// appendTypedInt is appendTyped without the allocation of an interface.
+// appendTypedInt is like appendTyped, but avoids allocating an interface value.
 func appendTypedInt(dst []byte, class string, n int64) []byte {
 	dst = strconv.AppendInt(appendClass(dst, class), n, 10)
 	return append(dst, ']')
@@ -155,8 +157,8 @@ func appendString(dst []byte, jdbcType int, s string) ([]byte, error) {
 	return jsontext.AppendQuote(dst, s)
 }
 
-// appendFloat writes a double bare, with a fraction or an exponent, or Java
-// would take it for an Integer.
+// appendFloat encodes a floating-point number. A finite Double is written without its class, so it must have a fraction
+// or an exponent. Otherwise Java would read it as an Integer.
 func appendFloat(dst []byte, class string, f float64, bits int) ([]byte, error) {
 	switch {
 	case math.IsNaN(f):
@@ -176,14 +178,14 @@ func appendFloat(dst []byte, class string, f float64, bits int) ([]byte, error) 
 	return appendTyped(dst, class, json.RawMessage(text))
 }
 
-// appendDecimal keeps the digits as they are: Java compares the scale too.
+// appendDecimal encodes a BigDecimal. It keeps trailing zeros, because Java compares the scale too.
 func appendDecimal(dst []byte, s string) ([]byte, error) {
 	sign, digits := "", s
 	if strings.HasPrefix(s, "-") {
 		sign, digits = "-", s[1:]
 	}
 	for len(digits) > 1 && digits[0] == '0' && digits[1] >= '0' && digits[1] <= '9' {
-		digits = digits[1:] // ZEROFILL
+		digits = digits[1:] // strip the leading zeros of a ZEROFILL column
 	}
 	if !isNumber(sign + digits) {
 		return nil, fmt.Errorf("%q is no decimal number", s)
@@ -204,8 +206,9 @@ func (c Codec) appendDate(dst []byte, s string) ([]byte, error) {
 	return appendTypedInt(dst, classSQLDate, t.UnixMilli()), nil
 }
 
-// appendMoment writes whole milliseconds as a number; but a TIMESTAMP for old
-// Java, which reads such a number as NULL, always with its nanoseconds.
+// appendMoment encodes a date and time as a number of milliseconds, or as [milliseconds, nanoseconds] if it is more
+// precise. For old versions of Seata (IOPackage), a TIMESTAMP always uses the second form, because they read a plain
+// number as NULL.
 func (c Codec) appendMoment(dst []byte, class, s string) ([]byte, error) {
 	if ms, endless := endlessMillis[s]; endless {
 		return appendTypedInt(dst, class, ms), nil
@@ -221,8 +224,7 @@ func (c Codec) appendMoment(dst []byte, class, s string) ([]byte, error) {
 	return appendTyped(dst, class, []int64{t.UnixMilli(), int64(t.Nanosecond())})
 }
 
-// date is the moment at which Java's date begins; not ok for one that Java's
-// calendar does not have.
+// date returns the instant at which the date s begins in Java. ok is false if Java's calendar has no such date.
 func (c Codec) date(s string) (t time.Time, ok bool) {
 	t, ok = parse(dateLayout, s, c.zone())
 	if !ok {
@@ -231,20 +233,23 @@ func (c Codec) date(s string) (t time.Time, ok bool) {
 	return parse(dateLayout, s, c.dateZone(t))
 }
 
-// moment is a DATETIME in Java's zone; not ok for one that its clocks skip.
+// moment parses a date and time in Java's time zone. ok is false if that time does not exist there, for example because
+// daylight saving skips it.
 func (c Codec) moment(s string) (t time.Time, ok bool) { return parse(dateTimeLayout, s, c.zone()) }
 
+// parse parses s in the given zone. ok is true only if the result formats back to s, and lies in the Gregorian
+// calendar.
 func parse(layout, s string, zone *time.Location) (t time.Time, ok bool) {
 	t, err := time.ParseInLocation(layout, s, zone)
 	var again [len(dateTimeLayout)]byte
 	return t, err == nil && string(t.AppendFormat(again[:0], layout)) == s && !beforeGregory(t)
 }
 
-// firstZoned is the year from which on java.sql's classes know a zone's history.
+// firstZoned is the first year for which the java.sql classes apply a time zone's historical offsets.
 const firstZoned = 1900
 
-// dateZone is the zone as java.sql.Date has it: before 1900, with the offset of
-// its standard time of today.
+// dateZone returns the time zone that java.sql.Date uses for t. Before 1900, that class uses the zone's present-day
+// standard offset.
 func (c Codec) dateZone(t time.Time) *time.Location {
 	if t.UTC().Year() >= firstZoned {
 		return c.zone()
@@ -257,7 +262,7 @@ func (c Codec) dateZone(t time.Time) *time.Location {
 	return time.FixedZone(name, offset)
 }
 
-// beforeGregory reports whether java.sql's classes may take t for a Julian date.
+// beforeGregory reports whether the java.sql classes may interpret t as a date in the Julian calendar.
 func beforeGregory(t time.Time) bool { return t.Year() < 1583 }
 
 // isNumber reports whether s is one JSON number.
@@ -265,8 +270,8 @@ func isNumber(s string) bool {
 	return s != "" && (s[0] == '-' || s[0] >= '0' && s[0] <= '9') && json.Valid([]byte(s))
 }
 
-// decodeValue reads a value. Jackson writes strings, booleans, Integers and
-// Doubles bare, everything else as [class, value].
+// decodeValue decodes the value of a field. Jackson writes strings, booleans, Integers and Doubles as plain JSON
+// values, and most other types as [class, value]. A few of PostgreSQL's types are objects.
 func (c Codec) decodeValue(raw json.RawMessage) (any, error) {
 	if len(raw) == 0 {
 		return nil, nil
@@ -296,7 +301,7 @@ func (c Codec) decodeValue(raw json.RawMessage) (any, error) {
 
 func decodeAs[T any](raw json.RawMessage) (T, error) {
 	var v T
-	switch into := any(&v).(type) { // encoding/json takes long for these
+	switch into := any(&v).(type) { // fast paths for common types, for which encoding/json is slow
 	case *string:
 		if isPlain(raw) {
 			*into = string(raw[1 : len(raw)-1])
@@ -314,12 +319,12 @@ func decodeAs[T any](raw json.RawMessage) (T, error) {
 	return v, nil
 }
 
-// isPlain reports whether raw is a JSON text without escapes.
+// isPlain reports whether raw is a JSON string without escapes.
 func isPlain(raw json.RawMessage) bool {
 	return len(raw) > 1 && raw[0] == '"' && bytes.IndexByte(raw[1:], '"') == len(raw)-2 && bytes.IndexByte(raw, '\\') < 0
 }
 
-// classAndValue takes the two parts of a value apart.
+// classAndValue splits a value of the form [class, value] into its two parts.
 func classAndValue(raw json.RawMessage) (class string, value json.RawMessage, err error) {
 	if i := bytes.IndexByte(raw, ','); i > 0 && isPlain(raw[1:i]) && bytes.IndexByte(raw[i+1:], ',') < 0 {
 		return string(raw[2 : i-1]), raw[i+1 : len(raw)-1], nil

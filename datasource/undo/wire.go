@@ -11,11 +11,11 @@ type wireField struct {
 	// Type is the java.sql.Types number with which Java writes Value back.
 	Type  int
 	Value json.RawMessage
-	// Exact is the value itself, where Value is what Java's driver reads instead.
+	// Exact is the true value, if Value holds the lossy form that Java's driver reads. Otherwise it is nil.
 	Exact json.RawMessage
 }
 
-// Java's packages: Seata moved from the one to the other with version 2.1.0.
+// The Java packages of Seata's classes. Seata moved from IOPackage to ApachePackage in version 2.1.0.
 const (
 	ApachePackage = "org.apache.seata"
 	IOPackage     = "io.seata"
@@ -35,6 +35,7 @@ const (
 	keyNone    = "NULL"
 )
 
+// kinds maps the values of an entry's "sqlType" member to kinds of statement.
 var kinds = map[string]sqlparse.Kind{
 	"INSERT": sqlparse.Insert,
 	"UPDATE": sqlparse.Update,

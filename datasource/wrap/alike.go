@@ -2,9 +2,9 @@ package wrap
 
 import "database/sql/driver"
 
-// Conn is what the connections of every wrapper can do, whatever the driver's can:
-// database/sql takes a connection without one of these methods as it takes one whose
-// method answers as the wrappers' do then.
+// Conn lists the interfaces that every wrapping connection implements, whether or not the wrapped connection does. This
+// is safe because, where the driver lacks a method, the wrapper's method behaves as database/sql would without that
+// method.
 type Conn interface {
 	driver.Conn
 	driver.ConnBeginTx
@@ -16,9 +16,12 @@ type Conn interface {
 	Lender
 }
 
-// ConnAlike is c with the methods that execute a text when, and only when, the
-// driver's connection has them. Without them database/sql prepares a text first, and
-// lets the statement convert arguments that the connection would refuse.
+// ConnAlike returns c with the same direct execution methods as the driver's connection, inner. The result has
+// ExecContext only if inner can execute a query without preparing it, and likewise for QueryContext.
+//
+// The difference matters to database/sql. If a connection lacks these methods, database/sql prepares the query first
+// and lets the prepared statement convert the arguments. The statement may accept arguments that the connection would
+// reject.
 func ConnAlike(c interface {
 	Conn
 	driver.ExecerContext
@@ -49,7 +52,7 @@ func ConnAlike(c interface {
 	return struct{ Conn }{c}
 }
 
-// Stmt is what the prepared statements of every wrapper can do.
+// Stmt lists the interfaces that every wrapping prepared statement implements.
 type Stmt interface {
 	driver.Stmt
 	driver.StmtExecContext
@@ -57,8 +60,8 @@ type Stmt interface {
 	driver.NamedValueChecker
 }
 
-// StmtAlike is s with the converters of its columns, if the driver's statement has
-// them.
+// StmtAlike returns s, extended with [driver.ColumnConverter] if the driver's statement, inner, implements that
+// interface.
 func StmtAlike(s Stmt, inner driver.Stmt) driver.Stmt {
 	//lint:ignore SA1019 old drivers have nothing else
 	if c, ok := inner.(driver.ColumnConverter); ok {
@@ -67,6 +70,7 @@ func StmtAlike(s Stmt, inner driver.Stmt) driver.Stmt {
 	return s
 }
 
+// convertingStmt is a Stmt that exposes the ColumnConverter method of the driver's statement.
 type convertingStmt struct {
 	Stmt
 	column func(int) driver.ValueConverter

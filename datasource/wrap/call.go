@@ -10,10 +10,11 @@ import (
 	"slices"
 )
 
-// The functions below call a driver as database/sql would: by the newest
-// interface it has, else by the older ones.
+// The functions below call a driver as database/sql would. They use the newest interface that the driver implements,
+// and fall back to the legacy ones.
 
-// ExecText executes a text. It answers ErrSkip when a statement has to be prepared.
+// ExecText executes query directly on the connection. It returns driver.ErrSkip if the driver needs the query to be
+// prepared first.
 func ExecText(ctx context.Context, c driver.Conn, query string, args []driver.NamedValue) (driver.Result, error) {
 	if e, ok := c.(driver.ExecerContext); ok {
 		return e.ExecContext(ctx, query, args)
@@ -30,7 +31,8 @@ func ExecText(ctx context.Context, c driver.Conn, query string, args []driver.Na
 	return e.Exec(query, values)
 }
 
-// QueryText is ExecText for queries.
+// QueryText runs query directly on the connection and returns its rows. It returns driver.ErrSkip if the driver needs
+// the query to be prepared first.
 func QueryText(ctx context.Context, c driver.Conn, query string, args []driver.NamedValue) (driver.Rows, error) {
 	if q, ok := c.(driver.QueryerContext); ok {
 		return q.QueryContext(ctx, query, args)
@@ -72,7 +74,7 @@ func ExecStmt(ctx context.Context, s driver.Stmt, args []driver.NamedValue) (dri
 	return s.Exec(values)
 }
 
-// QueryStmt is ExecStmt for queries.
+// QueryStmt runs a prepared query and returns its rows.
 func QueryStmt(ctx context.Context, s driver.Stmt, args []driver.NamedValue) (driver.Rows, error) {
 	if q, ok := s.(driver.StmtQueryContext); ok {
 		return q.QueryContext(ctx, args)
@@ -102,7 +104,8 @@ func Begin(ctx context.Context, c driver.Conn, opts driver.TxOptions) (driver.Tx
 	return c.Begin()
 }
 
-// unnamed is for calls that know neither contexts nor names.
+// unnamed converts args for the legacy driver methods, which take neither a context nor named arguments. It fails if an
+// argument has a name or if ctx is done.
 func unnamed(ctx context.Context, args []driver.NamedValue) ([]driver.Value, error) {
 	values := make([]driver.Value, len(args))
 	for i, arg := range args {
@@ -114,12 +117,13 @@ func unnamed(ctx context.Context, args []driver.NamedValue) ([]driver.Value, err
 	return values, ctx.Err()
 }
 
-// Bind makes driver arguments of our own values.
+// Bind converts the arguments of a wrapper's internal statement to driver values. It uses the connection's
+// NamedValueChecker if there is one, and falls back to the default converter.
 func Bind(c driver.Conn, args []any) ([]driver.NamedValue, error) {
 	return BindInto(make([]driver.NamedValue, len(args)), c, args)
 }
 
-// BindInto is Bind with a buffer, which it uses if that is large enough.
+// BindInto is like [Bind], but stores the result in buffer if buffer is large enough.
 func BindInto(buffer []driver.NamedValue, c driver.Conn, args []any) ([]driver.NamedValue, error) {
 	named := slices.Grow(buffer[:0], len(args))[:len(args)]
 	checker, checks := c.(driver.NamedValueChecker)
@@ -139,7 +143,7 @@ func BindInto(buffer []driver.NamedValue, c driver.Conn, args []any) ([]driver.N
 	return named, nil
 }
 
-// ReadAll reads and closes rows.
+// ReadAll reads all remaining rows into memory and closes rows.
 func ReadAll(rows driver.Rows) (all [][]any, err error) {
 	defer func() { err = Also(err, rows.Close()) }()
 	width := len(rows.Columns())
@@ -154,7 +158,7 @@ func ReadAll(rows driver.Rows) (all [][]any, err error) {
 		row := make([]any, width)
 		for i, v := range values {
 			if b, ok := v.([]byte); ok {
-				v = append([]byte{}, b...) // the driver may use its buffer again
+				v = append([]byte{}, b...) // the driver may reuse its buffer
 			}
 			row[i] = v
 		}
@@ -162,7 +166,7 @@ func ReadAll(rows driver.Rows) (all [][]any, err error) {
 	}
 }
 
-// Ordinals are the arguments of a call that knows neither contexts nor names.
+// Ordinals converts the positional arguments of a legacy driver method to NamedValues, numbered from 1.
 func Ordinals(args []driver.Value) []driver.NamedValue {
 	named := make([]driver.NamedValue, len(args))
 	for i, v := range args {
@@ -171,7 +175,7 @@ func Ordinals(args []driver.Value) []driver.NamedValue {
 	return named
 }
 
-// ScanAll is ReadAll for the rows of database/sql.
+// ScanAll reads all remaining rows of a database/sql result into memory and closes rows.
 func ScanAll(rows *sql.Rows) ([][]any, error) {
 	defer rows.Close()
 	columns, err := rows.Columns()

@@ -15,25 +15,30 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// Errors of local transactions in every mode. Match them with errors.Is. None is
-// worth a retry by itself.
+// Errors that local transactions return in every mode. Match them with errors.Is. Simply retrying the failed call does
+// not help with any of them.
 var (
-	// ErrMismatch means that the statement's context carries a global transaction, and the local transaction it runs
-	// in was begun outside of it or in another.
+	// ErrMismatch means that the statement's context carries a global transaction, but the statement's local
+	// transaction does not belong to it. The local transaction was begun outside any global transaction, or in a
+	// different one.
 	ErrMismatch = errors.New("the local transaction is not part of the context's global transaction")
-	// ErrMustRollBack means that the database or the mode gave the local transaction up.
+	// ErrMustRollBack means that the database or Qiao has aborted the local transaction, so the caller can only roll it
+	// back.
 	ErrMustRollBack = errors.New("the local transaction can only be rolled back")
-	// ErrOutcomeUnknown means that the connection broke while the local transaction ended. Roll the global
-	// transaction back: whatever there is, is then undone.
+	// ErrOutcomeUnknown means that the connection broke while the local transaction was ending, so its changes may or
+	// may not have been stored. Roll back the global transaction, which undoes the changes if they exist.
 	ErrOutcomeUnknown = errors.New("whether the local transaction was committed is unknown")
-	// ErrWithin refuses a local transaction that begins within an open one on the same connection, if either belongs to a global
-	// transaction. MySQL would commit the open one, and PostgreSQL make one of both: no rollback could take back what it has changed.
+	// ErrWithin means that a local transaction was begun on a connection that already has an open one, and at least one
+	// of the two belongs to a global transaction. This is refused because MySQL would commit the open transaction, and
+	// PostgreSQL would merge the two. A rollback could then not undo the open transaction's changes.
 	ErrWithin = errors.New("a local transaction is open on this connection: end it first, or begin the other one on another connection of the pool")
 )
 
-// XID is the global transaction whose rollback a wrapper makes good in the work of
-// ctx, or "". What a TCC try or a call with a compensation writes is taken back by
-// that, and only once.
+// XID returns the id of the global transaction in which AT or XA should enlist the statements that run with ctx, or ""
+// if there is none.
+//
+// It also returns "" inside a TCC try or a call that has a compensation. Their writes are undone by the cancel or the
+// compensation, and must not be undone a second time by the wrapper.
 func XID(ctx context.Context) string {
 	if xid.BranchType(ctx) != xid.TypeAT {
 		return ""
@@ -41,10 +46,11 @@ func XID(ctx context.Context) string {
 	return xid.FromContext(ctx)
 }
 
-// Global tells which global transaction work with ctx belongs to, on a
-// connection whose local transaction, if open, is bound to the XID bound. A
-// statement without a context inside a bound local transaction belongs to that
-// one: tx.Exec means the transaction it is called on.
+// Global returns the XID of the global transaction that a statement belongs to, or "" if there is none. The argument
+// open says whether the connection has an open local transaction, and bound is the XID of that local transaction.
+//
+// Inside a local transaction, a statement whose context carries no XID belongs to bound, because tx.Exec means the
+// transaction that it is called on. If the context carries an XID other than bound, Global returns [ErrMismatch].
 func Global(ctx context.Context, open bool, bound string) (string, error) {
 	x := XID(ctx)
 	switch {
@@ -58,8 +64,8 @@ func Global(ctx context.Context, open bool, bound string) (string, error) {
 	return "", fmt.Errorf("%w: it was begun in %s, the context carries %s", ErrMismatch, bound, x)
 }
 
-// NotRepeatable hides driver.ErrBadConn from database/sql, which would run the
-// work again.
+// NotRepeatable replaces an error that matches driver.ErrBadConn by a plain error with the same message. Otherwise
+// database/sql would run the work again on another connection. Other errors are returned unchanged.
 func NotRepeatable(err error) error {
 	if errors.Is(err, driver.ErrBadConn) {
 		return errors.New(err.Error())
@@ -67,7 +73,8 @@ func NotRepeatable(err error) error {
 	return err
 }
 
-// Unanswered adds the likely reason to an error, if that says that a context ended before the database had answered.
+// Unanswered annotates a context error from a database call with its likely cause, a lock held by another session.
+// Other errors are returned unchanged.
 func Unanswered(err error) error {
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
 		return fmt.Errorf("the database did not answer in time, perhaps because another session has a lock there: %w", err)
@@ -75,36 +82,40 @@ func Unanswered(err error) error {
 	return err
 }
 
-// MySQLNumber is the number of an error of MySQL's; 0 for other errors.
+// MySQLNumber returns the number of a MySQL error, or 0 for any other error.
 func MySQLNumber(err error) uint16 { return sqlerr.MySQLNumber(err) }
 
-// SQLState is the SQLSTATE of an error of any of the drivers that tell it by a
-// method; "" for other errors.
+// SQLState returns the SQLSTATE of err if the driver exposes it through a method, and "" otherwise.
 func SQLState(err error) string { return sqlerr.SQLState(err) }
 
-// ReadOnly tells an error of a server that takes no writes. It may be a replica, or was the primary when the connection was made.
+// ReadOnly reports whether err comes from a server that accepts no writes. The server may be a replica, or a former
+// primary that was demoted after the connection was opened.
 func ReadOnly(err error) bool { return sqlerr.ReadOnly(err) }
 
-// Ranges of the numbers of MySQL's errors.
+// The first numbers of the ranges into which MySQL's errors are divided.
 const (
-	mysqlClients = 2000 // those of client libraries, which proxies pass on from theirs
-	mysqlServers = 3000 // a server's again
-	mysqlProxies = 9000 // ProxySQL's own
+	mysqlClients = 2000 // client library errors, which proxies also forward
+	mysqlServers = 3000 // the second range of server errors
+	mysqlProxies = 9000 // ProxySQL errors
 )
 
-// mysqlStopped are the numbers with which a server says that it stops a statement or a session, or that an engine has failed: a COMMIT
-// that is answered so may have been carried out. (1105 is "unknown error".) With the last two a member of a replication group answers that
-// leaves it, too: it rolls back what it has sent to the others, and they may commit that.
+// mysqlStopped lists the errors with which a server reports that it is stopping a statement or a session, or that a
+// storage engine has failed. (1105 is "unknown error".) A COMMIT that fails with one of them may still have taken
+// effect.
+//
+// A member that is leaving a replication group also returns the last two. It rolls back a transaction that it has
+// already sent to the other members, and they may commit that transaction.
 var mysqlStopped = []uint16{1053, 1105, 1180, 1317, 1927, 1969, 3100, 3101}
 
-// RefusedByMySQL tells an error with which the server has refused for certain what it was told, be that COMMIT or XA PREPARE.
+// RefusedByMySQL reports whether err proves that the server rejected the statement, so that even a COMMIT or an XA
+// PREPARE has certainly not taken effect.
 func RefusedByMySQL(err error) bool {
 	n := MySQLNumber(err)
 	return n != 0 && n < mysqlProxies && (n < mysqlClients || n >= mysqlServers) && !slices.Contains(mysqlStopped, n)
 }
 
-// RefusedByPostgreSQL is RefusedByMySQL for PostgreSQL. An error that ends the session may also come from a pooler that has lost the
-// server.
+// RefusedByPostgreSQL reports whether err proves that a PostgreSQL server rejected the statement; see [RefusedByMySQL].
+// An error that ends the session proves nothing, because it may come from a connection pooler that has lost its server.
 func RefusedByPostgreSQL(err error) bool {
 	if e := new(pgconn.PgError); errors.As(err, &e) && e.Severity != "ERROR" && e.SeverityUnlocalized != "ERROR" {
 		return false
@@ -113,8 +124,11 @@ func RefusedByPostgreSQL(err error) bool {
 	return state != "" && !strings.HasPrefix(state, "08") && !strings.HasPrefix(state, "57")
 }
 
-// Also adds the error of tidying up, unless there is none or err has it already, as at the end of a failed batch of pgx. Then err stays
-// the very value that the driver gave: database/sql compares driver.ErrSkip by ==, and programs look at the types of others.
+// Also combines err with tidying, the error of a cleanup step such as Close.
+//
+// It returns err unwrapped if tidying is nil or err already includes it, as happens at the end of a failed pgx batch.
+// Keeping the driver's exact value matters: database/sql compares driver.ErrSkip with ==, and programs use type
+// assertions on other errors.
 func Also(err, tidying error) error {
 	switch {
 	case tidying == nil || errors.Is(err, tidying):

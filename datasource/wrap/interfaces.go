@@ -2,7 +2,7 @@ package wrap
 
 import "database/sql/driver"
 
-// What database/sql looks for in rows.
+// Both kinds of rows implement the optional interfaces that database/sql looks for.
 var (
 	_ driver.Rows                           = (*KeptRows)(nil)
 	_ driver.RowsNextResultSet              = (*KeptRows)(nil)

@@ -5,10 +5,12 @@ import (
 	"regexp"
 )
 
-// interrupted is the error of a connection that the driver has given up because the caller's context ended.
+// interrupted is the error of a connection that the driver closed because the caller's context ended. It wraps both the
+// driver's error (err) and the context's error (ended).
 type interrupted struct{ err, ended error }
 
-// brokenConnection matches what the drivers say then. It goes by the text, since COMMIT hides driver.ErrBadConn.
+// brokenConnection matches the messages with which drivers report a closed connection. Matching is by text because the
+// commit path hides driver.ErrBadConn (see NotRepeatable).
 var brokenConnection = regexp.MustCompile(`(driver: )?bad connection|invalid connection|conn closed`)
 
 func (i interrupted) Error() string {
@@ -17,7 +19,8 @@ func (i interrupted) Error() string {
 
 func (i interrupted) Unwrap() []error { return []error{i.err, i.ended} }
 
-// BlameContext makes the error of a broken connection name and match the error of ctx, if ctx has ended.
+// BlameContext attributes a broken connection to ctx if ctx has ended. For example, the message "invalid connection"
+// becomes "context deadline exceeded", and errors.Is matches both errors. In all other cases it returns err unchanged.
 func BlameContext(ctx context.Context, err error) error {
 	if err == nil || ctx.Err() == nil || !brokenConnection.MatchString(err.Error()) {
 		return err

@@ -15,21 +15,22 @@ type KeptRows struct {
 	types []columnType
 	rows  [][]driver.Value
 	next  int
-	// more are the result sets after this one.
+	// more holds the result sets that follow this one.
 	more []*KeptRows
 }
 
-// columnType is what a driver says of a result column.
+// columnType holds the driver's metadata for a result column.
 type columnType struct {
-	scan                      reflect.Type
-	database                  string
-	length, precision, scale  int64
-	nullable                  bool
+	scan                     reflect.Type
+	database                 string
+	length, precision, scale int64
+	nullable                 bool
+	// These flags say whether the driver reported the length, the nullability, and the precision and scale.
 	hasLength, knowsNull, has bool
 }
 
-// Decode copies a value that the driver gave as text to a destination that
-// database/sql has no conversion for. databaseType is the column's, nil text is NULL.
+// Decode stores a value that the driver returned as text in a destination for which database/sql has no conversion.
+// databaseType is the type name of the column. A nil text means NULL.
 type Decode func(databaseType string, text []byte, dest any) error
 
 // Whole buffers rows, unless they are buffered already.
@@ -46,7 +47,10 @@ func Whole(rows driver.Rows, err error) (*KeptRows, error) {
 	return kept, err
 }
 
-// Keep buffers and closes rows. It hides the last own columns from their reader, and returns them as ours.
+// Keep reads inner into memory and closes it.
+//
+// A wrapper may have appended columns to the application's query for its own use; own is their number. Keep hides these
+// last columns of the first result set from the reader of kept, and returns their values in ours.
 func Keep(inner driver.Rows, own int) (kept *KeptRows, ours [][]any, err error) {
 	defer func() { err = Also(err, inner.Close()) }()
 	kept, ours, err = keepSet(inner, own)
@@ -66,27 +70,27 @@ func Keep(inner driver.Rows, own int) (kept *KeptRows, ours [][]any, err error) 
 	return kept, ours, nil
 }
 
-// Join returns rows with the result sets of all.
+// Join concatenates the result sets of all into one KeptRows.
 func Join(all []*KeptRows) *KeptRows {
 	joined := &KeptRows{}
 	for _, r := range all {
 		joined.more = append(append(joined.more, r), r.more...)
 	}
-	_ = joined.NextResultSet() // without any it has no columns
+	_ = joined.NextResultSet() // fails only if all is empty; joined then has no columns
 	return joined
 }
 
-// keepSet reads one result set.
+// keepSet buffers the current result set of inner. See Keep for own and ours.
 func keepSet(inner driver.Rows, own int) (kept *KeptRows, ours [][]any, err error) {
 	described := &OwnedRows{Rows: inner}
 	names := inner.Columns()
 	width := len(names) - own
 	kept = &KeptRows{names: make([]string, width)}
 	for i := range width {
-		kept.names[i] = strings.Clone(names[i]) // the driver may use the list and its bytes again
+		kept.names[i] = strings.Clone(names[i]) // the driver may reuse the slice and its bytes
 		kept.types = append(kept.types, describe(described, i))
 	}
-	// The values of many rows share a block, so that a long result costs little more than streaming it.
+	// Values are allocated in blocks of many rows, so that buffering a long result costs little more than streaming it.
 	const maxBlockRows = 256
 	var blocks [][]driver.Value
 	var free []driver.Value
@@ -105,7 +109,7 @@ func keepSet(inner driver.Rows, own int) (kept *KeptRows, ours [][]any, err erro
 		}
 		for i, v := range values {
 			if b, ok := v.([]byte); ok {
-				values[i] = append([]byte{}, b...) // the driver may use its buffer again
+				values[i] = append([]byte{}, b...) // the driver may reuse its buffer
 			}
 		}
 	}
@@ -113,7 +117,8 @@ func keepSet(inner driver.Rows, own int) (kept *KeptRows, ours [][]any, err erro
 	return kept, ours, nil
 }
 
-// splitRows cuts blocks of values into count rows, and each row into its width visible and own hidden columns.
+// splitRows cuts blocks of values into count rows. The first width values of each row go to visible, and the remaining
+// own values go to hidden.
 func splitRows(blocks [][]driver.Value, count, width, own int) (visible [][]driver.Value, hidden [][]any) {
 	visible = slices.Grow(visible, count)
 	hidden = slices.Grow(hidden, count)
@@ -168,7 +173,7 @@ func (r *KeptRows) Next(dest []driver.Value) error {
 // Append adds the rows of another result of the same query.
 func (r *KeptRows) Append(more *KeptRows) { r.rows = append(r.rows, more.rows...) }
 
-// Filter leaves out the rows, counted from 0, for which keep is false.
+// Filter removes each row for which keep returns false. Rows are numbered from 0.
 func (r *KeptRows) Filter(keep func(i int) bool) {
 	var kept [][]driver.Value
 	for i, row := range r.rows {
@@ -179,10 +184,10 @@ func (r *KeptRows) Filter(keep func(i int) bool) {
 	r.rows = kept
 }
 
-// Hide leaves the rows without columns.
+// Hide removes all columns from the result, but keeps the number of rows.
 func (r *KeptRows) Hide() { r.names, r.types = nil, nil }
 
-// Affected is the result of a statement by the rows that it gave.
+// Affected returns a driver.Result whose RowsAffected is the number of buffered rows.
 func (r *KeptRows) Affected() driver.Result { return driver.RowsAffected(len(r.rows)) }
 
 func (r *KeptRows) ColumnTypeScanType(i int) reflect.Type { return r.types[i].scan }

@@ -6,19 +6,22 @@ import (
 	"errors"
 )
 
-// ErrTakesNoPart means that the statement's context carries a global transaction, and its database takes no part in
-// global transactions.
+// ErrTakesNoPart means that the statement's context carries a global transaction, but the database was opened without
+// Qiao's wrapper and so cannot take part in it.
 var ErrTakesNoPart = errors.New("the database takes no part in the global transaction: open it with datasource.Open")
 
-// ownXID is an argument in whose place a wrapper writes the global transaction that the
-// statement belongs to: that of its local transaction, whatever the context carries. (It is
-// a struct because some drivers take a type that is a text for one, and never call Value.)
+// ownXID is a placeholder argument. The wrapper replaces it with the XID of the global transaction that the statement
+// belongs to. Inside a local transaction that is the local transaction's XID, whatever the context carries.
+//
+// It is a struct because some drivers treat any string type as a plain string, and would never call Value.
 type ownXID struct{ ofContext string }
 
-// OwnXID returns the argument for a statement with ctx.
+// OwnXID returns a placeholder argument for a statement that runs with ctx. The wrapper replaces it with the
+// statement's XID; see [BindXID]. The outbox uses it to record which global transaction a message belongs to.
 func OwnXID(ctx context.Context) driver.Valuer { return ownXID{XID(ctx)} }
 
-// Value is for a database without a wrapper, whose statements belong to none.
+// Value is called only if the database has no wrapper. Statements on such a database cannot belong to a global
+// transaction, so Value fails if the context carried one.
 func (x ownXID) Value() (driver.Value, error) {
 	if x.ofContext != "" {
 		return nil, ErrTakesNoPart
@@ -26,8 +29,9 @@ func (x ownXID) Value() (driver.Value, error) {
 	return "", nil
 }
 
-// BindXID converts an argument that came from OwnXID, and reports whether it did. Bound is the global transaction of
-// the local transaction, if one is open.
+// BindXID replaces an argument that came from [OwnXID] with an XID, and reports whether v was such an argument. If a
+// local transaction is open, it uses bound, the XID of that transaction. Otherwise it uses the XID of the context that
+// was given to OwnXID.
 func BindXID(v *driver.NamedValue, open bool, bound string) bool {
 	x, ok := v.Value.(ownXID)
 	switch {

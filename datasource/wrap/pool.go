@@ -11,14 +11,16 @@ import (
 
 const (
 	sidePoolMax = 8
-	// sidePoolIdle is how many connections may stay idle for long.
+	// sidePoolIdle is the number of connections up to which the pool uses the long idle timeout.
 	sidePoolIdle = 2
 )
 
-// OpenSidePool returns a small pool for a wrapper's own statements. Closing it leaves the connector open.
+// OpenSidePool returns a small pool for a wrapper's internal statements, separate from the application's pool. Closing
+// it leaves the connector open.
 //
-// It reuses all its connections while it is busy, as a new one costs PostgreSQL a process. After a burst it closes them
-// within seconds: behind a pooler such as PgBouncer, the application may be waiting for their places.
+// While the pool is busy it keeps all its connections, because PostgreSQL starts a process for each new one. After a
+// burst it closes them within seconds, because behind a pooler such as PgBouncer the application may be waiting for the
+// slots that they occupy.
 func OpenSidePool(inner driver.Connector) *sql.DB {
 	c := &sideConnector{Connector: inner}
 	c.db = sql.OpenDB(c)
@@ -27,16 +29,17 @@ func OpenSidePool(inner driver.Connector) *sql.DB {
 	return c.db
 }
 
+// sideConnector adjusts the pool's idle timeout to the pool's size whenever a connection is opened.
 type sideConnector struct {
 	driver.Connector
 	db *sql.DB
-	mu sync.Mutex // so that the latest count sets the idle time
+	mu sync.Mutex // ensures that the latest connection count sets the idle timeout
 }
 
 func (c *sideConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	c.mu.Lock()
 	idle := time.Minute
-	if c.db.Stats().OpenConnections > sidePoolIdle { // counts this one
+	if c.db.Stats().OpenConnections > sidePoolIdle { // includes the connection being opened
 		idle = time.Second
 	}
 	c.db.SetConnMaxIdleTime(idle)

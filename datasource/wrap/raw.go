@@ -5,16 +5,15 @@ import (
 	"database/sql/driver"
 )
 
-// Lender is a connection that lends the one that it wraps.
+// Lender is a wrapping connection that gives temporary access to the connection that it wraps.
 type Lender interface {
-	// Lend calls f with the wrapped connection. What f does with it belongs to the
-	// global transaction of ctx, or Lend refuses.
+	// Lend calls f with the wrapped connection. The work that f does on it becomes part of the global transaction of
+	// ctx. If that is not possible, Lend returns an error.
 	Lend(ctx context.Context, f func(inner any) error) error
 }
 
-// Lend calls f with the driver's own connection, whatever wraps it: wrappers of this
-// module, and those that have the method by which wrappers for tracing give away
-// theirs.
+// Lend unwraps conn and calls f with the underlying driver connection. It looks through any number of this module's
+// wrappers, and through wrappers that have a Raw method, as those of tracing libraries do.
 func Lend(ctx context.Context, conn any, f func(own any) error) error {
 	switch c := conn.(type) {
 	case Lender:

@@ -7,23 +7,24 @@ import (
 	"reflect"
 )
 
-// OwnedRows are rows with something to do when they are closed. Where the driver's
-// rows lack an optional method, the answer is the one that database/sql assumes then.
+// OwnedRows wraps a driver's rows with hooks that run when the rows are closed or fail. If the driver's rows lack an
+// optional method, OwnedRows returns the default that database/sql would assume.
 type OwnedRows struct {
 	driver.Rows
-	// Release runs once, with the error of the rows' own Close.
+	// Release, if set, is called once when the rows are closed. It receives the error from closing the driver's rows.
 	Release func(error) error
-	// failed is told of errors while the rows are read.
+	// failed, if set, is called with each error that occurs while the rows are read.
 	failed func(error)
 }
 
-// Watched has failed told of errors while the rows are read.
+// Watched wraps rows so that failed is called with each error that occurs while they are read.
 func Watched(rows driver.Rows, failed func(error)) driver.Rows {
 	return scanning(&OwnedRows{Rows: rows, failed: failed})
 }
 
 func (r *OwnedRows) Next(dest []driver.Value) error { return r.tell(r.Rows.Next(dest)) }
 
+// tell passes err to the failed hook, unless it is nil or io.EOF, and returns it.
 func (r *OwnedRows) tell(err error) error {
 	if err != nil && !errors.Is(err, io.EOF) && r.failed != nil {
 		r.failed(err)
@@ -31,8 +32,8 @@ func (r *OwnedRows) tell(err error) error {
 	return err
 }
 
-// Owned gives rows something to do when they are closed: to give up the statement that
-// they came from, or the transaction. release gets the error of the rows' own Close.
+// Owned wraps rows so that release is called when they are closed, for example to close the statement or end the
+// transaction that they came from. release receives the error from closing the driver's rows.
 func Owned(rows driver.Rows, release func(error) error) driver.Rows {
 	return scanning(&OwnedRows{Rows: rows, Release: release})
 }

@@ -9,8 +9,8 @@ import (
 	"io"
 )
 
-// scanningRows are rows whose driver copies the values to their destinations itself,
-// which lets pgx fill slices from arrays.
+// scanningRows wraps rows whose driver scans values into their destinations itself. This is how pgx fills slices from
+// array columns, for example.
 type scanningRows struct {
 	*OwnedRows
 	scanner driver.RowsColumnScanner
@@ -27,7 +27,7 @@ func (r *scanningRows) ScanColumn(scan driver.ScanContext, index int, dest any) 
 	return r.scanner.ScanColumn(scan, index, dest)
 }
 
-// scanning passes on that the driver's rows copy the values themselves.
+// scanning returns r, extended with driver.RowsColumnScanner if the driver's rows implement that interface.
 func scanning(r *OwnedRows) driver.Rows {
 	if s, ok := r.Rows.(driver.RowsColumnScanner); ok {
 		return &scanningRows{r, s}
@@ -35,12 +35,13 @@ func scanning(r *OwnedRows) driver.Rows {
 	return r
 }
 
-// Scanning are the rows for a caller whose driver copies values to their destinations
-// itself; decode does so for what database/sql cannot convert.
+// Scanning returns r as a driver.RowsColumnScanner, for applications whose driver scans values into their destinations
+// itself. It calls decode for each value that database/sql cannot convert.
 func (r *KeptRows) Scanning(decode Decode) driver.Rows {
 	return &keptScanningRows{KeptRows: r, decode: decode}
 }
 
+// keptScanningRows implements driver.RowsColumnScanner for buffered rows.
 type keptScanningRows struct {
 	*KeptRows
 	decode Decode

@@ -17,40 +17,44 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// Branches beside those of AT on the same database. An AT branch lets go of its rows in the
-// database when it commits locally; until its global transaction ends, only the coordinator
-// knows that they are locked. A branch of this package keeps its rows locked in the database
-// until then. So AT's branches cannot change them, and this package sees to the reverse:
-// before it prepares a branch, it asks the coordinator whether another transaction holds
-// rows of the tables in which the branch has changed or locked any. An AT branch that
-// changed one of these rows before is known to the coordinator by then, and cannot be rolled
-// back meanwhile, as that takes the very row that this branch has locked.
+// This file isolates XA branches from AT branches on the same database.
+//
+// An AT branch releases its database locks when it commits locally. From then until its global transaction ends, only
+// the coordinator knows that its rows are locked. An XA branch keeps its database locks until the global transaction
+// ends. So the database already stops AT from changing the rows of an XA branch, but not the reverse.
+//
+// Therefore, before an XA branch is prepared, it asks the coordinator whether another transaction holds row locks in
+// any table in which the branch has changed or locked rows. An AT branch that changed one of the same rows earlier has
+// been registered by then. It cannot be rolled back in the meantime, because its rollback needs the row that the XA
+// branch has locked.
 
-// ErrNotIsolated means that AT branches on the same database may have changed the rows of the branch. The error says
-// why that cannot be found out.
+// ErrNotIsolated means that Qiao cannot determine whether AT branches on the same database have changed the rows of the
+// XA branch. The error's message gives the reason.
 var ErrNotIsolated = errors.New("the XA branch cannot be isolated from AT branches (if none works on its rows, give datasource.NoIsolation to WithXA)")
 
 type noIsolationKey struct{}
 
-// WithoutIsolation returns a context whose branches ignore those of AT.
+// WithoutIsolation returns a context whose XA branches skip the check for row locks of AT branches.
 func WithoutIsolation(ctx context.Context) context.Context {
 	return context.WithValue(ctx, noIsolationKey{}, true)
 }
 
-// The interval and the limit for polling table locks, while the branch holds its own.
+// The polling interval and the time limit for waiting until AT's row locks are released. The branch holds its database
+// locks while it waits.
 const (
 	tablePoll = 20 * time.Millisecond
 	tableWait = 100 * time.Millisecond
 )
 
-// atGuard isolates a branch from AT's. It is nil for a branch that needs no isolation.
+// atGuard collects the tables that an XA branch uses, and checks them for AT's row locks before the prepare. A branch
+// that needs no isolation has a nil guard, whose methods do nothing.
 type atGuard struct {
 	coordinator rm.TableChecker
 	tables      []string
 }
 
-// newATGuard returns a branch's guard. It checks that the coordinator supports table lock queries before anything is
-// changed.
+// newATGuard returns the guard for a new branch of global transaction x, or nil if none is needed. It verifies that the
+// coordinator supports table lock queries, so that the branch fails before it has changed anything.
 func (r *Resource) newATGuard(ctx context.Context, x string) (*atGuard, error) {
 	if !r.cfg.BesideAT || ctx.Value(noIsolationKey{}) != nil {
 		return nil, nil
@@ -65,7 +69,7 @@ func (r *Resource) newATGuard(ctx context.Context, x string) (*atGuard, error) {
 	return &atGuard{coordinator: checker}, nil
 }
 
-// addTables lists the tables of a statement that is about to run.
+// addTables records the tables in which a statement that is about to run may change or lock rows.
 func (o *atGuard) addTables(ctx context.Context, t *localTx, query string) error {
 	if o == nil {
 		return nil
@@ -75,15 +79,15 @@ func (o *atGuard) addTables(ctx context.Context, t *localTx, query string) error
 	return err
 }
 
-// check returns a *rm.LockConflict while an AT branch of another transaction has changed
-// rows of the branch's tables.
+// check returns a *rm.LockConflict if an AT branch of another global transaction holds row locks in the branch's
+// tables. It waits up to tableWait for those locks to be released.
 func (o *atGuard) check(ctx context.Context, t *localTx) error {
 	if o == nil {
 		return nil
 	}
 	r := t.conn.res
 	tables, altered, err := r.db.touched(ctx, t.conn.session, *t.conn.at)
-	if err != nil || altered { // only then does it need a second connection
+	if err != nil || altered { // only these cases need a second connection
 		err = r.borrow(ctx, func(other querier) (err error) {
 			tables, _, err = r.db.touched(ctx, other, *t.conn.at)
 			return err
@@ -108,14 +112,18 @@ func (o *atGuard) check(ctx context.Context, t *localTx) error {
 	}
 }
 
-// touches returns nothing, because PostgreSQL itself reports the tables: see touched.
+// touches returns no tables, because PostgreSQL reports them after the statements have run; see touched.
 func (d *postgresDatabase) touches(context.Context, querier, string) ([]string, error) {
 	return nil, nil
 }
 
-// touched: reading alone takes ACCESS SHARE. Foreign keys lock rows of the tables that they
-// refer to. AT may lock the rows of a partition under the name of the table above it. Another
-// session sees tables that the transaction has dropped or renamed as AT knows them.
+// touched reads from pg_locks the tables that the transaction of session p has locked:
+//   - It skips ACCESS SHARE locks, which plain reads take.
+//   - It includes tables that foreign keys refer to, because the checks lock rows there.
+//   - It adds the ancestors of a partition, because AT may lock the partition's rows under the name of a parent table.
+//
+// If the transaction has dropped or renamed a table, only another session still sees the name that AT uses. altered
+// reports that this may be the case.
 func (d *postgresDatabase) touched(ctx context.Context, s querier, p sessionID) (tables []string, altered bool, err error) {
 	rows, err := s.query(ctx, "SELECT COALESCE(c.relname, ''), (c.oid IS NULL OR c.xmax <> '0' OR l.mode = 'AccessExclusiveLock')::text FROM pg_locks l "+
 		"CROSS JOIN LATERAL (SELECT l.relation AS id UNION SELECT relid FROM pg_partition_ancestors(l.relation)) t LEFT JOIN pg_class c ON c.oid = t.id "+
@@ -131,12 +139,13 @@ func (d *postgresDatabase) touched(ctx context.Context, s querier, p sessionID) 
 	return tables, altered, err
 }
 
+// touched returns no tables, because MySQL does not list them; see touches.
 func (d *mysqlDatabase) touched(context.Context, querier, sessionID) ([]string, bool, error) {
 	return nil, false, nil
 }
 
-// touches lists the tables that a statement names, and those that change with them by
-// foreign keys.
+// touches returns the tables that a statement names, and the tables that foreign keys may change along with them. It
+// returns ErrNotIsolated if the statement may change further tables.
 func (d *mysqlDatabase) touches(ctx context.Context, s querier, query string) ([]string, error) {
 	if query == rawQuery {
 		return nil, fmt.Errorf("%w: what is done on the driver's own connection may change any table", ErrNotIsolated)
@@ -179,8 +188,9 @@ func (d *mysqlDatabase) touches(ctx context.Context, s querier, query string) ([
 	return tables, nil
 }
 
-// follow lists the tables that change with others by foreign keys, and refuses what changes
-// tables that nobody names.
+// follow returns the tables that foreign key actions, such as ON DELETE CASCADE, may change when the given tables
+// change. It returns ErrNotIsolated if a table is a view, has a trigger or cascades into another database, because the
+// changed tables are then unknown.
 func (d *mysqlDatabase) follow(ctx context.Context, s querier, tables []string) (more []string, err error) {
 	in := " IN (" + literals(tables) + ")"
 	rows, err := s.query(ctx, "SELECT 'is a view', table_name FROM information_schema.tables"+
@@ -203,7 +213,8 @@ func (d *mysqlDatabase) follow(ctx context.Context, s querier, tables []string) 
 	return more, nil
 }
 
-// refuseRoutines refuses calls of what is stored in the database and may change any table.
+// refuseRoutines returns ErrNotIsolated if one of the functions is a stored routine, which may change any table. A name
+// with a schema prefix always counts as a stored routine.
 func (d *mysqlDatabase) refuseRoutines(ctx context.Context, s querier, functions []string) error {
 	for _, f := range functions {
 		if strings.Contains(f, ".") {
@@ -220,11 +231,13 @@ func (d *mysqlDatabase) refuseRoutines(ctx context.Context, s querier, functions
 	return err
 }
 
+// stored returns the error for a statement that calls a stored routine.
 func stored(routine string) error {
 	return fmt.Errorf("%w: the statement calls %s, which is stored in the database and may change any table", ErrNotIsolated, routine)
 }
 
-// literals writes names so that no setting of the session changes what they mean.
+// literals formats names as a list of hexadecimal string literals, whose meaning does not depend on the session's
+// settings.
 func literals(names []string) string {
 	all := make([]string, len(names))
 	for i, name := range names {

@@ -13,23 +13,25 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// branch is a branch whose phase one runs, or ran, in this process and which
-// phase two has not ended.
+// branch is the in-memory state of an XA branch whose phase one runs, or ran, in this process. It exists from just
+// before the registration until phase one fails or phase two finishes the branch.
 type branch struct {
 	name   name
 	origin origin
 	tx     *localTx
-	// doomed: phase two rolls back, so phase one must not go on.
+	// doomed is set when a rollback request has arrived. Phase one must then stop.
 	doomed atomic.Bool
-	// tried: this process may have finished the branch.
+	// tried is set once this process has tried phase two, and so may already have finished the branch.
 	tried atomic.Bool
-	// phaseOneDone is closed when phase one has ended. How it ended is final then.
+	// phaseOneDone is closed when phase one has ended. After that, end does not change.
 	phaseOneDone chan struct{}
 	end          phaseOneEnd
 
-	// held is the session that the branch is prepared on, if only it can finish
-	// the branch; nil when it was closed. The registry's mutex guards it.
-	held  *session
+	// held is the session that prepared the branch, on servers where no other session can finish the branch while that
+	// session is open. It is nil once the session has been closed or taken for phase two. The registry's mutex guards
+	// it.
+	held *session
+	// since is when the registry started to hold the session.
 	since time.Time
 }
 
@@ -43,29 +45,33 @@ func (b *branch) ended() bool {
 	}
 }
 
-// phaseOneEnd is how phase one of a branch ended.
+// phaseOneEnd is the outcome of a branch's phase one.
 type phaseOneEnd uint8
 
 const (
-	// endedUnknown: the session broke over it, so the branch may be prepared.
+	// endedUnknown means that the session broke during the prepare, so the branch may or may not be prepared.
 	endedUnknown phaseOneEnd = iota
 	endedPrepared
 	endedFailed
 )
 
-// registry knows the branches of this process. It is safe for concurrent use.
+// registry tracks the unfinished branches of a data source in this process, so that phase two can find them. It also
+// keeps the sessions that have left the application's pool with a prepared branch (see detach.go). It is safe for
+// concurrent use.
 type registry struct {
-	// process is a unique id of this registry.
+	// process is a random id by which the registry recognizes its branches in phase-two requests.
 	process string
-	last    atomic.Uint64
+	// last is the most recently assigned branch number.
+	last atomic.Uint64
 
 	mu sync.Mutex
-	// running and left branches, by their numbers.
+	// branches holds the branches that are in phase one or wait for phase two, keyed by origin.Branch.
 	branches map[uint64]*branch
-	// idle sessions have finished a branch and wait for the pool to need one.
+	// idle holds the sessions whose branch is finished. They wait to be reused when the pool opens a connection.
 	idle []idleSession
+	// held is the number of branches with a held session.
 	held int
-	// closed: no session is held any more.
+	// closed is set by close. From then on, no session is held or kept idle.
 	closed bool
 }
 
@@ -78,7 +84,8 @@ func newRegistry() *registry {
 	return &registry{process: rand.Text(), branches: make(map[uint64]*branch)}
 }
 
-// begin tracks a branch from before its registration: a phase-two request may overtake the registration's response.
+// begin starts tracking a new branch. It is called before the branch is registered, because a phase-two request may
+// arrive before the registration's response.
 func (r *registry) begin(tx *localTx, x string, at sessionID) *branch {
 	b := &branch{
 		name: name{xid: x}, tx: tx, phaseOneDone: make(chan struct{}),
@@ -90,8 +97,8 @@ func (r *registry) begin(tx *localTx, x string, at sessionID) *branch {
 	return b
 }
 
-// find returns the branch that a phase-two request names. mine tells that its phase one ran in this process: if
-// nothing is found then, the branch failed, or phase two has ended it.
+// find returns the branch that a phase-two request refers to, or nil. mine reports whether the branch's phase one ran
+// in this process. If mine is true and found is nil, the branch has failed or phase two has already finished it.
 func (r *registry) find(b rm.Branch) (found *branch, mine bool) {
 	o, ok := originOf(b.ApplicationData)
 	if !ok || o.Process != r.process {
@@ -102,7 +109,8 @@ func (r *registry) find(b rm.Branch) (found *branch, mine bool) {
 	return r.branches[o.Branch], true
 }
 
-// preparedIn returns the branches of global transaction x that this process has prepared, or with "" all.
+// preparedIn returns the branches that this process has prepared for global transaction x. If x is "", it returns all
+// prepared branches.
 func (r *registry) preparedIn(x string) (found []*branch) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -114,8 +122,7 @@ func (r *registry) preparedIn(x string) (found []*branch) {
 	return found
 }
 
-// forget ends what is known of a branch: it failed in phase one, or phase two
-// has ended it.
+// forget removes a branch that has failed in phase one or has been finished by phase two.
 func (r *registry) forget(b *branch) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -129,8 +136,8 @@ func (r *registry) fail(b *branch) {
 	close(b.phaseOneDone)
 }
 
-// hold keeps the session of a branch that it has prepared. It returns false if no more can be held; the caller then
-// closes it.
+// hold keeps the session that prepared b, for use in phase two. It returns false if the registry is full or closed. The
+// caller must then close the session.
 func (r *registry) hold(b *branch, s *session) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -142,7 +149,7 @@ func (r *registry) hold(b *branch, s *session) bool {
 	return true
 }
 
-// take returns the held session of a branch, for phase two; nil without one.
+// take hands the held session of b over to phase two. It returns nil if no session is held.
 func (r *registry) take(b *branch) *session {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -154,7 +161,8 @@ func (r *registry) take(b *branch) *session {
 	return s
 }
 
-// recycle offers a session that has finished its branch to the pool.
+// recycle keeps a session whose branch is finished for reuse by the pool. If the registry is full or closed, it closes
+// the session.
 func (r *registry) recycle(s *session) {
 	r.mu.Lock()
 	full := r.closed || r.held+len(r.idle) >= maxHeld
@@ -163,11 +171,11 @@ func (r *registry) recycle(s *session) {
 	}
 	r.mu.Unlock()
 	if full {
-		_ = s.close() // it is only given up
+		_ = s.close() // the session is discarded anyway
 	}
 }
 
-// reuse returns a session for the pool, nil when none waits.
+// reuse removes and returns the most recently recycled session, or nil if there is none.
 func (r *registry) reuse() *session {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -186,14 +194,15 @@ func (r *registry) idleCount() int {
 	return len(r.idle)
 }
 
-// closeIdle closes the sessions that wait for the pool to need one.
+// closeIdle closes all sessions that wait for reuse.
 func (r *registry) closeIdle() {
 	for s := r.reuse(); s != nil; s = r.reuse() {
-		_ = s.close() // it is only given up
+		_ = s.close() // the session is discarded anyway
 	}
 }
 
-// expired takes out the sessions that were held or idle for too long.
+// expired removes and returns the sessions that became held or idle before the given time, or all sessions if the
+// registry is closed. The caller must close them.
 func (r *registry) expired(before time.Time) []*session {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -217,7 +226,7 @@ func (r *registry) expired(before time.Time) []*session {
 	return out
 }
 
-// close makes all sessions expire.
+// close stops the registry from keeping sessions, and returns all held and idle sessions for the caller to close.
 func (r *registry) close() []*session {
 	r.mu.Lock()
 	r.closed = true
@@ -225,19 +234,19 @@ func (r *registry) close() []*session {
 	return r.expired(time.Time{})
 }
 
-// report tells the coordinator how phase one ended. It saves work only: phase
-// two finds out by itself.
+// report sends the outcome of phase one to the coordinator. This is only an optimization, because phase two can
+// discover the outcome itself, so a failure is just logged.
 func (r *Resource) report(ctx context.Context, b *branch, status protocol.BranchStatus) {
 	r.reportWithData(ctx, b, status, "")
 }
 
-// reportLocksOnly tells the coordinator that a prepared branch has no work to commit. It still needs phase two, which
-// releases its locks.
+// reportLocksOnly reports to the coordinator that a prepared branch has no changes to commit. The branch still needs
+// phase two to release its locks.
 func (r *Resource) reportLocksOnly(ctx context.Context, b *branch) {
 	r.reportWithData(ctx, b, protocol.BranchPhaseOneDone, ext.WithLocksOnly(b.origin.String()))
 }
 
-// reportWithData is report with new application data, unless that is empty.
+// reportWithData is like report, but also replaces the branch's application data if data is not empty.
 func (r *Resource) reportWithData(ctx context.Context, b *branch, status protocol.BranchStatus, data string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupWait)
 	defer cancel()

@@ -11,11 +11,13 @@ import (
 
 func isLetter(c byte) bool { return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c == '_' }
 
+// readVerbs holds the first keywords of statements that normally only read.
 var readVerbs = map[string]bool{"SELECT": true, "WITH": true, "TABLE": true, "VALUES": true,
 	"SHOW": true, "EXPLAIN": true, "DESCRIBE": true, "DESC": true}
 
-// reads reports whether a query's text shows no locking. It runs in a read-only transaction, where the database
-// refuses what writes all the same.
+// reads reports whether query looks like a read that takes no locks: all its statements start with one of readVerbs,
+// and the words FOR, LOCK and INTO do not occur. Such a query runs in a read-only transaction, so the database rejects
+// it if it writes after all.
 func reads(d schema.Dialect, mode sqlparse.Mode, query string) bool {
 	if !readVerbs[sqlparse.Verb(d, query)] {
 		return false
@@ -43,8 +45,8 @@ func reads(d schema.Dialect, mode sqlparse.Mode, query string) bool {
 	return true
 }
 
-// endsTransaction reports whether a statement that begins with the words of verb ends the transaction that it runs
-// in.
+// endsTransaction reports whether a statement ends the transaction that it runs in. verb holds the statement's leading
+// keywords, such as "ROLLBACK TO".
 func endsTransaction(verb string) bool {
 	words := strings.Fields(verb)
 	if len(words) == 0 {
@@ -61,8 +63,8 @@ func endsTransaction(verb string) bool {
 	return false
 }
 
-// setsTransaction reports whether a text that has a statement with the word may change what the session's
-// transactions are like.
+// setsTransaction reports whether a statement may change the session's transaction settings, as SET TRANSACTION and SET
+// autocommit do. word is the statement's first keyword, and query is the whole text that contains the statement.
 func setsTransaction(word, query string) bool {
 	upper := strings.ToUpper(query)
 	return word == "SET" && (strings.Contains(upper, "TRANSACTION") || strings.Contains(upper, "AUTOCOMMIT"))

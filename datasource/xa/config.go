@@ -19,39 +19,42 @@ const (
 	DefaultHold = 10 * time.Second
 )
 
-// maxHeld bounds the sessions that are held with a prepared branch, and those
-// that wait for their next use after it. Further ones are closed at once.
+// maxHeld limits the total number of sessions that are held with a prepared branch or wait for reuse afterwards.
+// Sessions beyond the limit are closed at once.
 const maxHeld = 256
 
-// cleanupWait bounds work that must run although the caller's context ended: a
-// rollback, a report of failure.
+// cleanupWait is the timeout for work that must run even if the caller's context has ended, such as a rollback or the
+// report of a failure.
 const cleanupWait = 5 * time.Second
 
-// Config says how a database takes part.
+// Config holds the settings with which a database takes part in global transactions under XA.
 type Config struct {
 	// Dialect is the SQL that the database speaks: MySQL or PostgreSQL. Required.
 	Dialect schema.Dialect
 	// Coordinator registers the database and its branches. Required.
 	Coordinator rm.Coordinator
-	// ResourceID names the database to the coordinator. Processes on the same
-	// database must use the same. Required.
+	// ResourceID identifies the database to the coordinator. All processes that use the same database must use the same
+	// ID. Required.
 	ResourceID string
-	// BranchTimeout is how long a local transaction may take from its
-	// registration until it is prepared. The coordinator relies on it: keep it
-	// at or below the coordinator's xa-not-found-grace. Zero: DefaultBranchTimeout.
+	// BranchTimeout is how long a local transaction may take from its registration until it is prepared. The
+	// coordinator relies on this limit, so keep it at or below the coordinator's xa-not-found-grace. Zero means
+	// DefaultBranchTimeout.
 	BranchTimeout time.Duration
-	// Hold is how long the session of a prepared branch is kept for phase two
-	// where the database lets no other session finish the branch while it
-	// lives (MariaDB, MySQL before 8.0.29); then it is closed, so that any can.
-	// Zero: DefaultHold. Negative: the session is closed when the branch is prepared.
+	// Hold is how long the session that prepared a branch is kept open for phase two. It applies to MariaDB and to
+	// MySQL before 8.0.29, where no other session can finish the branch while that session is open. After Hold the
+	// session is closed, so that any session can finish the branch.
+	//
+	// Zero means DefaultHold. A negative value closes the session as soon as the branch is prepared.
 	Hold time.Duration
-	// BesideAT: AT branches work on the same database, and no branch changes what open ones
-	// of them have changed.
+	// BesideAT declares that AT branches work on the same database. XA branches are then checked, so that they do not
+	// overwrite changes of AT branches whose global transaction is still open.
 	BesideAT bool
-	// Log receives problems that cannot be returned to a caller. Nil: only warnings of Open are logged, to slog.Default.
+	// Log receives problems that cannot be returned to a caller. If it is nil, only the warnings of Open are logged, to
+	// slog.Default.
 	Log *slog.Logger
 }
 
+// withDefaults validates c and returns it with the defaults filled in.
 func (c Config) withDefaults() (Config, error) {
 	switch {
 	case c.Dialect == schema.SQLite:

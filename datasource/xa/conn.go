@@ -10,39 +10,41 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// conn is a connection of the user's pool. database/sql lets one goroutine at a
-// time use it.
+// conn is a connection in the application's pool. It wraps a database session, and turns the local transactions and
+// autocommit statements of a global transaction into XA branches. Other work passes through to the driver. database/sql
+// ensures that only one goroutine uses a conn at a time.
 type conn struct {
 	res *Resource
 	*session
-	// tx is the local transaction that is open, nil when none is.
+	// tx is the open local transaction, or nil.
 	tx *localTx
-	// detached: the session has gone with a prepared branch. The pool gets rid of
-	// the connection and opens another; a sql.Conn gets the session back after phase two.
+	// detached is set while the session is reserved for phase two of the branch that it prepared. The pool then
+	// discards the connection and opens another. An application that holds it as a sql.Conn gets the session back after
+	// phase two. See detach.go.
 	detached bool
-	// closed: the session may serve another connection by now.
+	// closed is set by Close. The session may then belong to another connection, and must not be used.
 	closed bool
 }
 
-// statement is one execution of the user's SQL.
+// statement is one execution of an SQL statement of the application.
 type statement struct {
 	query string
 	args  []driver.NamedValue
-	// unprepared: it is an Exec of the connection, not of a prepared statement.
+	// unprepared is true for an Exec on the connection, as opposed to a query or the execution of a prepared statement.
 	unprepared bool
-	// writes: the database has refused it in a read-only transaction, whatever its text shows.
+	// writes is set if the database has rejected the statement in a read-only transaction. It then counts as a write
+	// even though its text looks like a read.
 	writes bool
 	// result is nil for a query, and until the statement has succeeded.
 	result driver.Result
 }
 
-// Begin is for callers without a context.
+// Begin implements the legacy driver interface by calling BeginTx with a background context.
 func (c *conn) Begin() (driver.Tx, error) {
 	return c.BeginTx(context.Background(), driver.TxOptions{})
 }
 
-// BeginTx begins a local transaction. Inside a global one it is a branch,
-// unless it is read-only.
+// BeginTx begins a local transaction. Inside a global transaction it becomes an XA branch, unless it is read-only.
 func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
 	x := wrap.XID(ctx)
 	if c.tx != nil && (c.tx.xid != "" || x != "") {
@@ -53,20 +55,20 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 		return nil, c.blameContext(ctx, err)
 	}
 	tx.ctxErr = ctx.Err
-	// driver.Tx has no context; database/sql means that of BeginTx.
+	// The methods of driver.Tx take no context. As in database/sql, the context of BeginTx applies to them.
 	return boundTx{
 		commit:   func() error { return c.blameContext(ctx, cmp.Or(tx.joined, tx).commit(ctx)) },
 		rollback: func() error { return cmp.Or(tx.joined, tx).rollback(ctx) },
 	}, nil
 }
 
-// boundTx is a local transaction as database/sql ends it.
+// boundTx implements driver.Tx with functions that are bound to the context of BeginTx.
 type boundTx struct{ commit, rollback func() error }
 
 func (t boundTx) Commit() error   { return t.commit() }
 func (t boundTx) Rollback() error { return t.rollback() }
 
-// call runs one call of the driver.
+// call runs a driver call while it holds the session's mutex. If the session is detached, call reattaches it first.
 func (c *conn) call(ctx context.Context, run func() error) error {
 	if err := c.reattach(ctx); err != nil {
 		return err
@@ -108,13 +110,16 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 	})
 }
 
-// inGlobal reports whether work is in a global transaction. There a statement that the driver must prepare is
-// prepared at once, so that one autocommit statement is one branch.
+// inGlobal reports whether a statement with ctx runs in a global transaction.
+//
+// If so, ExecContext and QueryContext handle driver.ErrSkip by preparing the statement themselves. If database/sql
+// retried it instead, one autocommit statement would create two branches.
 func (c *conn) inGlobal(ctx context.Context) bool {
 	return wrap.XID(ctx) != "" || c.tx != nil && c.tx.xid != ""
 }
 
-// blameContext is wrap.BlameContext in global transactions. Outside of them, errors stay the driver's own.
+// blameContext applies wrap.BlameContext inside global transactions. Outside them, the driver's errors are returned
+// unchanged.
 func (c *conn) blameContext(ctx context.Context, err error) error {
 	if err == nil || !c.inGlobal(ctx) {
 		return err
@@ -122,7 +127,8 @@ func (c *conn) blameContext(ctx context.Context, err error) error {
 	return wrap.BlameContext(ctx, err)
 }
 
-// exec runs a statement, in the global transaction that it belongs to.
+// exec executes st by calling run. Outside a global transaction it simply calls the driver. Inside one, the statement
+// runs in the open local transaction or, if there is none, in a new branch.
 func (c *conn) exec(ctx context.Context, st *statement, run func(context.Context) (driver.Result, error)) (_ driver.Result, err error) {
 	defer func() { err = c.blameContext(ctx, err) }()
 	global, err := c.enter(ctx, st)
@@ -147,7 +153,8 @@ func (c *conn) exec(ctx context.Context, st *statement, run func(context.Context
 	return st.result, nil
 }
 
-// query is exec for queries.
+// query is like exec, but returns rows. An autocommit query that looks like a plain read first runs in a read-only
+// transaction, which needs no branch. If the database rejects it as a write, it runs again in a branch.
 func (c *conn) query(ctx context.Context, st *statement, run func(context.Context) (driver.Rows, error)) (rows driver.Rows, err error) {
 	defer func() { err = c.blameContext(ctx, err) }()
 	global, err := c.enter(ctx, st)
@@ -191,8 +198,8 @@ func (c *conn) query(ctx context.Context, st *statement, run func(context.Contex
 			if err := work(); err != nil {
 				return err
 			}
-			// They are read before the branch is prepared: Close has no caller who
-			// looks at its error.
+			// Buffer the rows, so that the branch can be prepared before the query returns. Preparing it in the rows'
+			// Close would hide a failure, because callers ignore the error of Close.
 			kept, _, err := wrap.Keep(rows, 0)
 			if err != nil {
 				return err
@@ -207,13 +214,15 @@ func (c *conn) query(ctx context.Context, st *statement, run func(context.Contex
 	return rows, nil
 }
 
-// enter returns the global transaction that a statement belongs to. The first statement of a local transaction that
-// began outside of one makes it join.
+// enter is called before each statement, and returns the XID of the global transaction that the statement belongs to,
+// or "". A local transaction that began outside a global transaction joins one here if its first statement's context
+// carries an XID.
 func (c *conn) enter(ctx context.Context, st *statement) (string, error) {
 	if sqlparse.Verb(c.res.cfg.Dialect, st.query) == "USE" {
 		c.res.switchesDatabases.Store(true)
 	}
-	_ = c.res.watch.Admit(wrap.XID(ctx), false) // a holder may have come back only to read
+	// a transaction that holds row locks may have taken this connection only to read
+	_ = c.res.watch.Admit(wrap.XID(ctx), false)
 	if c.tx == nil {
 		return wrap.XID(ctx), nil
 	}
@@ -224,7 +233,8 @@ func (c *conn) enter(ctx context.Context, st *statement) (string, error) {
 	return wrap.Global(ctx, true, c.tx.xid)
 }
 
-// autocommit runs a statement outside of a local transaction, as a branch of its own.
+// autocommit runs a statement that is outside any local transaction as a separate branch: it begins the branch, runs
+// the statement and prepares the branch.
 func (c *conn) autocommit(ctx context.Context, global string, st *statement, work func() error) error {
 	tx, err := c.begin(ctx, global, driver.TxOptions{}, st)
 	if err != nil {
@@ -265,15 +275,17 @@ func (c *conn) autocommitRead(ctx context.Context, run func(context.Context) (dr
 	}), nil
 }
 
-// Prepare is for callers without a context.
+// Prepare implements the legacy driver interface by calling PrepareContext with a background context.
 func (c *conn) Prepare(query string) (driver.Stmt, error) {
 	return c.PrepareContext(context.Background(), query)
 }
 
-// PrepareContext leaves checking the statement to its execution.
+// PrepareContext prepares a statement. Whether the statement is allowed in a branch is checked later, each time it is
+// executed.
 func (c *conn) PrepareContext(ctx context.Context, query string) (_ driver.Stmt, err error) {
 	defer func() { err = c.blameContext(ctx, err) }()
-	if x := wrap.XID(ctx); x != "" && c.tx != nil && c.tx.joinable { // it may be executed without a context
+	if x := wrap.XID(ctx); x != "" && c.tx != nil && c.tx.joinable {
+		// join now: the statement may later be executed without a context
 		if err := c.tx.join(ctx, x, nil); err != nil {
 			return nil, err
 		}
@@ -289,19 +301,19 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (_ driver.Stmt,
 	return wrap.StmtAlike(s, s.inner), nil
 }
 
-// Lend is for what only the driver's own connection can do. In a global transaction it
-// is one piece of work of a branch, as a statement is.
+// Lend calls f with the driver's connection, for features that database/sql does not expose. Inside a global
+// transaction, the call is treated like one statement of a branch.
 func (c *conn) Lend(ctx context.Context, f func(inner any) error) error {
 	_, err := c.exec(ctx, &statement{query: rawQuery}, func(context.Context) (driver.Result, error) { return nil, f(c.inner) })
 	return err
 }
 
-// rawQuery stands for the unknown SQL that runs through Lend, whose tables are unknown, too. The database itself
-// refuses to prepare a transaction that has ended.
+// rawQuery is a placeholder for the unknown SQL that runs through Lend. The tables that this SQL uses are unknown too.
+// If the SQL ends the transaction, the database itself refuses the prepare.
 const rawQuery = "LOAD"
 
-// Close closes the connection, unless its session has gone with a branch. The
-// database rolls back what is open.
+// Close closes the connection, and the database rolls back any open transaction. A detached session stays open, because
+// phase two still needs it.
 func (c *conn) Close() error {
 	if c.closed {
 		return nil
@@ -324,7 +336,7 @@ func (c *conn) Close() error {
 	return err
 }
 
-// Ping asks the database whether it is there.
+// Ping checks that the database is reachable, if the driver supports that.
 func (c *conn) Ping(ctx context.Context) error {
 	if p, ok := c.inner.(driver.Pinger); ok {
 		return c.call(ctx, func() error { return p.Ping(ctx) })
@@ -332,7 +344,8 @@ func (c *conn) Ping(ctx context.Context) error {
 	return nil
 }
 
-// ResetSession is called before the connection is used again.
+// ResetSession is called by database/sql before the connection is reused. It returns driver.ErrBadConn if the session
+// is detached, broken or still in a transaction.
 func (c *conn) ResetSession(ctx context.Context) error {
 	if c.detached || c.broken || c.tx != nil {
 		return driver.ErrBadConn
@@ -351,7 +364,7 @@ func (s *session) reset(ctx context.Context) error {
 	return nil
 }
 
-// IsValid is called before the connection goes back to the pool.
+// IsValid reports whether the connection may return to the pool.
 func (c *conn) IsValid() bool {
 	if c.detached || c.broken {
 		return false
@@ -364,7 +377,7 @@ func (c *conn) IsValid() bool {
 
 // CheckNamedValue lets the driver convert an argument.
 func (c *conn) CheckNamedValue(v *driver.NamedValue) error {
-	if wrap.BindXID(v, false, "") { // nobody sees the row before its branch has committed
+	if wrap.BindXID(v, false, "") { // the row needs no XID: it is invisible until its branch has committed
 		return nil
 	}
 	if n, ok := c.inner.(driver.NamedValueChecker); ok {

@@ -16,84 +16,90 @@ type querier interface {
 	query(ctx context.Context, text string) ([][]any, error)
 }
 
-// preparation is how the attempt to prepare a branch ended.
+// preparation is the outcome of an attempt to prepare a branch.
 type preparation uint8
 
 const (
-	// prepared: only phase two ends the branch now.
+	// prepared means that the attempt succeeded. Only phase two can end the branch.
 	prepared preparation = iota
-	// readOnly: nothing was written, and the transaction is over.
+	// readOnly means that nothing was written and the transaction has already ended.
 	readOnly
-	// refused: the branch is not prepared. Its transaction is still to be rolled
-	// back on the session.
+	// refused means that the branch is certainly not prepared. The caller must still roll back the transaction on the
+	// session.
 	refused
-	// unanswered: the session broke. The branch may be prepared or rolled back.
+	// unanswered means that the outcome is unknown, usually because the session broke. The branch may be prepared or
+	// rolled back.
 	unanswered
 )
 
-// presence is whether a session is still there.
+// presence says whether a database session still exists.
 type presence uint8
 
 const (
-	// presenceUnknown: the server does not show the session, or is another server.
+	// presenceUnknown means that the server hides the session from this user, or that the session was on a different
+	// server.
 	presenceUnknown presence = iota
 	present
 	gone
 )
 
-// database is what differs between the databases.
+// database hides the differences between MySQL or MariaDB (mysql.go) and PostgreSQL (postgres.go).
 type database interface {
-	// check looks whether the database can take part, and learns what it is.
+	// check verifies that the server supports XA, and detects its version and settings.
 	check(ctx context.Context, s querier) error
-	// attached: the session that prepared a branch must finish it or end.
+	// attached reports whether a prepared branch stays attached to its session. If so, other sessions can finish the
+	// branch only after that session has ended.
 	attached() bool
 	// locate returns the identity of a session.
 	locate(ctx context.Context, s querier) (sessionID, error)
 	// findSession reports whether a session still exists.
 	findSession(ctx context.Context, s querier, p sessionID) (presence, error)
-	// released reports whether another session may try to finish a branch although the session of its phase one is
-	// present.
+	// released reports whether another session may try to finish branch n while p, the session of its phase one, still
+	// exists.
 	released(ctx context.Context, s querier, n name, p sessionID) (bool, error)
 
-	// open begins the transaction before the branch has a name, if it can; start
-	// when it has one.
+	// open begins the transaction before the branch is registered and has a name, if the database allows that
+	// (PostgreSQL). Otherwise start begins it once the name is known (MySQL).
 	open(ctx context.Context, s querier, opts driver.TxOptions) (opened bool, err error)
 	start(ctx context.Context, s querier, n name, opts driver.TxOptions) error
 	prepare(ctx context.Context, s *session, n name, at *sessionID) (preparation, error)
-	// rollback ends a transaction that is not prepared.
+	// rollback rolls back a transaction that is not prepared.
 	rollback(ctx context.Context, s *session, n name) error
 
-	// finish ends a branch that was prepared by the given session. The error is errNotFound, errFinished, or the
-	// database's.
+	// finish commits or rolls back a branch that was prepared by the session from. It returns errNotFound if the
+	// database does not know the branch, errReadOnly if the server is not the primary, or the database's error.
 	finish(ctx context.Context, s querier, n name, from sessionID, commit bool) error
-	// prepared lists the branches of Seata's form that are prepared.
+	// prepared lists the prepared transactions whose names have Seata's format.
 	prepared(ctx context.Context, s querier) ([]name, error)
-	// evict ends a session that has done nothing for longer than idle. It is for databases that are attached.
+	// evict kills session p if it has been idle for longer than idle. Only databases whose branches stay attached need
+	// this.
 	evict(ctx context.Context, s querier, p sessionID, idle time.Duration) error
-	// interrupt ends the statement that a session executes, terminate the session.
+	// interrupt returns the SQL that cancels the running statement of session p, and terminate returns the SQL that
+	// kills the session.
 	interrupt(p sessionID) string
 	terminate(p sessionID) string
 
-	// probe looks once at what a slow statement waits for.
+	// probe checks once whether a slow statement waits for a prepared branch of its own global transaction.
 	probe(ctx context.Context, s querier, w *waiter) (verdict, error)
-	// blocker returns a prepared branch that the running statement of t is known to wait for, or nil.
+	// blocker returns the branch in among that the running statement of t is proven to wait for, or nil.
 	blocker(ctx context.Context, t *localTx, running footprint, among []*branch) (*branch, error)
 
 	// checkInBranch returns an error if a statement must not run inside a branch.
 	checkInBranch(query string) error
-	// checkReadOnly returns an error if a statement must not run in a read-only transaction, which is no branch.
+	// checkReadOnly returns an error if a statement must not run in a read-only local transaction inside a global one.
+	// Such a transaction is not a branch.
 	checkReadOnly(ctx context.Context, s querier, query string) error
-	// touches lists the tables in which a statement may change or lock rows, before it
-	// runs on s. The error is ErrNotIsolated if they are unknown.
+	// touches returns the tables in which a statement may change or lock rows. It is called before the statement runs
+	// on s. It returns ErrNotIsolated if the tables cannot be determined.
 	touches(ctx context.Context, s querier, query string) ([]string, error)
-	// touched lists the tables in which the transaction of the given session has done so, as far as the database
-	// shows that. altered means that DDL may have changed one, so that only another session knows its committed name.
+	// touched returns the tables in which the transaction of session p has changed or locked rows, if the database
+	// shows them. altered means that the transaction may have run DDL on one of them, so that only another session sees
+	// the table's committed name.
 	touched(ctx context.Context, s querier, p sessionID) (tables []string, altered bool, err error)
-	// explain says more about an error that the database gave for a statement
-	// because of XA.
+	// explain adds advice to a statement's error if XA is the likely cause.
 	explain(error) error
-	// reads reports whether the database can be trusted to run a query in a read-only transaction. refusedWrite
-	// recognises its error for one that would write.
+	// reads reports whether a query can safely run in a read-only transaction instead of a branch. refusedWrite reports
+	// whether an error means that the database rejected a write in such a transaction.
 	reads(ctx context.Context, s querier, query string) (bool, error)
 	refusedWrite(error) bool
 }
@@ -105,7 +111,7 @@ func databaseOf(cfg Config) database {
 	return &mysqlDatabase{}
 }
 
-// queryValue returns the first column of the only row.
+// queryValue runs a query that must return exactly one row, and returns the first column as a string.
 func queryValue(ctx context.Context, s querier, query string) (string, error) {
 	rows, err := s.query(ctx, query)
 	if err != nil {
@@ -117,7 +123,7 @@ func queryValue(ctx context.Context, s querier, query string) (string, error) {
 	return text(rows[0][0]), nil
 }
 
-// queryInt is queryValue for an integer.
+// queryInt is like queryValue, but parses the value as an integer.
 func queryInt(ctx context.Context, s querier, query string) (int64, error) {
 	value, err := queryValue(ctx, s, query)
 	if err != nil {
@@ -126,7 +132,7 @@ func queryInt(ctx context.Context, s querier, query string) (int64, error) {
 	return strconv.ParseInt(value, 10, 64)
 }
 
-// text is a driver's value as text.
+// text converts a driver value to a string. NULL becomes "".
 func text(v any) string {
 	switch v := v.(type) {
 	case []byte:
@@ -137,7 +143,7 @@ func text(v any) string {
 	return fmt.Sprint(v)
 }
 
-// presenceOf reads how many sessions of a number there are.
+// presenceOf converts a count of matching sessions to a presence.
 func presenceOf(sessions int64) presence {
 	if sessions == 0 {
 		return gone

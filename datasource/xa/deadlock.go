@@ -11,34 +11,39 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
-// probeInterval is how long a statement runs before, and between, looks at what it waits for.
+// probeInterval is how long a statement runs before the first check for a self-deadlock, and the interval between later
+// checks.
 const probeInterval = time.Second
 
-// verdict is what a probe has found out about a slow statement.
+// verdict is the result of probing a slow statement for a self-deadlock. Higher values mean stronger evidence, and
+// deadlocked means proof.
 type verdict uint8
 
 const (
-	// unrelated: it does not wait for its own global transaction.
+	// unrelated means that the statement was not found to wait for its own global transaction.
 	unrelated verdict = iota
-	// suspected: its global transaction has a prepared branch on the server, whose locks are unknown.
+	// suspected means that the statement's global transaction has a prepared branch on the server, but that branch's
+	// locks are unknown.
 	suspected
 	deadlocked
 )
 
-// waiter is a statement that has run for longer than probeInterval.
+// waiter holds the state of the probes of a statement that has run for longer than probeInterval.
 type waiter struct {
 	tx *localTx
 	st *statement
-	// compared counts the earlier branches whose footprints it does not overlap.
+	// compared is the number of earlier branches whose footprints are known not to overlap with the statement.
 	compared int
-	// probes counts the looks at InnoDB's status. The maps say since which of them a prepared transaction of InnoDB has
-	// been there, and a row of XA RECOVER that is not of the waiter's global transaction.
-	probes            int
+	// probes counts the readings of InnoDB's status.
+	probes int
+	// prepared maps each prepared InnoDB transaction to the probe that first saw it. foreign does the same for the rows
+	// of XA RECOVER that belong to other global transactions. See eliminate.
 	prepared, foreign map[string]int
 }
 
-// watch runs a statement, and cancels it if it waits for a prepared branch of its own global transaction. The database
-// cannot see that deadlock: it does not know that the branch waits for the statement.
+// watch runs a statement and cancels it in case of a self-deadlock, that is, if it waits for a lock of a prepared
+// branch of its own global transaction. That branch keeps its locks until the global transaction ends, which in turn
+// waits for the statement. The database cannot detect the deadlock, because it sees only the first of these waits.
 func (t *localTx) watch(ctx context.Context, st *statement, work func() error) error {
 	probing, stop := context.WithCancel(ctx)
 	defer stop()
@@ -49,7 +54,7 @@ func (t *localTx) watch(ctx context.Context, st *statement, work func() error) e
 		return err
 	}
 	stop()
-	switch v := <-found; { // also keeps an interruption from hitting the next statement
+	switch v := <-found; { // waiting also keeps a late interrupt from hitting the next statement
 	case err == nil:
 	case v == deadlocked:
 		return fmt.Errorf("%w (%w)", ErrSelfDeadlock, wrap.NotRepeatable(err))
@@ -60,7 +65,7 @@ func (t *localTx) watch(ctx context.Context, st *statement, work func() error) e
 	return err
 }
 
-// run probes until ctx ends, and returns the strongest verdict.
+// run probes the statement until ctx ends, interrupts it if it is deadlocked, and returns the strongest verdict.
 func (w *waiter) run(ctx context.Context) (strongest verdict) {
 	for {
 		v := w.probe(ctx)
@@ -76,6 +81,7 @@ func (w *waiter) run(ctx context.Context) (strongest verdict) {
 	}
 }
 
+// probe runs one check on a connection of the phase-two pool. Errors are only logged.
 func (w *waiter) probe(ctx context.Context) (v verdict) {
 	r := w.tx.conn.res
 	select {
@@ -96,9 +102,11 @@ func (w *waiter) probe(ctx context.Context) (v verdict) {
 	return v
 }
 
-// postgresBlockers lists, for a session and for those that it queues behind, the prepared transactions that hold the
-// lock that it waits for. A prepared transaction has the pid 0 as a blocker and none in pg_locks, where the lock on its
-// own id leads to its name. Every role may read all of this.
+// postgresBlockers is a query that lists the prepared transactions that block a session, or block the sessions that it
+// queues behind. It returns one row of space-separated names for each blocked session.
+//
+// A prepared transaction appears as pid 0 in pg_blocking_pids, and with a NULL pid in pg_locks. Its name is found
+// through the lock that it holds on its own transaction id. The query needs no privileges.
 const postgresBlockers = `WITH RECURSIVE
 	queue (pid) AS (SELECT %d UNION SELECT unnest(pg_blocking_pids(pid)) FROM queue),
 	locks AS (SELECT *, (locktype, database, relation, page, tuple, transactionid, classid, objid, objsubid)::text AS object
@@ -110,6 +118,8 @@ JOIN locks id ON id.pid IS NULL AND id.virtualtransaction = held.virtualtransact
 JOIN pg_prepared_xacts p ON p.transaction = id.transactionid
 WHERE 0 = ANY (pg_blocking_pids(queue.pid)) GROUP BY queue.pid`
 
+// probe reports a deadlock if the statement, or a session that it queues behind, waits for a lock whose prepared
+// holders all belong to the statement's global transaction.
 func (d *postgresDatabase) probe(ctx context.Context, s querier, w *waiter) (verdict, error) {
 	names, err := d.prepared(ctx, s)
 	if !slices.ContainsFunc(names, func(n name) bool { return n.xid == w.tx.xid }) {
@@ -129,6 +139,6 @@ func (d *postgresDatabase) probe(ctx context.Context, s querier, w *waiter) (ver
 }
 
 func (d *postgresDatabase) blockers(ctx context.Context, s querier, t *localTx) ([][]any, error) {
-	// The prefix keeps Pgpool-II from asking a replica.
+	// The prefix keeps Pgpool-II from sending the query to a replica.
 	return s.query(ctx, "/*NO LOAD BALANCE*/ "+fmt.Sprintf(postgresBlockers, t.branch.origin.Session))
 }

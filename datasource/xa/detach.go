@@ -9,24 +9,28 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
-// errDetached is for a sql.Conn. Another session beneath it would silently lack the database, variables, temporary
+// errDetached is returned when the application uses a sql.Conn whose session is still detached or has been closed.
+// Substituting another session is not an option: it would silently lack the current database, variables, temporary
 // tables and locks of the first.
 var errDetached = fmt.Errorf("%w: its session cannot be used until the global transaction of the XA branch that it prepared "+
 	"has ended, and is closed after HoldPrepared; use one local transaction, or take another connection from the pool",
 	driver.ErrBadConn)
 
-// detach leaves the session to phase two of the branch that it has prepared. The caller holds the session.
+// detach reserves the connection's session for phase two of b, which the session has just prepared. This is needed on
+// MariaDB and older MySQL, where a prepared branch stays attached to its session. If the session cannot be held, detach
+// closes it, so that any session can finish the branch. The caller holds the session's mutex.
 func (c *conn) detach(b *branch) {
 	c.detached = true
 	c.refs.Store(2)
 	if c.res.cfg.Hold < 0 || !c.res.branches.hold(b, c.session) {
 		c.refs.Store(-1)
 		c.broken = true
-		_ = c.inner.Close() // the branch is the server's now
+		_ = c.inner.Close() // the server keeps the prepared branch
 	}
 }
 
-// reattach takes a detached session back. It waits a little, as phase two may be on its way.
+// reattach takes a detached session back once phase two has finished its branch. It waits up to heldWait, because the
+// phase-two request may be on its way, and then returns errDetached. It does nothing if the session is not detached.
 func (c *conn) reattach(ctx context.Context) error {
 	for waited := time.Duration(0); c.detached; waited += pollWait {
 		switch refs := c.refs.Load(); {
@@ -44,17 +48,19 @@ func (c *conn) reattach(ctx context.Context) error {
 	return nil
 }
 
-// closeStale is called by the next user of a session that was detached.
+// closeStale closes the prepared statements that the application closed while the session was detached. The next user
+// of the session calls it.
 func (s *session) closeStale() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, stmt := range s.stale {
-		_ = stmt.Close() // a broken session fails its next statement
+		_ = stmt.Close() // if the session is broken, its next statement fails
 	}
 	s.stale = nil
 }
 
-// unref gives up one reference to a detached session. After the last, the session may serve another connection.
+// unref drops one reference to a detached session. When the last reference is gone, the session may be reused for
+// another connection.
 func (r *Resource) unref(s *session) {
 	if s.refs.Add(-1) == 0 {
 		r.branches.recycle(s)

@@ -7,8 +7,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// readOnlyEscape is the error for a statement that may end a read-only transaction: later ones would write outside of
-// the global transaction.
+// readOnlyEscape returns the error for a statement that may end a read-only transaction. It is refused because later
+// statements could then write outside the global transaction.
 func readOnlyEscape(verb string) error {
 	return &sqlparse.Unsupported{Reason: verb + " in a read-only transaction inside a global one",
 		Remedy: "begin the local transaction without ReadOnly, or run it outside of the global transaction"}
@@ -16,7 +16,7 @@ func readOnlyEscape(verb string) error {
 
 // Errors of branches and of Open. Match them with errors.Is.
 var (
-	// ErrMismatch, ErrMustRollBack and ErrOutcomeUnknown are those of every mode.
+	// ErrMismatch, ErrMustRollBack and ErrOutcomeUnknown are shared by all modes. See package wrap for their meaning.
 	ErrMismatch       = wrap.ErrMismatch
 	ErrMustRollBack   = wrap.ErrMustRollBack
 	ErrOutcomeUnknown = wrap.ErrOutcomeUnknown
@@ -28,6 +28,6 @@ var (
 	// global transaction holds until that transaction ends. A retry fails in the same way.
 	ErrSelfDeadlock = errors.New("the statement waits for a lock of an earlier XA branch of its own global transaction; " +
 		"change a row in one local transaction only, or use the mode AT")
-	// ErrNotSupported means that the database cannot prepare transactions; the error says what to change.
+	// ErrNotSupported means that the database cannot prepare transactions. The error's message says how to fix that.
 	ErrNotSupported = errors.New("the database cannot take part by XA")
 )

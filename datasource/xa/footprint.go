@@ -18,21 +18,24 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// Bounds of what a branch remembers: statements, and the bytes of a text or an argument.
+// Limits on the footprints of a branch: their number, and the size in bytes of a statement's text or of one argument.
 const (
 	maxFootprints    = 64
 	maxFootprintText = 4096
 )
 
-// footprint is a statement that locks rows. It shows a deadlock to a user who may not see InnoDB's locks,
-// and is parsed only when a later statement is slow.
+// footprint records a statement that locks rows, with its arguments. Comparing a slow statement with the footprints of
+// earlier branches can prove a deadlock even if the database user may not see InnoDB's locks. A footprint is parsed
+// only when a later statement is slow.
 type footprint struct {
 	query string
 	args  []any
-	// rows is how many rows it has locked at least, insertID the first key that it has generated.
+	// rows is a lower bound on the number of rows that the statement locked. insertID is the first key that it
+	// generated.
 	rows, insertID int64
 }
 
+// footprintOf copies st and its arguments, which the application may change afterwards.
 func footprintOf(st *statement) footprint {
 	f := footprint{query: st.query, args: make([]any, len(st.args)), rows: 1}
 	for i, arg := range st.args {
@@ -45,7 +48,7 @@ func footprintOf(st *statement) footprint {
 			f.args[i] = v
 		default:
 			if kind := reflect.TypeOf(v).Kind(); kind > reflect.Float64 && kind != reflect.String {
-				v = math.NaN() // pgx takes any type. The application may change such a value, so it equals nothing
+				v = math.NaN() // pgx accepts any type, and this value may be mutable; NaN equals nothing
 			}
 			f.args[i] = v
 		}
@@ -53,7 +56,7 @@ func footprintOf(st *statement) footprint {
 	return f
 }
 
-// record remembers a statement that has succeeded.
+// record adds the footprint of a successful statement to the branch, if the statement locked rows.
 func (t *localTx) record(st *statement) {
 	switch {
 	case sqlparse.Verb(t.conn.res.cfg.Dialect, st.query) == "ROLLBACK": // to a savepoint, which may release locks
@@ -61,7 +64,7 @@ func (t *localTx) record(st *statement) {
 	case len(t.footprints) < maxFootprints && len(st.query) <= maxFootprintText && !reads(t.conn.res.cfg.Dialect, 0, st.query):
 		f := footprintOf(st)
 		if st.result != nil {
-			f.rows, _ = st.result.RowsAffected() // zero proves nothing
+			f.rows, _ = st.result.RowsAffected() // if no row was affected, no lock is proven
 			f.insertID, _ = st.result.LastInsertId()
 		}
 		if f.rows > 0 {
@@ -70,7 +73,8 @@ func (t *localTx) record(st *statement) {
 	}
 }
 
-// needsOwnRows reports whether the statement selects a row that an earlier branch of this data source has locked.
+// needsOwnRows reports whether the statement needs a row that an earlier branch of its global transaction has locked
+// through this data source.
 func (w *waiter) needsOwnRows(ctx context.Context) bool {
 	r := w.tx.conn.res
 	earlier := r.branches.preparedIn(w.tx.xid)
@@ -84,18 +88,20 @@ func (w *waiter) needsOwnRows(ctx context.Context) bool {
 	return found != nil
 }
 
+// blocker compares f with the footprints of the branches in among, and returns the first branch that has locked a row
+// that f needs.
 func (d *mysqlDatabase) blocker(ctx context.Context, t *localTx, f footprint, among []*branch) (_ *branch, failed error) {
 	r := t.conn.res
 	if r.switchesDatabases.Load() || sqlparse.MySQL == nil {
 		return nil, nil
 	}
-	var setting string // of the sessions in which overlap runs the conditions; they have the application's DSN
+	var setting string // the SQL mode of the sessions that overlap uses; they share the application's DSN
 	if err := r.pool.QueryRowContext(ctx, "SELECT "+sqlparse.SessionMode+" LIMIT 1").Scan(&setting); err != nil {
 		return nil, err
 	}
 	mode := sqlparse.ModeOf(setting)
 	wanted := f.parse(mode)
-	if wanted == nil || wanted.Limit.SQL != "" { // with LIMIT it may stop short of the row
+	if wanted == nil || wanted.Limit.SQL != "" { // with LIMIT, the statement may stop before the locked row
 		return nil, nil
 	}
 	for _, b := range among {
@@ -120,10 +126,12 @@ type rowSet struct {
 	*sqlparse.Statement
 }
 
-// unrepeatable finds variables, subqueries and SKIP LOCKED, with which another session may select other rows.
+// unrepeatable matches variables, subqueries and SKIP LOCKED. A condition with one of these may select different rows
+// in another session.
 var unrepeatable = regexp.MustCompile(`(?i)\B@|\b(SELECT|SKIP)\b`)
 
-// parse returns nil unless the statement locks rows of one table that another session can select without side effects.
+// parse returns the set of rows that the statement locks. It returns nil unless the rows are in a single table and
+// another session can select them without side effects.
 func (f footprint) parse(mode sqlparse.Mode) *rowSet {
 	st, err := sqlparse.MySQL.Parse(f.query, mode)
 	if err != nil || st.Kind == sqlparse.Read || st.Kind == sqlparse.Local || st.Joined != nil || st.Params != len(f.args) {
@@ -145,7 +153,7 @@ func (s *rowSet) table() string {
 	return quote(s.Schema) + "." + quote(s.Table)
 }
 
-// overlap reports whether a row is in both sets. It takes no locks.
+// overlap reports whether some row is in both locked and wanted. Its query takes no locks.
 func overlap(ctx context.Context, db *sql.DB, locked, wanted *rowSet) (found bool, err error) {
 	level := sql.LevelReadCommitted // shows the rows as the earlier statement found them
 	if locked.Kind == sqlparse.Insert {
@@ -166,14 +174,16 @@ func overlap(ctx context.Context, db *sql.DB, locked, wanted *rowSet) (found boo
 	}
 	isWanted, args := wanted.condition(columns)
 	isLocked, more := locked.condition(columns)
-	// If more rows match than the earlier statement has locked, it is unknown which are its own.
+	// If more rows match than the earlier statement locked, it is unknown which of them are locked, so nothing is
+	// proven.
 	query := fmt.Sprintf("SELECT COUNT(IF(%s, 1, NULL)) > 0 AND COUNT(*) <= %d FROM (SELECT * FROM %s %s WHERE %s LIMIT %d) %s",
 		isWanted, locked.rows, locked.table(), quote(locked.Qualifier()), isLocked, locked.rows+1, quote(wanted.Qualifier()))
 	err = tx.QueryRowContext(ctx, query, append(args, more...)...).Scan(&found)
 	return found, err
 }
 
-// condition selects the rows; those of an INSERT by their primary keys. columns are the rows of SHOW COLUMNS.
+// condition returns a WHERE condition that selects the rows of s, and its arguments. The rows of an INSERT are selected
+// by primary key. columns is the table's output of SHOW COLUMNS.
 func (s *rowSet) condition(columns [][]any) (condition string, args []any) {
 	if s.Kind != sqlparse.Insert {
 		for _, i := range s.Where.Params {

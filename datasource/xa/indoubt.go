@@ -13,12 +13,11 @@ import (
 type PreparedBranch struct {
 	XID string
 	ID  int64
-	// Commit and Rollback are the statements that finish it by hand.
+	// Commit and Rollback are the SQL statements with which an operator can finish the branch manually.
 	Commit, Rollback string
 }
 
-// InDoubt lists the branches of Seata's form that are prepared on a database of
-// a dialect, whoever prepared them.
+// InDoubt lists the prepared transactions in db whose names have Seata's format, no matter which process prepared them.
 func InDoubt(ctx context.Context, db *sql.DB, dialect schema.Dialect) ([]PreparedBranch, error) {
 	if dialect != schema.MySQL && dialect != schema.PostgreSQL {
 		return nil, fmt.Errorf("%w: only MySQL and PostgreSQL can", ErrNotSupported)

@@ -10,13 +10,14 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// How a branch can end without a commit.
+// Reasons why a branch ended without being prepared. They are reported to package inflight.
 var (
 	errRolledBack = errors.New("it was rolled back")
 	errConnClosed = errors.New("its connection was closed")
 )
 
-// track makes the commit of the global transaction wait for the branch, if st is its first write. st may be nil.
+// track registers the branch as a running write if st is its first write, so that the global commit waits for the
+// branch. st may be nil.
 func (t *localTx) track(st *statement) (err error) {
 	cfg := &t.conn.res.cfg
 	if t.op != nil || st == nil || !st.writes && !mayWrite(cfg.Dialect, st.query) {
@@ -29,11 +30,12 @@ func (t *localTx) track(st *statement) (err error) {
 	return nil
 }
 
-// mayWrite reports whether a text may change rows. A query may if it calls a function that is not a common built-in one.
+// mayWrite reports whether query may change rows. Even a SELECT may, if it calls a function that is not a common
+// built-in.
 func mayWrite(d schema.Dialect, query string) bool {
 	switch verb := sqlparse.Verb(d, query); {
 	case readVerbs[verb], verb == "SET", verb == "SAVEPOINT", verb == "RELEASE", verb == "ROLLBACK":
-		return sqlparse.MayWrite(d, query) // in any mode, since asking the session would cost a round trip
+		return sqlparse.MayWrite(d, query) // checks for any SQL mode; asking the session would cost a round trip
 	}
 	return true
 }

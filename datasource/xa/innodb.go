@@ -10,7 +10,9 @@ import (
 	"strings"
 )
 
-// probe has two proofs, since InnoDB shows its locks only to privileged users, and never with a branch's name.
+// probe checks whether a slow statement waits for a prepared branch of its own global transaction. InnoDB shows its
+// locks only to privileged users, and never with the XA name of the holder. So probe tries two indirect proofs: it
+// compares footprints (needsOwnRows), and then identifies the holder by elimination (eliminate).
 func (d *mysqlDatabase) probe(ctx context.Context, s querier, w *waiter) (verdict, error) {
 	rows, err := s.query(ctx, "XA RECOVER")
 	var foreign []string
@@ -34,7 +36,7 @@ func (d *mysqlDatabase) probe(ctx context.Context, s querier, w *waiter) (verdic
 	if status.waiter == 0 || len(own) == 0 {
 		return suspected, nil
 	}
-	if len(own) == status.holders && !status.truncated { // there is nobody else to wait for
+	if len(own) == status.holders && !status.truncated { // no other transaction could be the blocker
 		return deadlocked, nil
 	}
 	blockers := "SELECT blocking_trx_id FROM information_schema.innodb_lock_waits WHERE requesting_trx_id = "
@@ -49,8 +51,12 @@ func (d *mysqlDatabase) probe(ctx context.Context, s querier, w *waiter) (verdic
 	return suspected, err
 }
 
-// eliminate returns those of InnoDB's prepared transactions that must belong to the waiter's global transaction. One that
-// was prepared before and after XA RECOVER is in that list, so it is none of the foreign ones that come and go meanwhile.
+// eliminate records the results of one probe, and returns the ids of the prepared InnoDB transactions that must belong
+// to the waiter's global transaction. foreign holds the rows of XA RECOVER that belong to other global transactions.
+//
+// A transaction that was prepared both before and after an XA RECOVER must be one of its rows. If every current foreign
+// row appeared later than the transaction, the transaction cannot be any of them, so it is one of the waiter's
+// branches.
 func (w *waiter) eliminate(prepared, foreign []string) (own []string) {
 	w.probes++
 	w.prepared, w.foreign = firstSeen(w.prepared, prepared, w.probes), firstSeen(w.foreign, foreign, w.probes)
@@ -59,14 +65,14 @@ func (w *waiter) eliminate(prepared, foreign []string) (own []string) {
 		oldest = min(oldest, since)
 	}
 	for id, since := range w.prepared {
-		if since+1 < oldest { // XA RECOVER comes first, so it may list a transaction one probe later
+		if since+1 < oldest { // XA RECOVER runs first, so it may list a transaction one probe later
 			own = append(own, id)
 		}
 	}
 	return own
 }
 
-// firstSeen maps each of the present keys to the probe since which it has been present.
+// firstSeen maps each key in present to the probe that first saw it. Keys that are not in before get the current probe.
 func firstSeen(before map[string]int, present []string, probe int) map[string]int {
 	now := make(map[string]int, len(present))
 	for _, key := range present {
@@ -75,20 +81,22 @@ func firstSeen(before map[string]int, present []string, probe int) map[string]in
 	return now
 }
 
-// innoDBStatus is what InnoDB's status says about its transactions.
+// innoDBStatus holds the facts about transactions that are parsed from SHOW ENGINE INNODB STATUS.
 type innoDBStatus struct {
-	// waiter is the id of the given session's transaction, if that waits for a lock.
+	// waiter is the transaction id of the probed session if it waits for a lock, and 0 otherwise.
 	waiter uint64
-	// holders counts those that have locks and wait for none. prepared are the ids of those among them that are prepared
-	// and run no statement: an ordinary COMMIT prepares its transaction, too.
-	holders   int
-	prepared  []string
+	// holders counts the transactions that hold locks and wait for none.
+	holders int
+	// prepared has the ids of the holders that are prepared and run no statement. The second condition excludes
+	// ordinary commits, which also prepare their transaction.
+	prepared []string
+	// truncated is true if the report is incomplete.
 	truncated bool
 }
 
 var (
 	hasLocks = regexp.MustCompile(`\b[1-9]\d* lock struct`)
-	// idleThread is the line of a session, with no statement after it.
+	// idleThread matches a session's line that is not followed by a statement.
 	idleThread = regexp.MustCompile(` thread id .*($|\nTrx read view|\n--------\n)`)
 )
 
@@ -99,7 +107,7 @@ func parseStatus(report string, session int64) (s innoDBStatus) {
 		switch {
 		case strings.Contains(entry, "\nLOCK WAIT "):
 			if strings.Contains(entry, fmt.Sprintf(" thread id %d,", session)) {
-				s.waiter, _ = strconv.ParseUint(id, 10, 64) // MariaDB gives none to one that has only read
+				s.waiter, _ = strconv.ParseUint(id, 10, 64) // MariaDB assigns no id to a transaction that has only read
 			}
 		case hasLocks.MatchString(entry):
 			s.holders++

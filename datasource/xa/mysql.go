@@ -19,7 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
-// Numbers of MySQL's errors.
+// MySQL error numbers.
 const (
 	mysqlNotFound    = 1397 // XAER_NOTA
 	mysqlWrongState  = 1399 // XAER_RMFAIL
@@ -30,17 +30,18 @@ const (
 	mysqlLockTimeout = 1205
 )
 
-// mysqlDatabase is MySQL or MariaDB.
+// mysqlDatabase implements database for MySQL and MariaDB. Its fields are set by check.
 type mysqlDatabase struct {
-	mariaDB  bool
+	mariaDB bool
+	// detaches is true if XA PREPARE detaches the branch from its session (xa_detach_on_prepare).
 	detaches bool
-	// dataLocks: lock waits are listed in performance_schema.
+	// dataLocks is true if lock waits are listed in performance_schema, as in MySQL 8.
 	dataLocks bool
-	// flushes: the user may have the server write its log out. Else logDelay is how
-	// long it may take to do so by itself.
+	// flushes is true if the user has the privilege to flush InnoDB's log. Otherwise logDelay is the longest time until
+	// the server flushes the log by itself.
 	flushes  bool
 	logDelay time.Duration
-	// replicated: the server may have replicas, one of which may take its place.
+	// replicated is true if the server may have replicas, and so a failover is possible.
 	replicated bool
 }
 
@@ -83,6 +84,7 @@ func (d *mysqlDatabase) check(ctx context.Context, s querier) error {
 	return checkGalera(ctx, s)
 }
 
+// oldest returns the oldest server version that keeps a prepared branch after its session ends.
 func (d *mysqlDatabase) oldest() string {
 	if d.mariaDB {
 		return "10.5.0"
@@ -90,7 +92,7 @@ func (d *mysqlDatabase) oldest() string {
 	return "5.7.7"
 }
 
-// older compares versions such as 10.11.6-MariaDB-1.
+// older reports whether version, such as "10.11.6-MariaDB-1", is lower than the version than.
 func older(version, than string) bool {
 	version, _, _ = strings.Cut(version, "-")
 	have, want := strings.Split(version, "."), strings.Split(than, ".")
@@ -108,12 +110,13 @@ func older(version, than string) bool {
 
 func (d *mysqlDatabase) attached() bool { return !d.detaches }
 
-// onPrimary ends a query about the server or its sessions. It locks nothing, and keeps proxies from asking a replica.
+// onPrimary is appended to queries about the server or its sessions. There it locks nothing, but keeps proxies from
+// routing the query to a replica.
 const onPrimary = " FOR UPDATE"
 
-// locate asks one statement for everything: within it the time and the uptime
-// are of one moment, so their difference is when the server started by its own
-// clock, whatever has happened to that since.
+// locate returns the identity of the session, including the server's start time. It uses a single statement, in which
+// the current time and the uptime refer to the same instant. Their difference is then the start time, even if the
+// server's clock has been changed since.
 func (d *mysqlDatabase) locate(ctx context.Context, s querier) (sessionID, error) {
 	status := "performance_schema.global_status"
 	if d.mariaDB {
@@ -135,9 +138,9 @@ func (d *mysqlDatabase) locate(ctx context.Context, s querier) (sessionID, error
 	return p, err
 }
 
-// findSession: a server that started at another second has been restarted, which ends
-// all sessions. Else the list of sessions tells, but only those of the same user on
-// the same server.
+// findSession reports whether session p still exists. If the server's start time has changed, the server was restarted,
+// which ended all sessions. Otherwise the process list decides. It shows only sessions of the same user on the same
+// server, so the result is presenceUnknown if either differs.
 func (d *mysqlDatabase) findSession(ctx context.Context, s querier, p sessionID) (presence, error) {
 	here, err := d.locate(ctx, s)
 	switch {
@@ -150,9 +153,11 @@ func (d *mysqlDatabase) findSession(ctx context.Context, s querier, p sessionID)
 	return presenceOf(n), err
 }
 
-// released: XA PREPARE offers the branch to other sessions a moment before InnoDB lets go of it. If one finishes it in between, the server
-// forgets the branch and InnoDB keeps its locks until a restart. So the branch must be listed, and after that its session must be seen
-// outside of XA PREPARE.
+// released reports whether another session can safely finish branch n while its session p exists.
+//
+// XA PREPARE makes the branch visible to other sessions a moment before InnoDB detaches it. If another session finishes
+// the branch in between, the server forgets the branch, but InnoDB keeps its locks until a restart. So XA RECOVER must
+// list the branch, and after that session p must be seen outside XA PREPARE.
 func (d *mysqlDatabase) released(ctx context.Context, s querier, n name, p sessionID) (bool, error) {
 	if d.attached() {
 		return false, nil
@@ -162,12 +167,12 @@ func (d *mysqlDatabase) released(ctx context.Context, s querier, n name, p sessi
 		return false, err
 	}
 	if !slices.Contains(names, n) {
-		if !p.ReadOnly { // what a former primary does not list says nothing
+		if !p.ReadOnly { // a branch's absence proves nothing on a former primary
 			err = d.checkWritable(ctx, s)
 		}
 		return false, err
 	}
-	// The statement is in hexadecimal, so that this query does not find itself.
+	// The statement is written in hexadecimal, so that this query does not match itself.
 	preparing, err := queryInt(ctx, s, fmt.Sprintf(
 		"SELECT (SELECT COUNT(*) FROM information_schema.processlist WHERE id = %d AND LOCATE(X'%x', info) > 0)",
 		p.Session, prepareStatement(n))+onPrimary)
@@ -196,11 +201,14 @@ func (d *mysqlDatabase) start(ctx context.Context, s querier, n name, opts drive
 func startStatement(n name) string { return "XA START " + n.text(schema.MySQL) }
 func endStatement(n name) string   { return "XA END " + n.text(schema.MySQL) }
 
-// prepareStatement is what prepare sends, and what released looks for in the list of sessions.
+// prepareStatement returns the exact text that prepare sends. released searches the process list for the same text.
 func prepareStatement(n name) string { return "XA PREPARE " + n.text(schema.MySQL) }
 
-// prepare never gets readOnly: the server prepares what wrote nothing, too. It also prepares what began before it was made read-only,
-// unlike COMMIT, and then the new primary may not have the branch.
+// prepare ends and prepares the branch. It never returns readOnly, because the server also prepares a branch that wrote
+// nothing.
+//
+// Unlike COMMIT, XA PREPARE succeeds on a server that became read-only during the transaction. The new primary may then
+// lack the branch, so prepare checks afterwards that the server is writable.
 func (d *mysqlDatabase) prepare(ctx context.Context, s *session, n name, at *sessionID) (preparation, error) {
 	if s.scripter != nil {
 		return d.prepareTogether(ctx, s, n, at)
@@ -218,7 +226,11 @@ func (d *mysqlDatabase) prepare(ctx context.Context, s *session, n name, at *ses
 	return unanswered, err
 }
 
-// preparedOn judges an XA PREPARE that was not refused. err is nil if the server was seen to be writable after it.
+// preparedOn returns the outcome of an XA PREPARE that was not refused. err is nil if the server was seen to be
+// writable afterwards.
+//
+// A read-only server is accepted if it was already known to be read-only, since the branch then has no writes to lose.
+// In other cases of error the outcome is unknown.
 func preparedOn(at *sessionID, err error) (preparation, error) {
 	if err == nil || at.ReadOnly && errors.Is(err, errReadOnly) {
 		at.ReadOnly = err != nil
@@ -231,15 +243,20 @@ func (d *mysqlDatabase) rollback(ctx context.Context, s *session, n name) error 
 	if s.scripter != nil {
 		s.scripter.Unbind(ctx)
 	}
-	// It is ended already when PREPARE was refused, or marked for rollback.
+	// Ignore a server error here: the branch has already ended if XA PREPARE was refused, or it may be marked for
+	// rollback.
 	if err := s.exec(ctx, endStatement(n)); err != nil && wrap.MySQLNumber(err) == 0 {
 		return err
 	}
 	return s.exec(ctx, "XA ROLLBACK "+n.text(schema.MySQL))
 }
 
-// finish: MySQL also finishes a branch on a server that takes no writes, and there alone. MariaDB refuses that, unless it has not received
-// the branch yet.
+// finish commits or rolls back a prepared branch, and checks that the server is the primary. A branch that was prepared
+// on a read-only server needs no such check.
+//
+// MySQL also finishes a branch on a read-only replica, but only on that replica, so the check runs before and after.
+// MariaDB refuses to do that. However, a replica that has not received the branch yet reports it as not found, so that
+// result is checked on both.
 func (d *mysqlDatabase) finish(ctx context.Context, s querier, n name, from sessionID, commit bool) error {
 	if from.ReadOnly {
 		return d.end(ctx, s, n, commit)
@@ -261,13 +278,14 @@ func (d *mysqlDatabase) finish(ctx context.Context, s querier, n name, from sess
 	return err
 }
 
-// isReadOnly is 1 on a replica, and on a primary that hands over. read_only is a text in newer versions of MariaDB, and
-// Aurora's readers may set only innodb_read_only.
+// isReadOnly is an SQL expression that is 1 on a replica, and on a primary during a switchover. It handles newer
+// versions of MariaDB, where read_only is a string, and Aurora's readers, which may set only innodb_read_only.
 const isReadOnly = "(CAST(@@read_only AS CHAR) NOT IN ('0', 'OFF') OR @@innodb_read_only)"
 
 const readOnlyQuery = "SELECT " + isReadOnly + onPrimary
 
-// checkWritable is nil on a primary. A server without replicas is not asked, as nothing can take its place.
+// checkWritable returns errReadOnly if the server is not the primary. It skips the query on a server without replicas,
+// where no failover is possible.
 func (d *mysqlDatabase) checkWritable(ctx context.Context, s querier) error {
 	if !d.replicated {
 		return nil
@@ -282,8 +300,10 @@ func (d *mysqlDatabase) checkWritable(ctx context.Context, s querier) error {
 	return nil
 }
 
-// end: MariaDB rolls back a prepared branch that wrote nothing when its
-// session ends, and says so when it is to be committed.
+// end sends XA COMMIT or XA ROLLBACK, and makes a rollback durable.
+//
+// MariaDB rolls back a prepared branch that wrote nothing when its session ends, and then returns XA_RBROLLBACK for XA
+// COMMIT. That counts as success.
 func (d *mysqlDatabase) end(ctx context.Context, s querier, n name, commit bool) error {
 	verb := "XA ROLLBACK "
 	if commit {
@@ -304,12 +324,14 @@ func (d *mysqlDatabase) end(ctx context.Context, s querier, n name, commit bool)
 // flushLog needs the privilege RELOAD.
 const flushLog = "FLUSH LOCAL ENGINE LOGS"
 
-// logSlack is on top of the time after which InnoDB writes its log by itself.
+// logSlack is a safety margin that is added to the interval at which InnoDB flushes its log.
 const logSlack = 500 * time.Millisecond
 
-// makeDurable ensures that a rollback which the server has answered survives its crash. InnoDB does not write its log
-// out for a rollback: a server that is killed within a second has the branch prepared again when it comes back, with
-// its locks, and nobody would look for it any more.
+// makeDurable ensures that an acknowledged rollback survives a server crash. It flushes InnoDB's log or, without the
+// privilege, waits until the server has done so.
+//
+// InnoDB does not flush its log for a rollback. If the server is killed within a second, the branch is prepared again
+// after the restart and holds its locks, and the coordinator would never finish it.
 func (d *mysqlDatabase) makeDurable(ctx context.Context, s querier) error {
 	if d.flushes {
 		if err := s.exec(ctx, flushLog); err != nil {
@@ -334,7 +356,7 @@ func (d *mysqlDatabase) prepared(ctx context.Context, s querier) ([]name, error)
 	return names, nil
 }
 
-// nameOfRecovered reads a row of XA RECOVER; ok is false for a transaction that is not of Seata's form.
+// nameOfRecovered parses a row of XA RECOVER. ok is false if the name does not have Seata's format.
 func nameOfRecovered(row []any) (n name, ok bool) {
 	if len(row) != 4 || text(row[0]) != strconv.Itoa(formatID) {
 		return name{}, false
@@ -359,7 +381,7 @@ func (d *mysqlDatabase) evict(ctx context.Context, s querier, p sessionID, idle 
 func (d *mysqlDatabase) interrupt(p sessionID) string { return fmt.Sprintf("KILL QUERY %d", p.Session) }
 func (d *mysqlDatabase) terminate(p sessionID) string { return fmt.Sprintf("KILL %d", p.Session) }
 
-// checkInBranch: the server itself refuses everything else that would end the branch.
+// checkInBranch rejects XA statements. The server itself rejects all other statements that would end the branch.
 func (d *mysqlDatabase) checkInBranch(query string) error {
 	if sqlparse.Verb(schema.MySQL, query) == "XA" {
 		return &sqlparse.Unsupported{Reason: "an XA statement inside a global transaction", Remedy: "leave it to the data source"}
@@ -367,8 +389,8 @@ func (d *mysqlDatabase) checkInBranch(query string) error {
 	return nil
 }
 
-// checkReadOnly: here the server does not refuse what ends the transaction, as it does in
-// a branch.
+// checkReadOnly rejects statements that may end the read-only transaction or change its settings. The server rejects
+// those only inside an XA branch.
 func (d *mysqlDatabase) checkReadOnly(ctx context.Context, s querier, query string) error {
 	mode, err := quoteMode(ctx, s, query)
 	if err != nil {
@@ -405,13 +427,14 @@ func (d *mysqlDatabase) explain(err error) error {
 	return err
 }
 
-// reads: a locking read keeps its locks, so it must be in a branch.
+// reads reports whether query is a plain read. A locking read is not: it must run in a branch, which keeps its locks.
 func (d *mysqlDatabase) reads(ctx context.Context, s querier, query string) (bool, error) {
 	mode, err := quoteMode(ctx, s, query)
 	return err == nil && reads(schema.MySQL, mode, query), err
 }
 
-// quoteMode returns a mode in which a text splits into the same statements as in the session. It asks only if need be.
+// quoteMode returns a parser mode that splits query into the same statements as the session would. It queries the
+// session's settings only if the result depends on them.
 func quoteMode(ctx context.Context, s querier, query string) (sqlparse.Mode, error) {
 	if !sqlparse.DependsOnMode(query) {
 		return 0, nil

@@ -13,16 +13,17 @@ import (
 // database (org.apache.seata.rm.datasource.xa.XABranchXid).
 const formatID = 9752
 
-// maxGTRID is the most bytes of a global transaction's id in XA.
+// maxGTRID is XA's limit on the length of a global transaction id, in bytes.
 const maxGTRID = 64
 
-// name is what the database calls a branch. It equals Java's, so that a Java
-// resource manager can finish the branch and the reverse.
+// name identifies a branch in the database by its XID and branch id. It is encoded exactly as in Java, so that Java and
+// Go resource managers can finish each other's branches.
 type name struct {
 	xid string
 	id  int64
 }
 
+// qualifier returns XA's branch qualifier, such as "-42" for branch 42.
 func (n name) qualifier() string { return "-" + strconv.FormatInt(n.id, 10) }
 
 func (n name) check() error {
@@ -32,7 +33,7 @@ func (n name) check() error {
 	return nil
 }
 
-// text is the name as the database's statements have it.
+// text returns the name as it is written in SQL statements of dialect d.
 func (n name) text(d schema.Dialect) string {
 	if d == schema.PostgreSQL {
 		return "'" + n.gid() + "'"
@@ -40,14 +41,14 @@ func (n name) text(d schema.Dialect) string {
 	return fmt.Sprintf("X'%x',X'%x',%d", n.xid, n.qualifier(), formatID)
 }
 
-// gid is the name of a prepared transaction as pgjdbc writes it
+// gid returns the PostgreSQL transaction identifier of the branch, in the format of pgjdbc
 // (org.postgresql.xa.RecoveredXid).
 func (n name) gid() string {
 	encode := base64.StdEncoding.EncodeToString
 	return fmt.Sprintf("%d_%s_%s", formatID, encode([]byte(n.xid)), encode([]byte(n.qualifier())))
 }
 
-// nameOfGID reads what gid writes; ok is false for other prepared transactions.
+// nameOfGID parses the format that gid returns. ok is false for other prepared transactions.
 func nameOfGID(gid string) (n name, ok bool) {
 	parts := strings.Split(gid, "_")
 	if len(parts) != 3 || parts[0] != strconv.Itoa(formatID) {
@@ -64,7 +65,8 @@ func nameOfGID(gid string) (n name, ok bool) {
 	return nameOf(string(xid), string(qualifier))
 }
 
-// nameOf puts a name together of the two parts that the database shows.
+// nameOf builds a name from the XID and the branch qualifier that the database lists. ok is false if they do not have
+// Seata's format.
 func nameOf(xid, qualifier string) (n name, ok bool) {
 	digits, found := strings.CutPrefix(qualifier, "-")
 	id, err := strconv.ParseInt(digits, 10, 64)

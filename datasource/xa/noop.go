@@ -10,20 +10,24 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// This file finds out whether a handler's branch has changed nothing, so that it is no orphan if the handler fails.
-// A branch that has changed a row costs no query.
+// This file detects branches that have changed nothing. It matters for branches of a request handler. If the handler
+// fails, a prepared branch of it counts as an orphan: work that would commit although the caller does not know of it. A
+// branch without changes is harmless, and should not count. Branches that have clearly changed a row need no extra
+// query.
 
-// noOp is a write that has changed nothing, unless triggers or functions have.
+// noOp is a write statement that has changed nothing, unless it did so through triggers or functions.
 type noOp struct {
 	query string
-	// rewrites means that it has given rows the values that they had. Otherwise it has affected none.
+	// rewrites is true if the statement set rows to the values that they already had, as SET n = n does. It is false if
+	// the statement affected no rows.
 	rewrites bool
 }
 
-// maxNoOps bounds the different ones that a branch remembers.
+// maxNoOps limits the number of distinct no-op writes that a branch remembers. With more, the branch counts as changed.
 const maxNoOps = 16
 
-// noteWrite follows each statement of the branch.
+// noteWrite is called after each statement. For a write in a handler's branch, it either adds the statement to t.noOps
+// or sets t.changed.
 func (t *localTx) noteWrite(st *statement) {
 	d := t.conn.res.cfg.Dialect
 	if t.changed || t.op == nil || !t.caller.OwesReceipt() || !st.writes && !mayWrite(d, st.query) {
@@ -49,23 +53,27 @@ func affectsNoRow(st *statement) bool {
 	return err == nil && n == 0
 }
 
-// hasChangedNothing precedes the prepare. It is false unless that is certain.
+// hasChangedNothing reports whether the branch has certainly changed nothing. It is called before the prepare, and
+// returns false when in doubt.
 func (t *localTx) hasChangedNothing(ctx context.Context) bool {
 	r, s := t.conn.res, t.conn.session
 	if t.changed || len(t.noOps) == 0 || r.switchesDatabases.Load() {
 		return false
 	}
 	if r.cfg.Dialect == schema.PostgreSQL {
-		// Without an id the transaction ends as read-only. The savepoint keeps an error of the catalogue from aborting it.
+		// A transaction without an id needs no check, because prepare ends it as read-only. The savepoint keeps a
+		// failed catalog query from aborting the transaction.
 		assigned, err := queryInt(ctx, s, "SELECT (txid_current_if_assigned() IS NOT NULL)::int")
 		if err != nil || assigned == 0 || s.exec(ctx, "SAVEPOINT qiao_noop") != nil {
 			return false
 		}
-		defer func() { _ = s.exec(ctx, "ROLLBACK TO SAVEPOINT qiao_noop") }() // after a failure, the prepare fails too
+		defer func() { _ = s.exec(ctx, "ROLLBACK TO SAVEPOINT qiao_noop") }() // if this fails, the prepare fails too
 	}
 	return !slices.ContainsFunc(t.noOps, func(write noOp) bool { return t.mayHaveSideEffects(ctx, write) })
 }
 
+// mayHaveSideEffects reports whether a no-op write may have changed data after all, for example through a trigger or a
+// rule. It reads the table's schema, and returns true when in doubt.
 func (t *localTx) mayHaveSideEffects(ctx context.Context, write noOp) bool {
 	r := t.conn.res
 	st := parseWrite(r.cfg.Dialect, write.query)
@@ -88,7 +96,8 @@ func (t *localTx) mayHaveSideEffects(ctx context.Context, write noOp) bool {
 	})
 }
 
-// parseWrite returns nil unless a text is one INSERT, UPDATE or DELETE of one table, and calls no function that may be stored.
+// parseWrite parses query if it is a single INSERT, UPDATE or DELETE on one table, and calls no function that may be a
+// stored function. Otherwise it returns nil.
 func parseWrite(d schema.Dialect, query string) *sqlparse.Statement {
 	if !slices.Contains([]string{"INSERT", "UPDATE", "DELETE"}, sqlparse.Verb(d, query)) {
 		return nil
@@ -98,7 +107,7 @@ func parseWrite(d schema.Dialect, query string) *sqlparse.Statement {
 	switch {
 	case d != schema.MySQL:
 		st, err = sqlparse.Parse(d, query)
-	case sqlparse.MySQL == nil, strings.Contains(query, `\`): // whose meaning depends on the session's mode
+	case sqlparse.MySQL == nil, strings.Contains(query, `\`): // a backslash's meaning depends on the session's mode
 		return nil
 	default:
 		st, err = sqlparse.MySQL.Parse(query, 0)

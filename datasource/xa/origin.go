@@ -5,40 +5,44 @@ import (
 	"strings"
 )
 
-// origin is what a branch's application data says about where phase one ran.
-// Whoever is told to roll back a branch that the database does not know finds
-// out with it whether the branch may still appear: not when that session is
-// gone. Java keeps application data as it is and does not look at it.
+// origin records where phase one of a branch ran. It is stored at the coordinator as the branch's application data, and
+// comes back with each phase-two request. Java stores application data unchanged and does not interpret it.
+//
+// A process that must roll back a branch that the database does not know uses the origin to decide whether the branch
+// may still be prepared later. That is impossible once the session of phase one has ended.
 type origin struct {
-	// Process names the process, or rather its data source, and Branch the
-	// branch within it.
+	// Process identifies the data source within a process (see registry.process), and Branch is the branch's number
+	// within that data source.
 	Process string `json:"process"`
 	Branch  uint64 `json:"branch"`
 	sessionID
 }
 
-// sessionID identifies a database session, so that another can look for it.
+// sessionID identifies a database session, so that another session can check whether it still exists.
 type sessionID struct {
-	// Session is the server's number of it.
+	// Session is the connection id on MySQL, and the backend's pid on PostgreSQL.
 	Session int64 `json:"session"`
-	// Server and User are as the server calls itself and the user: MySQL shows a
-	// user nobody else's sessions.
+	// Server and User are the server's and the user's names as MySQL reports them. They are needed because MySQL shows
+	// a user only that user's sessions.
 	Server string `json:"server,omitempty"`
 	User   string `json:"user,omitempty"`
-	// Since tells apart the sessions that have a number in turn. On PostgreSQL it
-	// is when the session began, in microseconds of the Unix epoch; on MySQL, which
-	// counts from 1 after a restart, when the server started, in seconds.
+	// Since distinguishes sessions that get the same number at different times. On PostgreSQL it is the session's start
+	// time, in Unix microseconds. MySQL numbers sessions from 1 after each restart, so there it is the server's start
+	// time, in Unix seconds.
 	Since int64 `json:"since"`
-	// ReadOnly: the server took no writes when the session was last asked, so what it does there loses nothing. MySQL alone tells.
+	// ReadOnly is true if the server was read-only when the session last checked. A branch on such a session has no
+	// writes that a failover could lose. It is set only on MySQL.
 	ReadOnly bool `json:"readOnly,omitempty"`
 }
 
+// String encodes the origin as application data.
 func (o origin) String() string {
 	text, _ := json.Marshal(map[string]origin{"qiao-xa": o}) // numbers and strings always encode
 	return string(text)
 }
 
-// originOf reads application data; ok is false for that of others.
+// originOf parses a branch's application data. ok is false if the data was not written by this package, as for a Java
+// branch.
 func originOf(data string) (o origin, ok bool) {
 	if !strings.HasPrefix(data, `{"qiao-xa":`) {
 		return origin{}, false

@@ -16,27 +16,27 @@ import (
 )
 
 var (
-	// errNotFound: the database knows no prepared branch of that name that this
-	// session could end.
+	// errNotFound means that the database has no prepared branch of that name that this session could finish.
 	errNotFound = errors.New("XAER_NOTA: the database does not know the branch")
-	// errReadOnly: the session leads to a replica, or to a former primary.
+	// errReadOnly means that the session is connected to a replica or to a former primary.
 	errReadOnly = errors.New("the server is read-only: it is not the primary")
-	// errRunning: phase one of the branch goes on in this process.
+	// errRunning means that phase one of the branch is still running in this process.
 	errRunning = errors.New("phase one of the branch is still running")
-	// errHeld: the session that prepared the branch lives on, elsewhere.
+	// errHeld means that the branch is still attached to the session that prepared it.
 	errHeld = errors.New("the branch is prepared on a session that is still open, and only that session can finish it for now")
 )
 
-// Times of phase two.
+// Timeouts and intervals of phase two.
 const (
-	// stopWait is how long a rollback waits for phase one to give up.
+	// stopWait is how long a rollback waits for phase one to stop.
 	stopWait = 5 * time.Second
-	// heldWait is how long a session that is being closed is waited for.
+	// heldWait is how long to wait for a session to release its prepared branch, for example while the session is being
+	// closed.
 	heldWait = 2 * time.Second
 	pollWait = 10 * time.Millisecond
 )
 
-// outcome is one of the two ways in which phase two can go.
+// outcome describes one direction of phase two, commit or rollback, with the statuses to report for it.
 type outcome struct {
 	commit                    bool
 	done, retryable, notFound protocol.BranchStatus
@@ -60,14 +60,18 @@ func (r *Resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStat
 	return r.end(ctx, b, commitOutcome)
 }
 
-// Rollback rolls a branch back: one that is prepared, whichever process did it,
-// and one whose phase one runs in this process, which it stops. It is idempotent.
-// The status ...XAERNOTARetryable says that the database does not know the
-// branch but that it may still appear.
+// Rollback rolls back a prepared branch, whichever process prepared it. If phase one of the branch is still running in
+// this process, Rollback stops it. It is idempotent.
+//
+// The status BranchPhaseTwoRollbackFailedXAERNOTARetryable means that the database does not know the branch, but that
+// the branch may still be prepared later.
 func (r *Resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
 	return r.end(ctx, b, rollbackOutcome)
 }
 
+// end carries out a phase-two request, which identifiers here call an "order". It first makes sure that phase one is
+// not running in this process. Then it finishes the branch on the session that prepared it, if that session is held,
+// and otherwise on a session of the phase-two pool.
 func (r *Resource) end(ctx context.Context, order rm.Branch, o outcome) (protocol.BranchStatus, error) {
 	n := name{order.XID, order.ID}
 	r.budget.Watch(r.server)
@@ -92,7 +96,8 @@ func (r *Resource) end(ctx context.Context, order rm.Branch, o outcome) (protoco
 	return status, nil
 }
 
-// awaitPhaseOne reports whether phase one has ended. For a rollback it aborts phase one.
+// awaitPhaseOne reports whether phase one of b has ended. For a commit it returns at once. For a rollback it aborts
+// phase one and waits up to stopWait, and then tries to kill the session.
 func (r *Resource) awaitPhaseOne(ctx context.Context, b *branch, o outcome) bool {
 	if o.commit || b.ended() {
 		return b.ended()
@@ -105,8 +110,8 @@ func (r *Resource) awaitPhaseOne(ctx context.Context, b *branch, o outcome) bool
 	defer ticker.Stop()
 	for interrupted := false; ; {
 		if s.mu.TryLock() {
-			// Nobody uses the session, unless rows are being read.
-			_ = b.tx.usable(stopping) // it rolls back
+			// No driver call is running, although rows may still be open.
+			_ = b.tx.usable(stopping) // rolls the doomed branch back, unless rows are open
 			s.mu.Unlock()
 		} else if !interrupted {
 			interrupted = true
@@ -122,11 +127,11 @@ func (r *Resource) awaitPhaseOne(ctx context.Context, b *branch, o outcome) bool
 	}
 }
 
-// interrupt ends the statement that runs in phase one: it may wait for a lock as
-// long as its transaction may.
+// interrupt cancels the statement that b's session is running in phase one. The statement might otherwise wait for a
+// lock for as long as its transaction lasts.
 func (r *Resource) interrupt(ctx context.Context, b *branch) {
 	err := r.borrow(ctx, func(s querier) error {
-		if b.ended() { // while this waited for a connection, and so the session may serve others
+		if b.ended() { // it ended while borrow waited; the session may be running other work
 			return nil
 		}
 		return s.exec(ctx, r.db.interrupt(b.origin.sessionID))
@@ -136,8 +141,9 @@ func (r *Resource) interrupt(ctx context.Context, b *branch) {
 	}
 }
 
-// terminate aborts phase one by killing its session, unless that executes a statement. The application may keep rows
-// open there indefinitely, while others wait for the branch's locks.
+// terminate aborts phase one by killing its session, and reports whether phase one has ended. It does nothing while the
+// session executes a statement. It is needed because the application may keep rows open indefinitely, while other
+// transactions wait for the branch's locks.
 func (r *Resource) terminate(ctx context.Context, b *branch) bool {
 	t, s := b.tx, b.tx.conn.session
 	if !s.mu.TryLock() {
@@ -157,7 +163,8 @@ func (r *Resource) terminate(ctx context.Context, b *branch) bool {
 	return true
 }
 
-// endHeld finishes a branch on the session that prepared it, if that is held.
+// endHeld finishes b on the session that prepared it, and reports whether it succeeded. It returns false if that
+// session is not held.
 func (r *Resource) endHeld(ctx context.Context, b *branch, o outcome) bool {
 	s := r.branches.take(b)
 	if s == nil {
@@ -177,19 +184,21 @@ func (r *Resource) endHeld(ctx context.Context, b *branch, o outcome) bool {
 	return false
 }
 
-// localState is what this process knows of a branch before it asks the database.
+// localState holds this process's knowledge of a branch before phase two queries the database.
 type localState struct {
-	// impossible: the branch is not prepared and cannot become so any more, or it
-	// is finished.
+	// impossible is true if phase one can no longer affect the branch: it has failed, the branch is finished, or the
+	// branch is prepared and detached from its session. There is then no need to look for that session.
 	impossible bool
-	// prepared: this process has prepared it, and any session could finish it since.
+	// prepared is true if this process prepared the branch, and any session has been able to finish it since then.
 	prepared bool
-	// closing: this process has closed the session that prepared the branch.
+	// closing is true if this process has closed the session that prepared the branch. The server may not have noticed
+	// yet.
 	closing bool
-	// expected: the database must have the branch, unless another process has committed it.
+	// expected is true if the database must have the branch, unless another process has committed it.
 	expected bool
 }
 
+// localStateOf derives the localState from the results of registry.find.
 func (r *Resource) localStateOf(b *branch, mine bool) localState {
 	switch {
 	case !mine || b != nil && b.end == endedUnknown:
@@ -200,9 +209,11 @@ func (r *Resource) localStateOf(b *branch, mine bool) localState {
 	return localState{closing: true}
 }
 
-// endAnywhere finishes a branch on a session of the resource's own. A branch
-// that is not found is finished, or never was prepared, only if the session of
-// phase one was gone before it was looked for.
+// endAnywhere finishes a branch on a session of the phase-two pool. If the session of phase one still has the branch,
+// it polls for up to heldWait.
+//
+// A branch that the database does not know counts as done only if the session of phase one was gone before the branch
+// was looked up. Only then is it certain that the branch is finished or will never be prepared.
 func (r *Resource) endAnywhere(ctx context.Context, order rm.Branch, o outcome, k localState) (status protocol.BranchStatus, err error) {
 	n := name{order.XID, order.ID}
 	origin, _ := originOf(order.ApplicationData)
@@ -210,7 +221,8 @@ func (r *Resource) endAnywhere(ctx context.Context, order rm.Branch, o outcome, 
 	status = o.retryable
 	err = r.borrow(ctx, func(s querier) error {
 		for {
-			late := time.Now().After(deadline) // before the look, or a process that stood still would give up on old news
+			// read the clock first, so that a paused process does not give up on a stale result
+			late := time.Now().After(deadline)
 			where, err := r.findOrigin(ctx, s, order, k)
 			if err != nil {
 				return err
@@ -227,7 +239,8 @@ func (r *Resource) endAnywhere(ctx context.Context, order rm.Branch, o outcome, 
 				return nil
 			case !errors.Is(err, errNotFound):
 				return err
-			case !listed && (!k.closing || where == presenceUnknown && late): // a server that has replaced another tells no more
+			case !listed && (!k.closing || where == presenceUnknown && late):
+				// after a failover, the new server cannot know more
 				status = o.notFound
 				return err
 			case late:
@@ -241,14 +254,13 @@ func (r *Resource) endAnywhere(ctx context.Context, order rm.Branch, o outcome, 
 	return status, err
 }
 
-// detachWait is how long a server is given to make a branch anybody's after the
-// session that prepared it has left the list of sessions. MariaDB takes it off
-// first: without the wait, branches that seemed to be finished in between kept
-// their locks.
+// detachWait is how long to wait after a session has left the process list before another session finishes its prepared
+// branch. MariaDB removes the session from the list before it detaches the branch. A branch that is finished in between
+// seems to succeed, but keeps its locks.
 const detachWait = 300 * time.Millisecond
 
-// findOrigin looks for the session of phase one, if it matters. When it is gone,
-// what it prepared may be finished by another.
+// findOrigin reports whether the session of phase one still exists. It skips the query if k makes it unnecessary. When
+// it returns gone, another session may safely finish the branch.
 func (r *Resource) findOrigin(ctx context.Context, s querier, order rm.Branch, k localState) (presence, error) {
 	if k.impossible {
 		return gone, nil
@@ -267,16 +279,19 @@ func (r *Resource) findOrigin(ctx context.Context, s querier, order rm.Branch, k
 	return where, err
 }
 
-// maybeOtherServer reports that the session may be on another server than phase one was, which may not have received the
-// branch yet.
+// maybeOtherServer reports whether s may be connected to a different server than phase one was. Such a server may not
+// have received the branch yet.
 func (r *Resource) maybeOtherServer(ctx context.Context, s querier, order rm.Branch) bool {
 	origin, _ := originOf(order.ApplicationData)
 	where, err := r.db.findSession(ctx, s, origin.sessionID)
 	return err != nil || where == presenceUnknown
 }
 
-// evict ends the session of phase one if it is idle for longer than a prepared branch is held. Its client is gone then, and a server
-// that got no word of that, as when a machine loses power, may keep the session for hours. What it has prepared stays.
+// evict kills the session of phase one if it has been idle for longer than a live client would hold it. Its client must
+// then be gone. A server that was not notified, as when the client's machine loses power, may otherwise keep the
+// session for hours. The branch stays prepared.
+//
+// evict always returns an error that matches errHeld, so that the coordinator retries the request.
 func (r *Resource) evict(ctx context.Context, s querier, order rm.Branch, where presence) error {
 	if origin, ok := originOf(order.ApplicationData); ok && where == present {
 		if err := r.db.evict(ctx, s, origin.sessionID, max(r.cfg.Hold, 0)+heldWait); err != nil {
@@ -286,8 +301,9 @@ func (r *Resource) evict(ctx context.Context, s querier, order rm.Branch, where 
 	return errHeld
 }
 
-// finishIfReleased ends a prepared branch, unless the session of phase one is present and may still have it. When the
-// branch is not ended or not found, listed reports whether some session has it prepared.
+// finishIfReleased finishes a prepared branch, unless the session of phase one exists and may still have the branch
+// attached. It returns errNotFound if it skipped the branch or the database did not find it. In that case, listed
+// reports whether the database lists the branch as prepared.
 func (r *Resource) finishIfReleased(ctx context.Context, s querier, n name, from sessionID, commit bool, where presence) (listed bool, err error) {
 	if where == present {
 		released, err := r.db.released(ctx, s, n, from)
@@ -304,7 +320,8 @@ func (r *Resource) finishIfReleased(ctx context.Context, s querier, n name, from
 	return r.listed(ctx, s, n)
 }
 
-// listed reports whether a branch is prepared. Its error is errNotFound if no other went wrong.
+// listed reports whether the database lists the branch as prepared. For the convenience of finishIfReleased, its error
+// is errNotFound when the query succeeds.
 func (r *Resource) listed(ctx context.Context, s querier, n name) (bool, error) {
 	names, err := r.db.prepared(ctx, s)
 	if err != nil {

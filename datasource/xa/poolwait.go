@@ -14,10 +14,12 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
-// askAfter is how long a statement runs before the database is asked whom it waits for.
+// askAfter is how long a statement must have run before the database is queried for its blockers.
 const askAfter = 2 * time.Millisecond
 
-// occupy runs a statement, and cancels it if the holder of its rows needs its place in the pool.
+// occupy runs a statement under the watch of package poolwatch, which detects deadlocks between row locks and a limited
+// connection pool. In such a deadlock all connections wait for rows, and the transaction that holds the rows waits for
+// a connection. If poolwatch picks this statement as the victim, occupy cancels it to free its connection.
 func (t *localTx) occupy(ctx context.Context, st *statement, work func() error) (err error) {
 	r := t.conn.res
 	running, stop := context.WithCancel(ctx)
@@ -37,10 +39,10 @@ func (t *localTx) occupy(ctx context.Context, st *statement, work func() error) 
 		return <-failure
 	}
 	close(started)
-	defer func() { // also if a function of Lend panics
+	defer func() { // deferred, because a function passed to Lend may panic
 		r.watch.Leave(w, err)
 		stop()
-		interrupting.Wait() // so that no interruption hits the next statement
+		interrupting.Wait() // keeps a late interrupt from hitting the next statement
 		if err != nil && len(failure) > 0 {
 			err = <-failure
 		}
@@ -48,7 +50,8 @@ func (t *localTx) occupy(ctx context.Context, st *statement, work func() error) 
 	return work()
 }
 
-// interruptWhile repeats the interruption, because one that overtakes the statement is lost.
+// interruptWhile interrupts the branch's statement, with backoff, until the context running ends. One interrupt is not
+// enough, because it has no effect if it reaches the server before the statement does.
 func (t *localTx) interruptWhile(running context.Context, started <-chan struct{}) {
 	select {
 	case <-started:
@@ -62,16 +65,16 @@ func (t *localTx) interruptWhile(running context.Context, started <-chan struct{
 	}
 }
 
-// blockers are the global transactions that a running statement waits for.
+// blockers determines which global transactions a running statement waits for.
 type blockers struct {
 	tx     *localTx
 	wanted footprint
 	since  time.Time
-	proven sync.Map // *branch, whose locks last as long as it is prepared
+	proven sync.Map // set of *branch known to block it; a branch keeps its locks while it is prepared
 }
 
-// include reports whether the statement waits for a branch that this data source has prepared for xid, or with "" for
-// any transaction.
+// include reports whether the statement waits for a branch that this data source has prepared for xid. If xid is "", a
+// branch of any global transaction counts.
 func (b *blockers) include(ctx context.Context, xid string) bool {
 	r := b.tx.conn.res
 	prepared := r.branches.preparedIn(xid)
@@ -86,12 +89,14 @@ func (b *blockers) include(ctx context.Context, xid string) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, cleanupWait)
 	defer cancel()
-	holder, _ := r.db.blocker(ctx, b.tx, b.wanted, prepared) // without proof, nobody is failed
+	// an error means no proof, and no statement is failed without proof
+	holder, _ := r.db.blocker(ctx, b.tx, b.wanted, prepared)
 	b.proven.Store(holder, true)
 	return holder != nil
 }
 
-// repeats reports whether f is the same change as an earlier one, and so needs the rows that this has locked.
+// repeats reports whether f is the same UPDATE or DELETE as earlier, with the same arguments. If so, f needs the rows
+// that earlier has locked.
 func (f footprint) repeats(d schema.Dialect, earlier footprint) bool {
 	verb := sqlparse.Verb(d, f.query)
 	return (verb == "UPDATE" || verb == "DELETE") && f.query == earlier.query && reflect.DeepEqual(f.args, earlier.args) &&

@@ -25,7 +25,7 @@ const (
 	postgresNoMoreMemory = "53200"
 )
 
-// postgresDatabase finishes a prepared transaction from any session.
+// postgresDatabase implements database for PostgreSQL, where any session can finish a prepared transaction.
 type postgresDatabase struct{}
 
 var _ database = (*postgresDatabase)(nil)
@@ -43,6 +43,7 @@ func (d *postgresDatabase) check(ctx context.Context, s querier) error {
 
 func (d *postgresDatabase) attached() bool { return false }
 
+// postgresMicros is an SQL expression for a session's start time in Unix microseconds.
 const postgresMicros = "(EXTRACT(epoch FROM backend_start) * 1000000)::bigint"
 
 func (d *postgresDatabase) locate(ctx context.Context, s querier) (p sessionID, err error) {
@@ -60,8 +61,11 @@ func (d *postgresDatabase) locate(ctx context.Context, s querier) (p sessionID, 
 	return p, err
 }
 
-// findSession: other roles do not see when a session began, nor its state. A branch is registered after its transaction has begun, so one that
-// is idle has ended phase one.
+// findSession reports whether session p may still be in phase one. An idle session counts as gone: a branch is
+// registered only after its transaction has begun, so an idle session has already ended phase one.
+//
+// PostgreSQL hides a session's start time and state from other roles. For them, any session with the same pid counts as
+// present.
 func (d *postgresDatabase) findSession(ctx context.Context, s querier, p sessionID) (presence, error) {
 	n, err := queryInt(ctx, s, fmt.Sprintf("SELECT COUNT(*) FROM pg_stat_activity WHERE pid = %d AND (backend_start IS NULL OR %s = %d) AND state IS DISTINCT FROM 'idle'",
 		p.Session, postgresMicros, p.Since))
@@ -88,9 +92,11 @@ func (d *postgresDatabase) open(ctx context.Context, s querier, opts driver.TxOp
 
 func (d *postgresDatabase) start(context.Context, querier, name, driver.TxOptions) error { return nil }
 
-// prepare sends one text. Its first two statements fail in a transaction that an earlier error has aborted, which
-// PREPARE alone would answer by rolling back without saying so. The division reports whether anything was written:
-// what was not needs no phase two.
+// prepare prepares the branch with three statements in one round trip:
+//   - SAVEPOINT fails if an earlier error has aborted the transaction. PREPARE TRANSACTION alone would roll back and
+//     report success.
+//   - The division fails if nothing was written. Such a transaction needs no phase two, and is committed at once.
+//   - PREPARE TRANSACTION runs only if both have succeeded.
 func (d *postgresDatabase) prepare(ctx context.Context, s *session, n name, _ *sessionID) (preparation, error) {
 	err := s.exec(ctx, "SAVEPOINT qiao; SELECT 1 / (txid_current_if_assigned() IS NOT NULL)::int; PREPARE TRANSACTION "+n.text(schema.PostgreSQL))
 	switch state := wrap.SQLState(err); {
@@ -155,12 +161,12 @@ func (d *postgresDatabase) terminate(p sessionID) string {
 	return fmt.Sprintf("SELECT pg_terminate_backend(%d)", p.Session)
 }
 
-// notifies finds notifications at the beginning of a text or of one of its
-// statements, and calls.
+// notifies matches LISTEN, UNLISTEN or NOTIFY at the start of any statement in a query, and calls of pg_notify.
 var notifies = regexp.MustCompile(`(?i)(^|;)(\s|/\*.*?\*/|--.*\n)*(LISTEN|UNLISTEN|NOTIFY)\s|\bpg_notify\s*\(`)
 
-// checkInBranch refuses what would end the transaction unnoticed, and what PostgreSQL does not prepare: in a branch
-// that writes nothing it would take effect at once.
+// checkInBranch rejects statements that would end the transaction without the wrapper noticing. It also rejects
+// notifications. PostgreSQL cannot prepare those, and in a branch that writes nothing they would take effect before the
+// global commit.
 func (d *postgresDatabase) checkInBranch(query string) error {
 	if notifies.MatchString(query) {
 		return &sqlparse.Unsupported{Reason: "LISTEN, UNLISTEN, NOTIFY or pg_notify inside a global transaction",
@@ -185,7 +191,8 @@ func (d *postgresDatabase) checkInBranch(query string) error {
 	return nil
 }
 
-// checkReadOnly: the transaction could also be made one that writes.
+// checkReadOnly rejects the same statements as checkInBranch, and also SET TRANSACTION, which could make the
+// transaction writable.
 func (d *postgresDatabase) checkReadOnly(_ context.Context, _ querier, query string) error {
 	if setsTransaction(sqlparse.Verb(schema.PostgreSQL, query), query) {
 		return readOnlyEscape("SET TRANSACTION")

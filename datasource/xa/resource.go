@@ -26,28 +26,35 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// Resource is a database as the coordinator knows it.
+// Resource represents an XA database to the coordinator, and carries out its phase-two requests. It also holds the
+// state that all connections of a [Connector] share.
 type Resource struct {
 	cfg      Config
 	db       database
 	branches *registry
-	watch    *poolwatch.Watch
-	// pool holds the sessions of phase two beside those that are held.
-	pool   *connbudget.Pool
+	// watch detects deadlocks between row locks and the application's connection pool.
+	watch *poolwatch.Watch
+	// pool provides the sessions for phase two of branches whose own session is not held, and for other internal
+	// queries.
+	pool *connbudget.Pool
+	// budget limits the internal connections that all data sources of the process keep on one server.
 	budget *connbudget.Account
 	// idle counts the registry's idle sessions against the budget.
-	idle   *connbudget.Tracker
+	idle *connbudget.Tracker
+	// server watches the database for failovers.
 	server *failover.Watcher
 	closed atomic.Bool
-	// refusal is the error of every branch behind a sharding proxy or on Galera.
+	// refusal, if set, is the error with which every branch fails. It is set behind a sharding proxy and on Galera.
 	refusal error
-	// scripts: the connections take several statements in one text, and no proxy is in their way.
+	// scripts is true if several statements can be sent in one query: the driver supports it, and no proxy interferes.
 	scripts bool
-	// probing admits one search for a self-deadlock at a time, so that phase two keeps its connections.
+	// probing is a semaphore that allows one self-deadlock probe at a time, so that probes do not use up the
+	// connections of phase two.
 	probing chan struct{}
-	// tables is read only for branches that seem to have changed nothing.
+	// tables caches table schemas. It is used only for branches that seem to have changed nothing.
 	tables *meta.Cache
-	// switchesDatabases: a session has run USE, so a table's name may not mean the same in all of them.
+	// switchesDatabases is set once any session has run USE. A table name may then refer to different tables in
+	// different sessions.
 	switchesDatabases atomic.Bool
 }
 
@@ -57,10 +64,10 @@ var (
 	_ rm.Closable = (*Resource)(nil)
 )
 
-// ID is the resource id.
+// ID returns the resource id.
 func (r *Resource) ID() string { return r.cfg.ResourceID }
 
-// BranchType is XA.
+// BranchType returns protocol.TypeXA.
 func (r *Resource) BranchType() protocol.BranchType { return protocol.TypeXA }
 
 // Closed reports whether the data source was closed, so that it may be opened again.
@@ -87,9 +94,9 @@ type Connector struct {
 	closeErr error
 }
 
-// Open wraps a driver's connector and registers the database with the
-// coordinator. The connector is closed with the result, if it can be. The error
-// is ErrNotSupported, the database's, or the coordinator's.
+// Open wraps a driver's connector and registers the database with the coordinator. Closing the result also closes
+// inner, if inner is an io.Closer. Open returns [ErrNotSupported] if the database cannot prepare transactions, or an
+// error of the database or the coordinator.
 func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, error) {
 	warnings := cmp.Or(cfg.Log, slog.Default())
 	cfg, err := cfg.withDefaults()
@@ -105,7 +112,7 @@ func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, 
 		return nil, errors.Join(fmt.Errorf("datasource: %w", err), r.closePool(), wrap.CloseConnector(inner))
 	}
 	c := &Connector{inner: inner, res: r}
-	if r.refusal != nil { // it must not get the phase-two requests of other services either
+	if r.refusal != nil { // do not register: it must not receive phase-two requests for other services' branches
 		return c, nil
 	}
 	if err := cfg.Coordinator.RegisterResource(ctx, r); err != nil {
@@ -120,7 +127,8 @@ func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, 
 	return c, nil
 }
 
-// prepare does the part of Open that needs the database.
+// prepare does the part of Open that needs the database: it checks the server and starts watching for failovers. It is
+// unrelated to XA PREPARE.
 func (r *Resource) prepare(ctx context.Context, warnings *slog.Logger) error {
 	err := r.check(ctx)
 	if errors.Is(err, errGalera) && r.opensOnGalera() {
@@ -146,9 +154,11 @@ func (r *Resource) closePool() error {
 	return r.pool.Close()
 }
 
-// check finds out whether the database can take part. ShardingSphere-Proxy for PostgreSQL passes the database's checks,
-// and even acknowledges PREPARE TRANSACTION, but loses the changes. Reads and local work are right there, so only
-// branches are refused. For MySQL it passes XA statements on, which can work with a single data source.
+// check verifies that the database supports XA, and looks for a sharding proxy in front of it.
+//
+// ShardingSphere-Proxy for PostgreSQL passes the database's checks and even acknowledges PREPARE TRANSACTION, but loses
+// the changes. Reads and local transactions work there, so only branches are refused. For MySQL the proxy forwards XA
+// statements, which can work with a single data source, so check only warns.
 func (r *Resource) check(ctx context.Context) error {
 	connected := false
 	err := r.borrow(ctx, func(s querier) error {
@@ -189,17 +199,17 @@ func (r *Resource) release(ctx context.Context) {
 			return
 		case now := <-ticker.C:
 			for _, s := range r.branches.expired(now.Add(-r.cfg.Hold)) {
-				_ = s.close() // what is prepared on it is the server's then
+				_ = s.close() // the server keeps any prepared branch
 			}
 		}
 	}
 }
 
-// Resource is what was registered.
+// Resource returns the resource that Open registered with the coordinator.
 func (c *Connector) Resource() *Resource { return c.res }
 
-// Connect opens a connection, or takes the session of a branch that has been
-// finished.
+// Connect returns a connection for the pool. It reuses a detached session whose branch is finished if there is one, and
+// opens a new session otherwise.
 func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	for s := c.res.branches.reuse(); s != nil; s = c.res.branches.reuse() {
 		s.closeStale()
@@ -209,7 +219,7 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 		if err == nil {
 			return c.res.conn(s), nil
 		}
-		_ = s.close() // the next one may be better
+		_ = s.close() // try the next session
 	}
 	inner, err := c.res.budget.Displacing(c.inner).Connect(ctx)
 	if err != nil {
@@ -227,21 +237,24 @@ func (r *Resource) conn(s *session) driver.Conn {
 	return wrap.ConnAlike(&conn{res: r, session: s}, s.inner)
 }
 
-// countConns follows the size of the application's pool. Beside AT, that consists of AT's connections.
+// countConns keeps the pool watch informed of the size of the application's pool. With BesideAT it does nothing,
+// because the pool then consists of AT's connections.
 func (r *Resource) countConns(delta int32) {
 	if !r.cfg.BesideAT {
 		r.watch.Open.Add(delta)
 	}
 }
 
-// UsedBy sets the pool that holds the connections.
+// UsedBy records the pool that holds the connector's connections, so that deadlocks on the pool's limit can be
+// detected.
 func (c *Connector) UsedBy(db *sql.DB) { c.res.watch.DB.Store(db) }
 
-// Driver is the wrapped driver.
+// Driver returns the wrapped driver.
 func (c *Connector) Driver() driver.Driver { return c.inner.Driver() }
 
-// Close ends phase two here and closes its connections, and with them the wrapped connector. Branches that are
-// prepared stay so: other processes get their phase-two requests. It waits for the driver for at most five seconds.
+// Close stops serving phase two in this process, and closes the internal connections and the wrapped connector.
+// Prepared branches stay prepared, and other processes receive their phase-two requests. Close waits at most five
+// seconds for the driver.
 func (c *Connector) Close() error {
 	c.closing.Do(func() {
 		c.res.closed.Store(true)
@@ -268,11 +281,11 @@ func (c *Connector) closeSessions() error {
 	return errors.Join(c.res.closePool(), wrap.CloseConnector(c.inner))
 }
 
-// borrowAttempts is how many sessions that turn out to be gone are replaced.
+// borrowAttempts is the number of sessions that borrow tries before it gives up.
 const borrowAttempts = 3
 
-// borrow runs work on a session of the resource's own pool, and again on another
-// one when nothing could be sent on it.
+// borrow runs work on a session of the phase-two pool. If work fails with driver.ErrBadConn, which means that nothing
+// was sent, borrow retries on another session.
 func (r *Resource) borrow(ctx context.Context, work func(querier) error) (err error) {
 	for range borrowAttempts {
 		var c *sql.Conn
@@ -280,8 +293,9 @@ func (r *Resource) borrow(ctx context.Context, work func(querier) error) (err er
 			return fmt.Errorf("connect to the database: %w", err)
 		}
 		err = work(pooled{c, r.scripts})
-		if wrap.ReadOnly(err) || errors.Is(err, errReadOnly) { // after a fail-over the next session is on the new primary
-			_ = c.Raw(func(any) error { return driver.ErrBadConn }) // that is the answer it gives back
+		if wrap.ReadOnly(err) || errors.Is(err, errReadOnly) {
+			// discard the session: after a failover, a new one reaches the new primary
+			_ = c.Raw(func(any) error { return driver.ErrBadConn }) // Raw only returns this same error
 		}
 		if closing := ignoreDone(c.Close()); !errors.Is(err, driver.ErrBadConn) {
 			return errors.Join(err, closing)
@@ -290,7 +304,7 @@ func (r *Resource) borrow(ctx context.Context, work func(querier) error) (err er
 	return err
 }
 
-// ignoreDone: a connection that broke is closed already.
+// ignoreDone returns nil for sql.ErrConnDone, which Close returns if a broken connection has already been closed.
 func ignoreDone(err error) error {
 	if errors.Is(err, sql.ErrConnDone) {
 		return nil
@@ -298,10 +312,10 @@ func ignoreDone(err error) error {
 	return err
 }
 
-// pooled is a session of a sql.DB.
+// pooled implements querier for a connection of a sql.DB.
 type pooled struct {
 	conn *sql.Conn
-	// scripts is Resource.scripts.
+	// scripts is a copy of Resource.scripts.
 	scripts bool
 }
 

@@ -15,9 +15,10 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// This file sends several statements to MySQL in one text. See "Round trips" in DESIGN.md.
+// This file saves round trips to MySQL by sending several statements in one query, called a script. See "Round trips"
+// in DESIGN.md.
 
-// checkScripts finds out whether such texts reach the server whole.
+// checkScripts tests whether scripts reach the server intact, and sets r.scripts if they can be used.
 func (r *Resource) checkScripts(ctx context.Context) {
 	c, err := r.pool.Conn(ctx)
 	if err != nil {
@@ -38,7 +39,8 @@ func (r *Resource) checkScripts(ctx context.Context) {
 	})
 }
 
-// bind returns a write and its arguments as one text.
+// bind combines a write statement and its arguments into a form that can be part of a script. It returns false if the
+// session or the statement does not allow that.
 func (s *session) bind(ctx context.Context, st *statement) (pipeline.Bound, bool) {
 	if s.scripter == nil || !st.unprepared || strings.Contains(st.query, ";") ||
 		!slices.Contains([]string{"INSERT", "UPDATE", "DELETE", "REPLACE"}, sqlparse.Verb(schema.MySQL, st.query)) {
@@ -47,7 +49,8 @@ func (s *session) bind(ctx context.Context, st *statement) (pipeline.Bound, bool
 	return s.scripter.Bind(ctx, st.query, st.args)
 }
 
-// execBound runs a write behind XA START, if that is still to be sent. alone runs it in a session that cannot bind it.
+// execBound runs a bound write, preceded by XA START in the same round trip if the branch has not started yet. If the
+// session turns out not to support binding, execBound calls alone, which runs the write separately.
 func (t *localTx) execBound(ctx context.Context, st *statement, write pipeline.Bound, alone func() error) (err error) {
 	var start []string
 	if !t.open {
@@ -61,8 +64,12 @@ func (t *localTx) execBound(ctx context.Context, st *statement, write pipeline.B
 	return err
 }
 
-// confirmStart follows an error of a text that began with XA START. If that is what failed, the application's next
-// statement would commit by itself. So it is repeated, and either starts the branch or finds the session in it.
+// confirmStart makes sure that the session is in the branch after a script that began with XA START has failed. MySQL
+// does not say which statement failed. If it was XA START, the application's next statement would run in autocommit
+// mode.
+//
+// So confirmStart repeats XA START, which either starts the branch or fails because the session is already in it. Any
+// other error closes the session and ends the branch.
 func (t *localTx) confirmStart(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupWait)
 	defer cancel()
@@ -74,7 +81,7 @@ func (t *localTx) confirmStart(ctx context.Context) error {
 	return nil
 }
 
-// prepareTogether is prepare in one round trip.
+// prepareTogether does the work of prepare in one round trip.
 func (d *mysqlDatabase) prepareTogether(ctx context.Context, s *session, n name, at *sessionID) (preparation, error) {
 	var err error
 	if d.replicated {
@@ -86,9 +93,9 @@ func (d *mysqlDatabase) prepareTogether(ctx context.Context, s *session, n name,
 		_, err = s.scripter.ExecScript(ctx, endStatement(n), prepareStatement(n))
 	}
 	switch {
-	case errors.Is(err, driver.ErrBadConn): // the driver's word that nothing took effect
+	case errors.Is(err, driver.ErrBadConn): // the driver guarantees that nothing took effect
 		return refused, err
-	case wrap.RefusedByMySQL(err): // perhaps only the query behind XA PREPARE
+	case wrap.RefusedByMySQL(err): // perhaps only the query after XA PREPARE failed
 		if names, listErr := d.prepared(ctx, s); listErr == nil && !slices.Contains(names, n) {
 			return refused, err
 		}
@@ -96,9 +103,9 @@ func (d *mysqlDatabase) prepareTogether(ctx context.Context, s *session, n name,
 	return preparedOn(at, err)
 }
 
-// scriptRunner is a querier that may be able to send several statements in one text.
+// scriptRunner is a querier that may be able to send several statements in one round trip.
 type scriptRunner interface {
-	// execScript sends nothing if it returns errors.ErrUnsupported.
+	// execScript runs the statements in one round trip. If it returns errors.ErrUnsupported, it has sent nothing.
 	execScript(ctx context.Context, statements ...string) error
 }
 
@@ -121,10 +128,12 @@ func (p pooled) execScript(ctx context.Context, statements ...string) error {
 	})
 }
 
-// assertWritable overflows on a read-only server, in every sql_mode, and so ends its text.
+// assertWritable is a query that fails with an integer overflow on a read-only server, in every sql_mode. The server
+// then skips the rest of the script.
 const assertWritable = "SELECT ~0 + " + isReadOnly + onPrimary
 
-// commitTogether sends XA COMMIT between its two checks in one round trip, or returns errors.ErrUnsupported.
+// commitTogether sends XA COMMIT in one round trip with the checks before and after it that the server is writable. It
+// returns errors.ErrUnsupported if s cannot run scripts.
 func (d *mysqlDatabase) commitTogether(ctx context.Context, s querier, n name) error {
 	runner, ok := s.(scriptRunner)
 	if !ok {

@@ -11,29 +11,30 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// session is a connection to the database. The pool's wrapper lets go of it
-// when it has prepared a branch that only it can finish.
+// session is a physical connection to the database. It is separate from conn, the pool's connection, because it may
+// outlive the conn: when it has prepared a branch that only it can finish, it is detached from the conn and kept for
+// phase two.
 type session struct {
-	// mu is held during every call of the driver. Phase two may roll back the
-	// branch of a session on which no call is under way.
+	// mu is held during every call of the driver. Phase two takes it to roll back the session's branch between calls.
 	mu    sync.Mutex
 	inner driver.Conn
-	// scripter is inner if several statements may be sent in one text, else nil.
+	// scripter is inner if several statements can be sent in one query, and nil otherwise.
 	scripter pipeline.Scripter
-	// refs counts who needs a detached session: its connection until that is closed, and its prepared branch until
-	// that is finished. It is negative once the session is closed.
+	// refs counts the references to a detached session. Its conn holds one until it is closed, and its prepared branch
+	// holds one until it is finished. refs is negative once the session is closed.
 	refs atomic.Int32
-	// stale are the statements that were closed while the session was detached. Only its connection uses the list.
+	// stale holds the statements that the application closed while the session was detached; see closeStale. Only the
+	// session's conn uses the list.
 	stale []driver.Stmt
-	// at is where the session is, once it is known.
+	// at caches the session's identity on the server. It is nil until the first branch needs it.
 	at *sessionID
-	// reading counts the rows that are open: the connection is theirs meanwhile.
+	// reading counts the open result sets. While there are any, no other statement can run on the session.
 	reading int
-	// broken: the session is in an unknown state and must be closed.
+	// broken is set if the session is in an unknown state and must be closed.
 	broken bool
 }
 
-// exec runs one of our own texts. The caller holds mu.
+// exec runs an internal statement. The caller holds mu.
 func (s *session) exec(ctx context.Context, text string) error {
 	_, err := wrap.ExecText(ctx, s.inner, text, nil)
 	if !errors.Is(err, driver.ErrSkip) {
@@ -47,10 +48,10 @@ func (s *session) exec(ctx context.Context, text string) error {
 	return wrap.Also(err, stmt.Close())
 }
 
-// query runs one of our own queries. The caller holds mu.
+// query runs an internal query. The caller holds mu.
 func (s *session) query(ctx context.Context, text string) ([][]any, error) { return s.Query(ctx, text) }
 
-// Query is query with arguments. It implements meta.Queryer.
+// Query runs an internal query with arguments, and returns all its rows. It implements meta.Queryer.
 func (s *session) Query(ctx context.Context, text string, values ...any) ([][]any, error) {
 	args, err := wrap.Bind(s.inner, values)
 	if err != nil {

@@ -15,11 +15,12 @@ type stmt struct {
 	query string
 }
 
-// Close does not wait for phase two of a detached session, which may be blocked in the database.
+// Close closes the statement. If the session is detached, closing is left to the session's next user, so that Close
+// does not wait for phase two, which may be blocked in the database.
 func (s *stmt) Close() error {
 	c := s.conn
 	switch {
-	case c.closed: // the session may serve another connection
+	case c.closed: // the session may belong to another connection
 		return nil
 	case c.detached:
 		c.stale = append(c.stale, s.inner)
@@ -32,12 +33,12 @@ func (s *stmt) Close() error {
 
 func (s *stmt) NumInput() int { return s.inner.NumInput() }
 
-// Exec is for callers without a context.
+// Exec implements the legacy driver interface by calling ExecContext with a background context.
 func (s *stmt) Exec(args []driver.Value) (driver.Result, error) {
 	return s.ExecContext(context.Background(), wrap.Ordinals(args))
 }
 
-// Query is for callers without a context.
+// Query implements the legacy driver interface by calling QueryContext with a background context.
 func (s *stmt) Query(args []driver.Value) (driver.Rows, error) {
 	return s.QueryContext(context.Background(), wrap.Ordinals(args))
 }
@@ -54,10 +55,10 @@ func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driv
 	})
 }
 
-// CheckNamedValue lets the driver convert an argument: its statement if that
-// can, else its connection, as database/sql would ask them.
+// CheckNamedValue lets the driver convert an argument. Like database/sql, it uses the checker of the driver's statement
+// if there is one, and otherwise that of the connection.
 func (s *stmt) CheckNamedValue(v *driver.NamedValue) error {
-	if wrap.BindXID(v, false, "") { // nobody sees the row before its branch has committed
+	if wrap.BindXID(v, false, "") { // the row needs no XID: it is invisible until its branch has committed
 		return nil
 	}
 	if n, ok := s.inner.(driver.NamedValueChecker); ok {

@@ -15,42 +15,51 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// localTx is a local transaction; a branch of a global one, or a plain one of
-// the driver's.
+// localTx is a local transaction, and implements phase one of XA. Inside a global transaction it is a branch: begin
+// registers it, run executes its statements, and commit prepares it. Outside a global transaction, or if it is
+// read-only, it wraps a plain transaction of the driver.
 type localTx struct {
 	conn *conn
-	// xid is the global transaction, "" outside of one.
+	// xid identifies the global transaction. It is "" outside of one.
 	xid string
-	// caller is the function or handler whose receipt covers the branch. It may be nil.
+	// caller is the scope, that is, the initiator's function or the request handler, that began the branch. Its receipt
+	// accounts for the branch at the global commit. It may be nil.
 	caller *inflight.Scope
-	// plain is the driver's transaction when it is no branch.
+	// plain is the driver's transaction. It is nil for a branch.
 	plain driver.Tx
 	opts  driver.TxOptions
-	// joinable: it is outside of global transactions and has run nothing. joined has replaced it, if not nil.
+	// joinable is true if the transaction began outside any global transaction and has run no statement, so that it can
+	// still join one.
 	joinable bool
-	joined   *localTx
-	// branch is what the transaction is to the coordinator, nil when it is none.
+	// joined is the transaction that replaced this one when it joined, or nil.
+	joined *localTx
+	// branch is the state that is shared with phase two. It is nil for a plain transaction.
 	branch *branch
 	guard  *atGuard
 	// began is when the branch was registered, or shortly before.
 	began time.Time
-	// open: the session is in the branch's transaction. ended: it has left it, and abortCause says why.
-	open       bool
+	// open is set once the session has entered the branch's database transaction.
+	open bool
+	// ended is set once the session has left that transaction. If it was aborted, abortCause is the error for later
+	// calls.
 	ended      bool
 	abortCause error
-	// op makes the global commit wait, from the first write on. lastErr is the error of the last statement.
-	op      *inflight.Op
+	// op makes the global commit wait for this transaction. It is nil until the first write.
+	op *inflight.Op
+	// lastErr is the error of the last statement.
 	lastErr error
 	// ctxErr is the Err method of BeginTx's context, or nil.
 	ctxErr func() error
 	// footprints describe the rows that the branch has locked.
 	footprints []footprint
-	// noOps are its writes, as long as none seems to have changed a row. changed is set when one may have.
+	// noOps holds the branch's writes as long as none seems to have changed a row. changed is set once a write may
+	// have. See noop.go.
 	noOps   []noOp
 	changed bool
 }
 
-// beginLocal begins an explicit local transaction. It is no branch outside of global ones, or if it only reads.
+// beginLocal begins an explicit local transaction. It is a branch of global transaction x, unless x is "" or the
+// transaction is read-only.
 func (c *conn) beginLocal(ctx context.Context, x string, opts driver.TxOptions, first *statement) (*localTx, error) {
 	if x != "" && !opts.ReadOnly {
 		return c.begin(ctx, x, opts, first)
@@ -67,7 +76,8 @@ func (c *conn) beginLocal(ctx context.Context, x string, opts driver.TxOptions, 
 	return t, nil
 }
 
-// join replaces an empty plain transaction by one of global transaction x: MySQL cannot make a branch of an open one.
+// join makes an unused plain transaction part of global transaction x. It rolls t back and begins t.joined in its
+// place, because MySQL cannot turn an open transaction into a branch.
 func (t *localTx) join(ctx context.Context, x string, first *statement) error {
 	c := t.conn
 	err := t.rollback(ctx)
@@ -85,9 +95,11 @@ func (t *localTx) join(ctx context.Context, x string, first *statement) error {
 	return err
 }
 
-// begin begins a branch: what must be asked of the session first, the
-// registration, the start. An error leaves the session as it was, or broken.
-// first is the branch's first statement, if that is known.
+// begin begins a branch of global transaction x. It looks up the session's identity, registers the branch with the
+// coordinator, and starts it in the database, unless that can wait for the first statement. first is the branch's first
+// statement, or nil if that is not known yet.
+//
+// After an error the session is either unchanged or marked as broken.
 func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions, first *statement) (_ *localTx, err error) {
 	if err := c.res.watch.Admit(x, true); err != nil {
 		return nil, err
@@ -140,7 +152,8 @@ func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions, first
 	}
 	t.branch.name.id = id
 	t.caller.Registered()
-	// XA START waits for the first statement, unless the isolation level or the guard's queries would come between.
+	// XA START is normally sent together with the first statement. Send it now if the session cannot run scripts, or if
+	// setting the isolation level or the guard's queries need separate statements.
 	if c.scripter == nil || opts.Isolation != 0 || t.guard != nil {
 		if err := t.start(ctx); err != nil {
 			return nil, err
@@ -154,21 +167,21 @@ func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions, first
 	return t, nil
 }
 
-// start puts the session into the branch, unless it is there. An error ends the branch.
+// start starts the branch in the database, unless it has already started. An error ends the branch.
 func (t *localTx) start(ctx context.Context) error {
 	if t.open {
 		return nil
 	}
 	if err := t.conn.res.db.start(ctx, t.conn.session, t.branch.name, t.opts); err != nil {
-		t.conn.broken = true // it may have been started, or got an isolation level
+		t.conn.broken = true // the branch may have started, or the isolation level may be set
 		return t.failed(ctx, err)
 	}
 	t.open = true
 	return nil
 }
 
-// run runs one statement inside a global transaction: of a branch, or of a local
-// transaction that only reads.
+// run runs one statement inside a global transaction, either in a branch or in a read-only local transaction. work
+// makes the actual driver call.
 func (t *localTx) run(ctx context.Context, st *statement, work func() error) (err error) {
 	r, s := t.conn.res, t.conn.session
 	s.mu.Lock()
@@ -199,7 +212,7 @@ func (t *localTx) run(ctx context.Context, st *statement, work func() error) (er
 		alone := work
 		work = func() error { return t.execBound(ctx, st, write, alone) }
 	} else if !t.open && ctx.Err() != nil {
-		return ctx.Err() // of this statement only: the branch goes on
+		return ctx.Err() // only this statement fails; the branch stays usable
 	} else if err := t.start(ctx); err != nil {
 		return err
 	}
@@ -207,7 +220,7 @@ func (t *localTx) run(ctx context.Context, st *statement, work func() error) (er
 		if !t.open && t.confirmStart(ctx) != nil {
 			return t.withReason(err)
 		}
-		if t.usable(ctx) != nil { // and so the statement was interrupted
+		if t.usable(ctx) != nil { // a rollback request has interrupted the statement
 			return t.withReason(err)
 		}
 		return r.db.explain(err)
@@ -216,7 +229,8 @@ func (t *localTx) run(ctx context.Context, st *statement, work func() error) (er
 	return nil
 }
 
-// usable reports whether the branch may go on. The caller holds the session.
+// usable returns nil if the branch may continue, and otherwise the reason why it was aborted. If a rollback request has
+// arrived and no rows are open, usable first rolls the branch back. The caller holds the session's mutex.
 func (t *localTx) usable(ctx context.Context) error {
 	if !t.ended && t.branch.doomed.Load() && t.conn.reading == 0 {
 		t.undo(ctx)
@@ -224,11 +238,11 @@ func (t *localTx) usable(ctx context.Context) error {
 	return t.abortCause
 }
 
-// errDoomed is why a branch is not prepared after its phase-two request has arrived.
+// errDoomed is the error of a branch that was aborted because its rollback request arrived during phase one.
 var errDoomed = fmt.Errorf("%w: it is rolling back, and the local transaction was rolled back with it", rm.ErrNotActive)
 
-// undo rolls back a branch that is not prepared, and ends phase one. The caller
-// holds the session, or is the session's only user.
+// undo rolls back a branch that is not prepared, and ends phase one. The caller holds the session's mutex, or is the
+// session's only user.
 func (t *localTx) undo(ctx context.Context) {
 	if t.ended {
 		return
@@ -244,7 +258,7 @@ func (t *localTx) undo(ctx context.Context) {
 	}
 	switch {
 	case s.broken:
-		_ = s.inner.Close() // then the database rolls back
+		_ = s.inner.Close() // the database rolls back when the session ends
 	case t.open && t.conn.res.db.rollback(ctx, s, t.branch.name) != nil:
 		s.broken = true
 		_ = s.inner.Close()
@@ -252,7 +266,8 @@ func (t *localTx) undo(ctx context.Context) {
 	t.conn.res.branches.fail(t.branch)
 }
 
-// trackRows reserves the session for a branch's rows until they are closed.
+// trackRows marks the session as busy until rows is closed. A rollback request that arrives in the meantime is carried
+// out on close.
 func (t *localTx) trackRows(ctx context.Context, rows driver.Rows) driver.Rows {
 	s := t.conn.session
 	s.reading++
@@ -260,15 +275,15 @@ func (t *localTx) trackRows(ctx context.Context, rows driver.Rows) driver.Rows {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.reading--
-		_ = t.usable(ctx) // the next use tells
+		_ = t.usable(ctx) // the next call returns the error
 		return nil
 	})
 }
 
-// commit prepares the branch. When it fails, the local transaction has been
-// rolled back, but for ErrOutcomeUnknown.
+// commit prepares the branch, or commits a plain transaction. If it fails, the local transaction has been rolled back,
+// unless the error is ErrOutcomeUnknown.
 func (t *localTx) commit(ctx context.Context) (err error) {
-	t.op.AbortsWith(nil) // the outcome is open from here on
+	t.op.AbortsWith(nil) // from here on, the end of the context no longer implies a rollback
 	defer func() { t.op.Done(err) }()
 	c := t.conn
 	c.mu.Lock()
@@ -284,10 +299,10 @@ func (t *localTx) commit(ctx context.Context) (err error) {
 	if t.elapsed() > r.cfg.BranchTimeout {
 		return t.failed(ctx, t.tooLate())
 	}
-	// Once it is begun the caller cannot stop it half-way.
+	// Ignore the caller's cancellation, so that the prepare is not interrupted halfway.
 	work, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.cfg.BranchTimeout)
 	defer cancel()
-	if err := t.start(work); err != nil { // it has run no statement
+	if err := t.start(work); err != nil { // needed if the branch has run no statement
 		return wrap.NotRepeatable(err)
 	}
 	if err := t.guard.check(work, t); err != nil {
@@ -307,7 +322,8 @@ func (t *localTx) commit(ctx context.Context) (err error) {
 		if err := t.prepared(ctx); err != nil {
 			return err
 		}
-		// The database prepares a branch that has changed nothing like any other. Were its call to fail, it would count as an orphan.
+		// The database prepares a branch even if it has changed nothing. Report that it only holds locks, or it would
+		// count as an orphan if its handler's call fails.
 		if onlyLocks {
 			r.reportLocksOnly(ctx, t.branch)
 		}
@@ -323,8 +339,8 @@ func (t *localTx) commit(ctx context.Context) (err error) {
 	return t.unanswered(ctx, err)
 }
 
-// elapsed is how long ago the branch was registered. While the machine sleeps, as a virtual one may for hours, the
-// monotonic clock stands still.
+// elapsed returns the time since the branch was registered. It consults the wall clock too, because the monotonic clock
+// stops while the machine is suspended, which for a virtual machine may last hours.
 func (t *localTx) elapsed() time.Duration {
 	return max(time.Since(t.began), time.Since(t.began.Round(0)))
 }
@@ -334,14 +350,16 @@ func (t *localTx) tooLate() error {
 		ErrBranchTimeout, t.branch.name, t.elapsed().Round(time.Millisecond), t.conn.res.cfg.BranchTimeout)
 }
 
-// failed ends a branch that is certainly not prepared.
+// failed rolls back a branch that is certainly not prepared, and reports the failure to the coordinator. It returns err
+// as annotated by withReason.
 func (t *localTx) failed(ctx context.Context, err error) error {
 	t.undo(ctx)
 	t.conn.res.report(ctx, t.branch, protocol.BranchPhaseOneFailed)
 	return t.withReason(err)
 }
 
-// withReason tells the caller of a rollback in phase two, which interrupts whatever the session is doing.
+// withReason wraps err in errDoomed if a rollback request has arrived. The request interrupts whatever the session is
+// doing, so it is the likely cause of err.
 func (t *localTx) withReason(err error) error {
 	if !t.branch.doomed.Load() {
 		return err
@@ -349,8 +367,10 @@ func (t *localTx) withReason(err error) error {
 	return fmt.Errorf("%w (%w)", errDoomed, wrap.NotRepeatable(err))
 }
 
-// prepared looks at the clock once more: the coordinator may have stopped
-// waiting for a branch that took longer to appear, and nobody would end it.
+// prepared completes phase one after a successful prepare.
+//
+// It checks BranchTimeout once more, and rolls the branch back if it was prepared too late. The coordinator may have
+// stopped waiting for the branch by then, and it would stay prepared forever.
 func (t *localTx) prepared(ctx context.Context) error {
 	c, r := t.conn, t.conn.res
 	t.ended = true
@@ -373,8 +393,9 @@ func (t *localTx) prepared(ctx context.Context) error {
 	return nil
 }
 
-// unanswered finds out what became of a branch whose session broke while it was
-// prepared, and rolls it back: nobody has been told that it is prepared.
+// unanswered handles a prepare whose outcome is unknown. It closes the session and rolls the branch back from another
+// session. That is safe because the branch has not been reported as prepared. If the rollback cannot be confirmed, it
+// returns ErrOutcomeUnknown.
 func (t *localTx) unanswered(ctx context.Context, cause error) error {
 	c, r := t.conn, t.conn.res
 	t.ended = true
@@ -384,7 +405,7 @@ func (t *localTx) unanswered(ctx context.Context, cause error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupWait)
 	defer cancel()
 	if err := r.ensureRolledBack(ctx, t.branch); err != nil {
-		close(t.branch.phaseOneDone) // phase two settles it
+		close(t.branch.phaseOneDone) // phase two will resolve the branch
 		return fmt.Errorf("%w: prepare %v: %w (and %w)", ErrOutcomeUnknown, t.branch.name, cause, err)
 	}
 	r.branches.fail(t.branch)
@@ -395,7 +416,7 @@ func (t *localTx) unanswered(ctx context.Context, cause error) error {
 	return t.withReason(fmt.Errorf("prepare %v, which is rolled back: %w", t.branch.name, cause))
 }
 
-// rollback rolls the local transaction back, as its user wants.
+// rollback rolls back the local transaction at the application's request.
 func (t *localTx) rollback(ctx context.Context) error {
 	defer t.op.Done(cmp.Or(t.lastErr, errRolledBack))
 	c := t.conn

@@ -1,7 +1,11 @@
-// Package aging has a map that forgets its oldest entries, for facts whose end only other processes may see.
+// Package aging provides [Map], a cache that drops its oldest entries in bulk. The SDK and the coordinator use it for
+// entries that they cannot reliably delete, for example because only another process sees the end of a transaction.
 package aging
 
-// Map keeps two generations of entries. The zero value is empty. It is not safe for concurrent use.
+// Map is a map with two generations of entries. New entries go into the young generation. Each call of Age drops the
+// old generation and makes the young one old, so an entry survives one Age after its last Put.
+//
+// The zero value is an empty map. It is not safe for concurrent use.
 type Map[K comparable, V any] struct{ young, old map[K]V }
 
 // Put stores a value in the young generation.
@@ -12,7 +16,8 @@ func (m *Map[K, V]) Put(key K, value V) {
 	m.young[key] = value
 }
 
-// PutBounded is Put for a map whose generations have at most limit entries.
+// PutBounded is like Put, but first calls Age if the young generation has reached limit entries. The map then never
+// holds more than twice that many.
 func (m *Map[K, V]) PutBounded(key K, value V, limit int) {
 	if m.Young() >= limit {
 		m.Age()
@@ -34,10 +39,10 @@ func (m *Map[K, V]) Delete(key K) {
 	delete(m.old, key)
 }
 
-// Young counts the entries of the young generation.
+// Young returns the number of entries in the young generation.
 func (m *Map[K, V]) Young() int { return len(m.young) }
 
-// Age forgets the old generation, and begins a new one.
+// Age drops the old generation, makes the young generation old, and starts an empty young one.
 func (m *Map[K, V]) Age() {
 	m.old = m.young
 	m.young = nil

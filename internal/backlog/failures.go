@@ -13,56 +13,64 @@ import (
 	"github.com/qiao-tx/qiao/internal/redact"
 )
 
-// Summaries follow each other at growing intervals. In each interval, a few items are logged at their first failure.
+// Limits on logging. The interval between summaries doubles from firstInterval up to lastInterval. Within each
+// interval, up to maxDetails items are logged individually at their first failure.
 const (
 	firstInterval = 10 * time.Second
 	lastInterval  = time.Hour
 	maxDetails    = 5
 )
 
-// Failures tracks the items of one kind whose latest attempt has failed. It may be used concurrently.
+// Failures tracks the items of one kind, such as branches or sagas, whose latest attempt has failed. It publishes their
+// number and age as metrics. It also logs the failures without flooding the log: the first few individually, and the
+// rest in periodic summaries. It is safe for concurrent use.
 type Failures struct {
 	kind   Kind
 	log    *slog.Logger
 	expiry time.Duration
 	// logOnly keeps the items out of the metrics.
 	logOnly bool
-	// tracked counts the items, so that a success takes no lock while nothing fails.
+	// tracked counts the items, so that Done needs no lock while nothing is failing.
 	tracked atomic.Int64
 
 	mu         sync.Mutex
 	byResource map[string]*incident
-	// stopObserving is nil while no item is tracked. Then nothing refers to the Failures, and it needs no Close.
+	// stopObserving removes the Failures from the metrics. It is nil while no item is tracked. The package then holds
+	// no reference to the Failures, which is why it needs no Close method.
 	stopObserving func()
 }
 
-// incident are the failures of one resource.
+// incident holds the failing items of one resource, and the state of their logging.
 type incident struct {
 	items map[string]item
-	// nextSummary ends the present interval; summaries counts the earlier ones.
+	// nextSummary is the end of the current interval.
 	nextSummary time.Time
-	summaries   int
-	// details and omitted count the failures of the present interval that were logged, and those that were not.
+	// summaries counts the earlier intervals.
+	summaries int
+	// details counts the failures of the current interval that were logged individually, and omitted counts the rest.
 	details, omitted int
 }
 
+// item holds the times of an item's first and latest failures.
 type item struct{ first, last time.Time }
 
-// NewFailures returns a Failures. It forgets an item that has not failed for the time of expiry, because another
-// process may have finished it. With an expiry of zero only Done and Clear remove items.
+// NewFailures returns an empty Failures. It forgets an item whose latest failure is older than expiry, because another
+// process may have finished the item. If expiry is zero, only Done and Clear remove items.
 func NewFailures(kind Kind, log *slog.Logger, expiry time.Duration) *Failures {
 	return &Failures{kind: kind, log: log, expiry: expiry, byResource: map[string]*incident{}}
 }
 
-// NewFailureLog returns a Failures that only logs, for work that a Source counts already. Its items do not expire.
+// NewFailureLog returns a Failures that logs but publishes no metrics, for work that a [Source] already counts. Its
+// items do not expire.
 func NewFailureLog(kind Kind, log *slog.Logger) *Failures {
 	f := NewFailures(kind, log, 0)
 	f.logOnly = true
 	return f
 }
 
-// Failed records a failed attempt. It logs the message with args as a warning, as part of a summary, or at debug level.
-// Errors among args are logged without the values of rows.
+// Failed records a failed attempt at item id, and logs message with args. The line is a warning if it is among the
+// first failures of an interval or carries a summary. Otherwise it is logged at debug level. Row values are redacted
+// from errors in args.
 func (f *Failures) Failed(ctx context.Context, resource, id, message string, args ...any) {
 	level, summary := f.record(resource, id, time.Now())
 	if !f.log.Enabled(ctx, level) {
@@ -79,6 +87,7 @@ func (f *Failures) Failed(ctx context.Context, resource, id, message string, arg
 	f.log.Log(ctx, level, message, args...)
 }
 
+// record notes a failure. It returns the log level for it, and the attributes of a summary if one is due.
 func (f *Failures) record(resource, id string, now time.Time) (level slog.Level, summary []any) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -111,7 +120,8 @@ func (f *Failures) record(resource, id string, now time.Time) (level slog.Level,
 	return slog.LevelDebug, nil
 }
 
-// isOver reports whether the next failure begins a new incident. One that flaps is not logged more often for that.
+// isOver reports whether the incident has ended, so that the next failure begins a new one. An incident without items
+// lasts until the end of its interval, so that a flapping resource is not logged more often.
 func (in *incident) isOver(now time.Time) bool {
 	return len(in.items) == 0 && !now.Before(in.nextSummary)
 }
@@ -145,7 +155,8 @@ func (f *Failures) expire(in *incident, now time.Time) {
 // Empty reports whether no item is failing.
 func (f *Failures) Empty() bool { return f.tracked.Load() == 0 }
 
-// Done records that an item needs no more attempts. It logs the end of an incident that has had a summary.
+// Done records that an item needs no more attempts. If it was the last item of an incident that has had a summary, Done
+// logs that the incident has ended.
 func (f *Failures) Done(ctx context.Context, resource, id string) {
 	if !f.Empty() && f.remove(resource, id) {
 		f.log.InfoContext(ctx, "the failures have ended", "kind", f.kind, "resource", resource)
@@ -184,7 +195,7 @@ func (f *Failures) Items(resource string) (ids []string) {
 	return ids
 }
 
-// Clear forgets all items, as when their owner closes.
+// Clear forgets all items, for example when the component that retries them is closed.
 func (f *Failures) Clear() {
 	f.mu.Lock()
 	defer f.mu.Unlock()

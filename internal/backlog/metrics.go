@@ -1,5 +1,9 @@
-// Package backlog reports the SDK's unfinished work: its amount and age through OpenTelemetry's metrics API, and its
-// failures in a bounded number of log lines. It uses the global MeterProvider; without one nothing is collected.
+// Package backlog reports work that the SDK has not been able to finish, such as failing phase-two requests or unsent
+// outbox messages. It publishes the amount and age of that work through OpenTelemetry's global MeterProvider; without a
+// provider, nothing is collected.
+//
+// Code that retries work uses [Failures], which also limits how many failures are logged. Code that can count its own
+// backlog registers a [Source] with [Observe].
 package backlog
 
 import (
@@ -15,38 +19,41 @@ import (
 	"go.opentelemetry.io/otel/metric"
 )
 
-// Kind says what is unfinished, and so what the remedy is. It is the attribute "kind", whose values are documented.
+// Kind is the type of unfinished work, which determines the remedy. It is published as the metric attribute "kind",
+// whose values are documented for users.
 type Kind string
 
-// The kinds.
+// The kinds of unfinished work.
 const (
-	// PhaseTwo are branches whose commit or rollback fails in this process.
+	// PhaseTwo counts branches whose commit or rollback keeps failing in this process.
 	PhaseTwo Kind = "phase-two"
-	// SagaLog are sagas that cannot read or write their log.
+	// SagaLog counts sagas that cannot read or write their log.
 	SagaLog Kind = "saga-log"
-	// SagaReport are sagas whose end the coordinator has not acknowledged.
+	// SagaReport counts sagas whose end the coordinator has not acknowledged.
 	SagaReport Kind = "saga-report"
-	// SagaCompensation are sagas with a compensation that has failed.
+	// SagaCompensation counts sagas with a failed compensation.
 	SagaCompensation Kind = "saga-compensation"
-	// SagaUnowned are sagas that no live node runs: none has their code, or a frozen node's lock stops the takeover.
+	// SagaUnowned counts sagas that no live node is running. Either no node has their code, or a lock held by a frozen
+	// node prevents the takeover.
 	SagaUnowned Kind = "saga-unowned"
-	// Outbox are messages that are due and not sent.
+	// Outbox counts messages that are due but have not been sent.
 	Outbox Kind = "outbox"
-	// OutboxSetAside are messages that the relay has stopped sending.
+	// OutboxSetAside counts messages that the relay has stopped sending.
 	OutboxSetAside Kind = "outbox-set-aside"
 )
 
-// Sample is the unfinished work of one kind and resource.
+// Sample measures the unfinished work of one kind and resource.
 type Sample struct {
 	Kind Kind
-	// Resource has few values, and no credentials: an action, a database, an application.
+	// Resource names an action, a database or an application. It becomes a metric attribute, so it must have few
+	// distinct values and contain no credentials.
 	Resource string
 	Size     int
 	// Oldest is when the oldest item began to wait; zero if there is none.
 	Oldest time.Time
 }
 
-// Source is asked for its samples whenever metrics are collected. It must return when ctx ends.
+// Source is a callback that returns the current samples whenever metrics are collected. It must return when ctx ends.
 type Source func(ctx context.Context) []Sample
 
 // The sources share one callback, because two observations with the same attributes would replace each other.

@@ -1,9 +1,11 @@
-// Package backoff computes the delays of exponential back-off. It has no clock, so the pure packages can use it.
+// Package backoff computes the delays of exponential backoff. It does not read the clock, so deterministic packages
+// such as the coordinator's state machine can use it.
 package backoff
 
 import "time"
 
-// Delay returns how long to wait after attempt n, counted from 0: first, doubled n times, and at most limit.
+// Delay returns how long to wait after attempt n, counted from 0. The delay is first, doubled n times and capped at
+// limit. For example, first = 1s and limit = 5s give 1s, 2s, 4s, 5s, 5s and so on.
 func Delay(n int, first, limit time.Duration) time.Duration {
 	if n = max(n, 0); first > limit>>n {
 		return limit

@@ -8,14 +8,14 @@ import (
 	"os"
 )
 
-// Limit is the most bytes that an input may have.
+// Limit is the maximum size of an input, in bytes.
 type Limit int64
 
-// The limits are far above any real input. A format may have a lower one of its own.
+// These limits are far above the size of any real input. A file format may impose a lower limit.
 const (
-	// Text is for settings, secrets, certificates and definitions.
+	// Text is the limit for settings, secrets, certificates and definitions.
 	Text Limit = 64 << 20
-	// Source is for Go files, which may be generated with assets in them.
+	// Source is the limit for Go files, which may be generated and contain embedded assets.
 	Source Limit = 256 << 20
 )
 
@@ -23,7 +23,8 @@ func (l Limit) exceeded(name string) error {
 	return fmt.Errorf("%s is too large (over %d MiB): check that it is the right file", name, l>>20)
 }
 
-// ReadFile is os.ReadFile with a limit. It refuses a regular file by its size, without reading it.
+// ReadFile is like os.ReadFile, but fails if the file exceeds the limit. A regular file that is too large is rejected
+// without being read.
 func (l Limit) ReadFile(path string) ([]byte, error) {
 	file, err := os.Open(path)
 	if err != nil {
@@ -36,7 +37,7 @@ func (l Limit) ReadFile(path string) ([]byte, error) {
 	return io.ReadAll(l.Reader(path, file))
 }
 
-// Reader returns a reader that fails once r exceeds the limit. The error calls r by name.
+// Reader returns a reader that fails once r exceeds the limit. The error message refers to the input as name.
 func (l Limit) Reader(name string, r io.Reader) io.Reader {
 	return &reader{io.LimitedReader{R: r, N: int64(l) + 1}, name, l}
 }

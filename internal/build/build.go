@@ -11,12 +11,12 @@ import (
 	"strings"
 )
 
-// Formats of stored data (docs/upgrading.md). test/upgrade has a directory of samples
-// for each of them.
+// Version numbers of the format of stored data (docs/upgrading.md). test/upgrade has a directory of samples for each
+// format.
 const (
-	// Format is what this version writes.
+	// Format is the format that this version writes.
 	Format = 4
-	// OldestFormat is the oldest that this version can read.
+	// OldestFormat is the oldest format that this version can read.
 	OldestFormat = 1
 )
 
@@ -24,8 +24,8 @@ const (
 type Info struct {
 	// Version is a released version, the pseudo-version of a commit, or "(devel)".
 	Version string `json:"version"`
-	// Commit is the revision of the source; it is empty where the Go tool did not know it, as
-	// for a released version that go install fetched.
+	// Commit is the source revision. It is empty if the Go tool did not record it, as for a released version that go
+	// install fetched.
 	Commit string `json:"commit,omitempty"`
 	// Modified reports that the source differed from that commit.
 	Modified bool   `json:"modified,omitempty"`
@@ -38,7 +38,7 @@ type Info struct {
 	fetched bool
 }
 
-// Read describes this program.
+// Read returns the build information of the running program.
 func Read() Info {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
@@ -47,7 +47,7 @@ func Read() Info {
 	return describe(info)
 }
 
-// pseudoVersion ends with the beginning of the commit.
+// pseudoVersion matches the end of a Go pseudo-version, and captures its abbreviated commit hash.
 var pseudoVersion = regexp.MustCompile(`[-.]\d{14}-([0-9a-f]{12})$`)
 
 func describe(from *debug.BuildInfo) Info {
@@ -74,7 +74,7 @@ func describe(from *debug.BuildInfo) Info {
 
 var release = regexp.MustCompile(`^v\d+\.\d+\.\d+(-[0-9A-Za-z.-]+)?$`)
 
-// Fetched reports whether the Go tool got the source as a module of this version, as go install does.
+// Fetched reports whether the Go tool downloaded the source as a module of this version, as go install does.
 func (i Info) Fetched() bool { return i.fetched }
 
 // Requirable reports whether a Go module can require this version: it was released, or the Go tool fetched it.
@@ -82,7 +82,7 @@ func (i Info) Requirable() bool {
 	return i.fetched || release.MatchString(i.Version) && !pseudoVersion.MatchString(i.Version)
 }
 
-// String is several lines for people.
+// String formats the information as several human-readable lines.
 func (i Info) String() string {
 	commit := cmp.Or(i.Commit, "unknown")
 	if i.Modified {

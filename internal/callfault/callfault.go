@@ -1,8 +1,10 @@
-// Package callfault lets server/txtest lose, repeat and delay the calls of a transaction, without a change to the application.
-// It also tells txtest of the calls that succeed without a receipt.
+// Package callfault injects faults into the calls that a transaction makes. It lets server/txtest lose replies, repeat
+// calls and delay replies without any change to the application. It also notifies txtest of calls that succeed without
+// a receipt, the reply header that lists the work of the called service.
 //
-// A plan applies only to the transactions of one coordinator, so tests can run in parallel. Outside of tests there is
-// none, and a call costs one atomic load.
+// A test installs a [Plan] with [Install], and the SDK calls [Inject] before each call. A plan applies only to the
+// transactions of one coordinator, so tests can run in parallel. Outside of tests no plan is installed, and each hook
+// costs one atomic load.
 package callfault
 
 import (
@@ -14,44 +16,45 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// Kind is what is called.
+// Kind is the type of a call.
 type Kind uint8
 
 // The kinds of calls.
 const (
-	// RPC is a unary call of another service.
+	// RPC is a unary call to another service.
 	RPC Kind = iota
 	// Step is a step of a saga that has a compensation.
 	Step
-	// FinalStep is a step that has none.
+	// FinalStep is a step of a saga that has no compensation.
 	FinalStep
 	// Compensation undoes a step.
 	Compensation
 )
 
-// Fault is what happens to a call.
+// Fault is the failure that is injected into a call.
 type Fault uint8
 
 // The faults.
 const (
 	None Fault = iota
-	// LoseReply runs the call, and gives its caller an error.
+	// LoseReply runs the call, but returns an error to its caller.
 	LoseReply
-	// Repeat runs the call twice, and gives its caller the second reply, as a proxy that retries does.
+	// Repeat runs the call twice and returns the second reply, as a retrying proxy does.
 	Repeat
 )
 
 // Plan chooses the fault of a call.
 type Plan func(kind Kind, name string) Fault
 
-// Hold may delay the reply of a call that was made with ctx. It returns the error of ctx if that has ended meanwhile.
+// Hold is a callback that may block in order to delay the reply of a call that was made with ctx. It returns ctx.Err()
+// if ctx ends in the meantime.
 type Hold func(ctx context.Context, name string) error
 
 var errLost = errors.New("txtest has lost the reply")
 
 var (
 	used                   atomic.Bool
-	plans, holds, watchers sync.Map // by the coordinator's address
+	plans, holds, watchers sync.Map // keyed by the coordinator's address
 )
 
 // Install applies a plan to the transactions of the coordinator at an address, until remove is called.
@@ -61,8 +64,9 @@ func Install(address string, p Plan) (remove func()) {
 	return func() { plans.Delete(address) }
 }
 
-// Inject precedes a call made with ctx. If that has a fault, Inject runs discard, which must make the call and drop its
-// reply. After an error the caller fails with it; otherwise it makes the call as usual.
+// Inject must be called before each call that is made with ctx. If the plan chooses a fault, Inject runs discard, which
+// must make the call and drop its reply. If Inject returns an error, the caller must fail with that error. Otherwise it
+// makes the call as usual.
 func Inject(ctx context.Context, kind Kind, name string, discard func()) error {
 	if !used.Load() {
 		return nil
@@ -82,15 +86,15 @@ func Inject(ctx context.Context, kind Kind, name string, discard func()) error {
 	return nil
 }
 
-// InstallHold is Install for replies.
+// InstallHold applies h to the replies in the transactions of the coordinator at address, until remove is called.
 func InstallHold(address string, h Hold) (remove func()) {
 	holds.Store(address, h)
 	used.Store(true)
 	return func() { holds.Delete(address) }
 }
 
-// AwaitReply follows a unary call that has got its reply, before the receipt is taken. After an error, which is that of
-// ctx, the caller drops the reply.
+// AwaitReply runs the installed [Hold], if any. It must be called after a unary call has received its reply, and before
+// the reply's receipt is accepted. If it returns an error, which is that of ctx, the caller must drop the reply.
 func AwaitReply(ctx context.Context, name string) error {
 	if !used.Load() {
 		return nil
@@ -103,7 +107,8 @@ func AwaitReply(ctx context.Context, name string) error {
 	return hold.(Hold)(ctx, name)
 }
 
-// WatchReceipts passes the names given to NoReceipt on to missing, for the transactions of the coordinator at an address.
+// WatchReceipts makes [NoReceipt] call missing for the transactions of the coordinator at address, until remove is
+// called.
 func WatchReceipts(address string, missing func(name string)) (remove func()) {
 	watchers.Store(address, missing)
 	used.Store(true)

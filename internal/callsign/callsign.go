@@ -20,7 +20,8 @@ const (
 	tolerance       = 5 * time.Minute
 )
 
-// Sign adds the time, and a signature for each secret, to a request that has its other headers.
+// Sign adds a timestamp to r, and one signature for each secret. The request's Qiao headers must already be set,
+// because they are signed too.
 func Sign(r *http.Request, body []byte, now time.Time, secrets ...string) {
 	r.Header.Set(headerTimestamp, strconv.FormatInt(now.Unix(), 10))
 	signatures := make([]string, len(secrets))
@@ -57,8 +58,9 @@ func signature(r *http.Request, body []byte, secret string) string {
 	return "v1=" + hex.EncodeToString(mac.Sum(nil))
 }
 
+// target returns the path and query that the signature covers.
 func target(r *http.Request) string {
-	if r.RequestURI != "" { // as it was received, whatever prefix a router has stripped
+	if r.RequestURI != "" { // on a server: the URI as received, even if a router has stripped a prefix
 		return r.RequestURI
 	}
 	return r.URL.RequestURI()

@@ -13,11 +13,12 @@ import (
 	"time"
 )
 
-// Error says why two ends do not connect with TLS, and what to do. Another attempt fails in the
-// same way until somebody has done it.
+// Error describes why a TLS connection failed, and how to fix it. Retrying does not help until the remedy has been
+// applied.
 type Error struct {
+	// found describes the problem.
 	found string
-	// Remedy is what to do. Error ends with it.
+	// Remedy is the advice, which forms the end of the error's message.
 	Remedy string
 	cause  error
 }
@@ -26,8 +27,9 @@ func (e *Error) Error() string { return e.found + "; " + e.Remedy }
 
 func (e *Error) Unwrap() error { return e.cause }
 
-// connection explains why the server refuses it. With TLS 1.3 the server checks the client's
-// certificate only when the client's handshake is complete, so that a read or write fails.
+// connection is a TLS connection that applies Explain to its read and write errors. With TLS 1.3 the server checks the
+// client's certificate after the client has completed its handshake, so a rejection shows up only in a later read or
+// write.
 type connection struct{ *tls.Conn }
 
 func (c connection) Read(p []byte) (int, error) {
@@ -40,7 +42,7 @@ func (c connection) Write(p []byte) (int, error) {
 	return n, Explain(err)
 }
 
-// Dial connects with TLS. The errors of the connection say what to do, where that is known.
+// Dial opens a TLS connection. Errors of the handshake and of later reads and writes include a remedy, if one is known.
 func Dial(ctx context.Context, dialer *net.Dialer, config *tls.Config, network, address string) (net.Conn, error) {
 	nc, err := (&tls.Dialer{NetDialer: dialer, Config: config}).DialContext(ctx, network, address)
 	switch {
@@ -52,7 +54,7 @@ func Dial(ctx context.Context, dialer *net.Dialer, config *tls.Config, network, 
 	return connection{nc.(*tls.Conn)}, nil
 }
 
-// Explain adds to an error of a connection to a server what to do about it, if that is known.
+// Explain adds a remedy to a client-side TLS error, if one is known. Other errors are returned unchanged.
 func Explain(err error) error {
 	if err == nil {
 		return nil
@@ -90,7 +92,7 @@ func Explain(err error) error {
 	return &Error{err.Error(), remedy, err}
 }
 
-// ExplainClient is Explain for the server's end.
+// ExplainClient is like [Explain], but for the error that a server gets from a client's handshake.
 func ExplainClient(err error) error {
 	var (
 		unknown x509.UnknownAuthorityError
@@ -113,8 +115,8 @@ func ExplainClient(err error) error {
 	return &Error{err.Error(), remedy, err}
 }
 
-// invalidCertificate explains why a certificate, whose owner the text names, is of no use. The
-// text does not have the present time, so that a repeated error is recognized.
+// invalidCertificate explains why a certificate is invalid. whose names the certificate, as in "the server's
+// certificate". The message omits the current time, so that repetitions of the error can be recognized.
 func invalidCertificate(whose string, err error, invalid x509.CertificateInvalidError) error {
 	switch {
 	case invalid.Reason == x509.Expired && invalid.Cert != nil:
@@ -127,7 +129,8 @@ func invalidCertificate(whose string, err error, invalid x509.CertificateInvalid
 	return err
 }
 
-// validityProblem says why a certificate is not valid at a time, and what to do. Both are empty if it is.
+// validityProblem returns the reason why c is not valid at the given time, and the remedy. Both are empty if c is
+// valid.
 func validityProblem(c *x509.Certificate, now time.Time) (found, remedy string) {
 	switch {
 	case now.Before(c.NotBefore):
@@ -138,8 +141,8 @@ func validityProblem(c *x509.Certificate, now time.Time) (found, remedy string) 
 	return "", ""
 }
 
-// isAlert reports whether the other end closed the connection with an alert whose name has the words. Package tls has
-// no type for alerts outside of QUIC.
+// isAlert reports whether the peer closed the connection with a TLS alert whose description contains words. It matches
+// text because package tls exports no type for alerts outside of QUIC.
 func isAlert(err error, words string) bool {
 	var remote *net.OpError
 	return errors.As(err, &remote) && remote.Op == "remote error" && strings.Contains(remote.Err.Error(), words)

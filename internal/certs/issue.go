@@ -26,10 +26,10 @@ type Authority struct {
 	key         *ecdsa.PrivateKey
 }
 
-// authorityYears is how long an authority lasts.
+// authorityYears is the lifetime of an authority's certificate, in years.
 const authorityYears = 10
 
-// OpenAuthority returns the authority of a directory, which it makes if there is none.
+// OpenAuthority loads the authority that is stored in dir, or creates one there if none exists.
 func OpenAuthority(dir string) (*Authority, error) {
 	a := &Authority{dir: dir}
 	if _, err := os.Stat(a.Path("ca.crt")); err == nil {
@@ -72,11 +72,11 @@ func (a *Authority) load() error {
 	return nil
 }
 
-// Path is where a file of the authority is: ca.crt, NAME.crt or NAME.key.
+// Path returns the path of a file in the authority's directory, such as ca.crt, NAME.crt or NAME.key.
 func (a *Authority) Path(file string) string { return filepath.Join(a.dir, file) }
 
-// Issue makes NAME.crt and NAME.key, which serve as a server's certificate at the hosts (names
-// or addresses) and as a client's. Without hosts they are a client's alone.
+// Issue writes NAME.crt and NAME.key, valid for the duration lasts. The certificate can always be used as a client
+// certificate. If hosts (DNS names or IP addresses) are given, it is also a server certificate for them.
 func (a *Authority) Issue(name string, hosts []string, lasts time.Duration) error {
 	template := &x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, NotAfter: time.Now().Add(lasts), KeyUsage: x509.KeyUsageDigitalSignature,
@@ -96,7 +96,7 @@ func (a *Authority) Issue(name string, hosts []string, lasts time.Duration) erro
 	return err
 }
 
-// issue makes a certificate; without a parent it signs itself.
+// issue creates a key and a certificate, and writes both to files. If parent is nil, the certificate is self-signed.
 func (a *Authority) issue(name string, template, parent *x509.Certificate) (*x509.Certificate, *ecdsa.PrivateKey, error) {
 	// Clocks of other machines may be behind.
 	template.NotBefore = time.Now().Add(-time.Hour)
@@ -131,7 +131,7 @@ func (a *Authority) issue(name string, template, parent *x509.Certificate) (*x50
 	)
 }
 
-// replace puts a new file in the place of an old one, so that nobody reads half of it.
+// replace writes a PEM file atomically, so that no reader sees a partial file.
 func replace(path string, block *pem.Block, mode os.FileMode) error {
 	if err := os.WriteFile(path+".new", pem.EncodeToMemory(block), mode); err != nil {
 		return err

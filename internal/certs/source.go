@@ -16,12 +16,12 @@ import (
 	"github.com/qiao-tx/qiao/internal/bounded"
 )
 
-// Files names PEM files. Cert and Key belong together; CA has the authorities by which the
-// certificates of others are checked.
+// Files holds the paths of PEM files. Cert and Key must be set together. CA contains the authorities against which
+// peers' certificates are verified.
 type Files struct{ Cert, Key, CA string }
 
-// Source has what the files say, and reads them again when they change: a certificate is renewed
-// without a restart.
+// Source provides TLS configurations from a set of PEM files. It reloads the files when they change, so that a
+// certificate can be renewed without a restart.
 type Source struct {
 	files  Files
 	logger *slog.Logger
@@ -31,28 +31,29 @@ type Source struct {
 	mu      sync.Mutex
 	now     content
 	checked time.Time
-	// failed is the last error that was logged.
+	// failed is the last reload error that was logged, so that it is not logged again.
 	failed string
-	// ends is what was logged last about the end of the certificate.
+	// ends is the last expiry warning that was logged.
 	ends string
 }
 
+// content is the parsed content of the files.
 type content struct {
 	certificate *tls.Certificate
 	authorities *x509.CertPool
 	stamps      [3]stamp
 }
 
-// stamp tells one version of a file from another.
+// stamp identifies a version of a file, in order to detect changes.
 type stamp struct {
 	modified time.Time
 	size     int64
 }
 
-// reloadInterval bounds how often the files are looked at.
+// reloadInterval is the minimum time between two checks for changed files.
 const reloadInterval = time.Second
 
-// Open reads the files.
+// Open loads the files and returns a Source for them.
 func Open(files Files, logger *slog.Logger) (*Source, error) {
 	s := &Source{files: files, logger: logger, sessions: tls.NewLRUClientSessionCache(64)}
 	now, err := files.read()
@@ -113,7 +114,7 @@ func (f Files) read() (c content, err error) {
 	return c, nil
 }
 
-// explainPermission says what to do about a file that this program may not read.
+// explainPermission adds a remedy to a permission error.
 func explainPermission(err error) error {
 	if errors.Is(err, fs.ErrPermission) {
 		return fmt.Errorf("%w: give the user that runs this program the right to read it", err)
@@ -121,7 +122,8 @@ func explainPermission(err error) error {
 	return err
 }
 
-// current is what the files say now, or said when they could last be read.
+// current returns the content of the files, and reloads them first if they have changed. If the reload fails, it
+// returns the last valid content.
 func (s *Source) current() content {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -138,14 +140,15 @@ func (s *Source) current() content {
 	case err == nil:
 		s.now, s.failed = next, ""
 		s.logger.Info("the certificates were read again", "certificate", s.files.Cert)
-	case err.Error() != s.failed: // perhaps only one of the files is renewed yet
+	case err.Error() != s.failed: // perhaps only one of the files has been replaced so far
 		s.failed = err.Error()
 		s.logger.Warn("the changed certificates cannot be used; those read earlier stay in use", "error", err)
 	}
 	return s.now
 }
 
-// warnOfExpiry logs once that a tenth of the certificate's time is left, and once that it has expired.
+// warnOfExpiry logs one warning when less than a tenth of the certificate's lifetime is left, and another when it has
+// expired.
 func (s *Source) warnOfExpiry() {
 	ends := s.now.expiryWarning(time.Now())
 	if ends != "" && ends != s.ends {
@@ -154,7 +157,8 @@ func (s *Source) warnOfExpiry() {
 	s.ends = ends
 }
 
-// expiryWarning says that a certificate has expired at a time, or that a tenth of its time is left; empty if neither.
+// expiryWarning returns a warning if the certificate has expired or has less than a tenth of its lifetime left, and ""
+// otherwise.
 func (c *content) expiryWarning(now time.Time) string {
 	if c.certificate == nil {
 		return ""
@@ -169,8 +173,7 @@ func (c *content) expiryWarning(now time.Time) string {
 	return ""
 }
 
-// Ends says what to do about a certificate that expires soon, or has expired, and when that is. The text is empty
-// while there is time.
+// Ends returns a warning and the expiry time if the certificate has expired or expires soon. Otherwise text is empty.
 func (s *Source) Ends() (text string, at time.Time) {
 	now := s.current()
 	if text = now.expiryWarning(time.Now()); text != "" {
@@ -179,12 +182,12 @@ func (s *Source) Ends() (text string, at time.Time) {
 	return text, at
 }
 
-// Server is the configuration of a port. Clients may present a certificate, if the authorities
-// are known; with demand they must.
+// Server returns the TLS configuration for a listener. If a CA file is set, clients may present a certificate, which is
+// then verified. If demand is true as well, they must present one.
 func (s *Source) Server(demand bool) *tls.Config {
 	base := &tls.Config{
 		MinVersion: tls.VersionTLS12,
-		// Browsers know both, and get HTTP/1.1; clients of gRPC want HTTP/2 and nothing else.
+		// Browsers support both protocols and get HTTP/1.1. gRPC clients offer only HTTP/2.
 		NextProtos: []string{"http/1.1", "h2"},
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 			return s.current().certificate, nil
@@ -193,7 +196,7 @@ func (s *Source) Server(demand bool) *tls.Config {
 	base.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
 		now := s.current()
 		if now.authorities == nil {
-			return nil, nil // base as it is
+			return nil, nil // use base unchanged
 		}
 		c := base.Clone()
 		c.GetConfigForClient, c.ClientCAs, c.ClientAuth = nil, now.authorities, tls.VerifyClientCertIfGiven
@@ -205,8 +208,7 @@ func (s *Source) Server(demand bool) *tls.Config {
 	return base
 }
 
-// Client is the configuration of one connection to another server, whose name is in its
-// certificate.
+// Client returns the TLS configuration for a single connection to a server whose certificate must match name.
 func (s *Source) Client(name string) *tls.Config {
 	now := s.current()
 	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: name, RootCAs: now.authorities, ClientSessionCache: s.sessions}
@@ -216,8 +218,8 @@ func (s *Source) Client(name string) *tls.Config {
 	return c
 }
 
-// Lasting is Client for a library that keeps one configuration for all its connections, and sets
-// the name. A renewed certificate is used; for renewed authorities the program has to be restarted.
+// Lasting is like Client, but for a library that keeps one configuration for all its connections and sets the server
+// name itself. A renewed client certificate is picked up, but a changed CA file needs a restart.
 func (s *Source) Lasting() *tls.Config {
 	c := s.Client("")
 	if c.Certificates != nil {
@@ -227,7 +229,7 @@ func (s *Source) Lasting() *tls.Config {
 	return c
 }
 
-// Presented is the certificate of the other end of a connection, or nil.
+// Presented returns the peer's certificate, or nil if the peer presented none.
 func Presented(c tls.ConnectionState) *x509.Certificate {
 	if len(c.PeerCertificates) == 0 {
 		return nil
@@ -235,7 +237,7 @@ func Presented(c tls.ConnectionState) *x509.Certificate {
 	return c.PeerCertificates[0]
 }
 
-// Dial connects to another server of Qiao.
+// Dial connects to another Qiao server with TLS.
 func (s *Source) Dial(ctx context.Context, network, address string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
@@ -244,7 +246,7 @@ func (s *Source) Dial(ctx context.Context, network, address string) (net.Conn, e
 	return Dial(ctx, new(net.Dialer), s.Client(host), network, address)
 }
 
-// DialOther connects to a third-party server. The errors are as they come: see Other.
+// DialOther connects to a third-party server with TLS. It adds no remedy to errors; use [Other] for that.
 func (s *Source) DialOther(ctx context.Context, network, address string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {

@@ -5,16 +5,16 @@ import "strings"
 // Other describes a third-party server, such as a database, for error messages: its name and its TLS settings.
 type Other struct {
 	Name string
-	// Encrypt says how to turn TLS on, as in "set store.redis.tls"; empty, if the server would say so
-	// itself.
+	// Encrypt explains how to turn TLS on, as in "set store.redis.tls". It is empty if the server's own error already
+	// says that TLS is required.
 	Encrypt string
-	// Authorities is the setting with the server's authorities, Own that with the certificate that is
-	// presented to it.
+	// Authorities is the name of the setting for the server's CA certificates. Own is the name of the setting for the
+	// client certificate.
 	Authorities, Own string
 }
 
-// Remedy is what to do about a connection that failed for TLS or the lack of it, or empty if it did not, as
-// far as is known. It goes by the error's text, as libraries for such servers keep no more of it.
+// Remedy returns advice for a connection that failed because of TLS or its absence, or "" if err does not look like
+// such a failure. It matches the error's text, because client libraries for these servers often keep only the text.
 func (o Other) Remedy(err error) string {
 	text := err.Error()
 	has := func(parts ...string) bool {
@@ -38,7 +38,8 @@ func (o Other) Remedy(err error) string {
 		return o.Name + " does not speak TLS at this address: name its port for TLS, or connect without TLS"
 	case has("sent an HTTP request to an HTTPS server", "combination of host and port requires TLS") && o.Encrypt != "":
 		return o.Name + " speaks only TLS at this address: " + o.Encrypt
-	case has("EOF", "connection reset by peer", "broken pipe") && o.Encrypt != "": // over TLS 1.3 a refusal may come too late to be read
+	case has("EOF", "connection reset by peer", "broken pipe") && o.Encrypt != "":
+		// with TLS 1.3, the server's alert may arrive too late to be read
 		return o.Name + " closed the connection: if it speaks only TLS there, " + o.Encrypt +
 			"; if it speaks none, connect without TLS; if it wants a certificate, set " + o.Own
 	}

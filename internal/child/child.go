@@ -16,40 +16,40 @@ import (
 
 const (
 	defaultStartTimeout = 3 * time.Minute
-	// A virtual machine may write its classes down before it ends.
+	// stopTimeout is long because a Java virtual machine may write its class archive before it exits.
 	stopTimeout = 3 * time.Minute
 )
 
-// Process is a program that may be killed and started again. The exported
-// fields are set before Start. It is not for concurrent use.
+// Process is a child process that can be killed and started again. Set the exported fields before calling Start. It is
+// not safe for concurrent use.
 type Process struct {
-	// Name is for messages.
+	// Name identifies the process in error messages.
 	Name string
 	// Command is the program and its arguments.
 	Command []string
-	// Dir is its working directory; empty: the caller's.
+	// Dir is the working directory. If it is empty, the caller's directory is used.
 	Dir string
-	// Address is the host:port at which it answers when it is ready.
+	// Address is the host:port on which the program listens once it is ready.
 	Address string
-	// Health is an HTTP path that answers 200 when it is ready. Empty: it is ready
-	// when it accepts connections.
+	// Health is an HTTP path that returns status 200 once the program is ready. If it is empty, the program is ready as
+	// soon as it accepts connections.
 	Health string
-	// Log is the path of its log. Each start appends.
+	// Log is the file that receives the program's output. Each start appends to it.
 	Log string
-	// Signal ends the program. Nil: it ends by itself when its standard input does.
+	// Signal is the signal that Stop sends. If it is nil, the program must exit when its standard input is closed.
 	Signal os.Signal
 	// Group gives the program a process group on Linux, so that Kill also ends its workers.
 	Group bool
-	// StartTimeout ends the wait for a program that never gets ready. Zero: three minutes.
+	// StartTimeout limits the wait for the program to become ready. Zero means three minutes.
 	StartTimeout time.Duration
 
 	cmd    *exec.Cmd
 	stdin  io.Closer
-	exited chan struct{} // closed when the process has ended, with err
+	exited chan struct{} // closed when the process has exited and err is set
 	err    error
 }
 
-// PID is the process's id, once it was started.
+// PID returns the process id. The process must have been started.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
 // Ended reports whether the process has ended, or was never started.
@@ -65,7 +65,7 @@ func (p *Process) Ended() bool {
 	}
 }
 
-// Start runs the program and returns when it answers.
+// Start starts the program and waits until it is ready.
 func (p *Process) Start(ctx context.Context) error {
 	if err := p.Launch(); err != nil {
 		return fmt.Errorf("start the %s process: %w", p.Name, err)
@@ -73,7 +73,7 @@ func (p *Process) Start(ctx context.Context) error {
 	return p.Await(ctx)
 }
 
-// Launch is Start without the wait: Await follows.
+// Launch starts the program without waiting for it to become ready. Call Await for that.
 func (p *Process) Launch() error {
 	log, err := os.OpenFile(p.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -101,7 +101,7 @@ func (p *Process) Launch() error {
 	return nil
 }
 
-// Await returns when the program answers.
+// Await waits until the program is ready. It fails if the program exits first, ctx ends or StartTimeout passes.
 func (p *Process) Await(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(p.StartTimeout, defaultStartTimeout))
 	defer cancel()
@@ -120,6 +120,7 @@ func (p *Process) Await(ctx context.Context) error {
 	return nil
 }
 
+// answers checks once whether the program is ready.
 func (p *Process) answers(ctx context.Context) bool {
 	if p.Health == "" {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", p.Address)
@@ -141,7 +142,7 @@ func (p *Process) answers(ctx context.Context) bool {
 	return resp.StatusCode == http.StatusOK
 }
 
-// Kill ends the process as a crash would: it cannot notice.
+// Kill kills the process without giving it a chance to clean up, as in a crash, and waits until it has exited.
 func (p *Process) Kill() error {
 	if p.Group && !p.Ended() {
 		killGroup(p.PID())
@@ -153,13 +154,13 @@ func (p *Process) Kill() error {
 	return nil
 }
 
-// Stop asks the process to end and waits until it has; one that does not is
-// killed. Nothing happens to one that was never started.
+// Stop asks the process to exit and waits until it has. If it is still running after three minutes, Stop kills it. Stop
+// does nothing if the process was never started.
 func (p *Process) Stop() error {
 	if p.exited == nil {
 		return nil
 	}
-	_ = p.stdin.Close() // fails only when the process has ended, as Signal does
+	_ = p.stdin.Close() // like Signal, fails only if the process has already exited
 	if p.Signal != nil {
 		_ = p.cmd.Process.Signal(p.Signal)
 	}

@@ -7,4 +7,4 @@ import (
 
 func newGroup(cmd *exec.Cmd) { cmd.SysProcAttr.Setpgid = true }
 
-func killGroup(leader int) { _ = syscall.Kill(-leader, syscall.SIGKILL) } // fails only if all have ended
+func killGroup(leader int) { _ = syscall.Kill(-leader, syscall.SIGKILL) } // fails only if the whole group has exited

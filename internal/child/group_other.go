@@ -4,7 +4,7 @@ package child
 
 import "os/exec"
 
-// Elsewhere, workers have to notice that their parent has died.
+// Process groups are used only on Linux. On other systems, workers must notice themselves that their parent has died.
 
 func newGroup(*exec.Cmd) {}
 

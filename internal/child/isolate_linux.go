@@ -9,32 +9,31 @@ import (
 	"syscall"
 )
 
-// IsolatedAddress is the address, of nobody elsewhere (RFC 5737), that an isolated
-// process has beside its loopback.
+// IsolatedAddress is the address that an isolated process has in addition to loopback. It is reserved for documentation
+// (RFC 5737), so no real host uses it.
 const IsolatedAddress = "192.0.2.1"
 
-// ErrNotIsolated: the machine or its rules do not allow a network namespace.
+// ErrNotIsolated means that the machine or its security policy does not allow creating a network namespace.
 var ErrNotIsolated = errors.New("a network namespace cannot be made: it takes root, or user namespaces for everybody, and the command ip (apt-get install iproute2)")
 
-// noNetwork is the exit code of networkScript when it may not make the network.
+// noNetwork is the exit code of networkScript if it cannot set up the network.
 const noNetwork = 125
 
-// networkScript makes the network of a new namespace, and runs a command in it. Of
-// a veth pair one end has the address; the other keeps it up.
+// networkScript sets up the network in a new namespace, and then runs its arguments as a command. It creates a veth
+// pair: one end has IsolatedAddress, and the peer only keeps the link up.
 const networkScript = `PATH=$PATH:/usr/sbin:/sbin
 ip link set lo up && ip link add qiao0 type veth peer name qiao1 &&
 ip addr add ` + IsolatedAddress + `/24 dev qiao0 && ip link set qiao0 up && ip link set qiao1 up || exit 125
 exec "$@"`
 
-// Isolated runs the command in a network of its own: the loopback and
-// IsolatedAddress. Nothing else reaches it, so what it starts may listen on all
-// interfaces; and it reaches nothing else. The namespace is gone with the last of
-// its processes.
+// Isolated runs cmd in a private network namespace that has only loopback and IsolatedAddress. No traffic enters or
+// leaves the namespace, so the servers that cmd starts may safely listen on all interfaces. The namespace disappears
+// when its last process exits.
 func Isolated(cmd *exec.Cmd) error { return IsolatedBy(networkScript, cmd) }
 
-// IsolatedBy is Isolated with a network, and mounts, that a shell script makes; the script must end with exec "$@", or
-// with exit 125 if the machine does not allow it. Mounts are gone with the last process, too, if the script begins with
-// mount --make-rprivate /.
+// IsolatedBy is like [Isolated], but the given shell script sets up the network and any mounts. The script must end
+// with exec "$@", or exit with code 125 if the machine does not allow the setup. If it begins with "mount
+// --make-rprivate /", its mounts also disappear when the last process exits.
 func IsolatedBy(script string, cmd *exec.Cmd) error {
 	cmd.Args = slices.Concat([]string{"sh", "-c", script, "sh", cmd.Path}, cmd.Args[1:])
 	shell, err := exec.LookPath("sh")

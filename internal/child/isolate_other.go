@@ -7,14 +7,14 @@ import (
 	"os/exec"
 )
 
-// IsolatedAddress is of no use here.
+// IsolatedAddress has a meaning only on Linux.
 const IsolatedAddress = "192.0.2.1"
 
-// ErrNotIsolated: only Linux has network namespaces.
+// ErrNotIsolated means that network namespaces are not available. Only Linux has them.
 var ErrNotIsolated = errors.New("a network namespace takes Linux")
 
-// Isolated is for Linux.
+// Isolated always returns ErrNotIsolated on systems other than Linux.
 func Isolated(*exec.Cmd) error { return ErrNotIsolated }
 
-// IsolatedBy is for Linux.
+// IsolatedBy always returns ErrNotIsolated on systems other than Linux.
 func IsolatedBy(string, *exec.Cmd) error { return ErrNotIsolated }

@@ -2,7 +2,7 @@ package child
 
 import "syscall"
 
-// dieWithParent has the kernel kill the process when its parent has died.
+// dieWithParent returns process attributes that make the kernel kill the child when its parent dies.
 func dieWithParent() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 }

@@ -4,5 +4,6 @@ package child
 
 import "syscall"
 
-// dieWithParent: elsewhere the end of standard input has to do.
+// dieWithParent returns nil on systems other than Linux. There the child must notice that its standard input has been
+// closed.
 func dieWithParent() *syscall.SysProcAttr { return nil }

@@ -5,15 +5,15 @@ import (
 	"sync"
 )
 
-// Ports are those of programs that start later, or are killed and started again. Until
-// Release nobody else is given one of them. The zero value is ready, also for concurrent
-// use.
+// Ports reserves TCP ports for programs that start later, or that are killed and restarted. On Linux, the kernel does
+// not assign a reserved port to any other socket until Release. The zero value is ready to use, and is safe for
+// concurrent use.
 type Ports struct {
 	mu   sync.Mutex
 	held []func()
 }
 
-// Free returns a host:port on which nothing listens.
+// Free reserves an unused port on host and returns it as host:port.
 func (p *Ports) Free(host string) (address string, err error) {
 	return p.hold(host, 0)
 }
@@ -29,7 +29,7 @@ func (p *Ports) hold(host string, port int) (address string, err error) {
 	return address, nil
 }
 
-// Pair is Free for a server that also listens on a port that is higher by apart.
+// Pair is like Free, but also reserves the port that is higher by apart, for a server that listens on both.
 func (p *Ports) Pair(host string, apart int) (address string, err error) {
 	const attempts = 100
 	for range attempts {
@@ -44,7 +44,7 @@ func (p *Ports) Pair(host string, apart int) (address string, err error) {
 	return "", err
 }
 
-// Release gives the ports up. More may be taken after it.
+// Release releases all reserved ports. More ports may be reserved afterwards.
 func (p *Ports) Release() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

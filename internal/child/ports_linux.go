@@ -7,9 +7,10 @@ import (
 	"syscall"
 )
 
-// hold binds a socket to a free port and does not listen. As long as it is open the
-// kernel gives the port to nobody who asks for any, while a program that asks for this
-// one gets it, as servers say SO_REUSEADDR. Port 0 is any.
+// hold reserves a port by binding a socket to it without listening. Port 0 selects any free port.
+//
+// While the socket is open, the kernel never picks the port for a program that asks for any free port. A server that
+// asks for exactly this port can still bind to it, because servers set SO_REUSEADDR.
 func hold(host string, port int) (address string, release func(), err error) {
 	ip, err := netip.ParseAddr(host)
 	if err != nil || !ip.Is4() {
@@ -19,7 +20,7 @@ func hold(host string, port int) (address string, release func(), err error) {
 	if err != nil {
 		return "", nil, os.NewSyscallError("socket", err)
 	}
-	release = func() { _ = syscall.Close(fd) } // it holds no data
+	release = func() { _ = syscall.Close(fd) } // the socket holds no data
 	bound, err := bind(fd, ip, port)
 	if err != nil {
 		release()
@@ -28,8 +29,8 @@ func hold(host string, port int) (address string, release func(), err error) {
 	return netip.AddrPortFrom(ip, bound).String(), release, nil
 }
 
-// bind binds a socket so that a server can bind to its port, too. With SO_REUSEADDR from the
-// start it would get a port that another socket holds in the same way.
+// bind binds a socket and then sets SO_REUSEADDR, so that a server can bind to the same port. The order matters: with
+// the option set first, the socket could get a port that is already reserved in the same way.
 func bind(fd int, ip netip.Addr, port int) (bound uint16, err error) {
 	if err := syscall.Bind(fd, &syscall.SockaddrInet4{Addr: ip.As4(), Port: port}); err != nil {
 		return 0, os.NewSyscallError("bind", err)

@@ -7,7 +7,7 @@ import (
 	"strconv"
 )
 
-// hold cannot keep the port elsewhere: it is free at this moment.
+// hold returns a port that is free at this moment. It cannot reserve the port on systems other than Linux.
 func hold(host string, port int) (address string, release func(), err error) {
 	l, err := net.Listen("tcp", net.JoinHostPort(host, strconv.Itoa(port)))
 	if err != nil {

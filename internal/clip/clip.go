@@ -17,7 +17,8 @@ func Prefix(text string, n int) string {
 	return text[:max(n, 0)]
 }
 
-// Bytes returns text if it has at most n bytes, and otherwise the valid UTF-8 among its first n.
+// Bytes returns text unchanged if it has at most n bytes. Otherwise it returns the first n bytes, with any invalid
+// UTF-8 removed.
 func Bytes(text string, n int) string {
 	if len(text) <= n {
 		return text

@@ -1,11 +1,14 @@
-// Package connwait tracks which global transactions are queued for a database connection in this process.
+// Package connwait tracks which global transactions in this process are waiting for a database connection. Package
+// poolwatch uses that to detect deadlocks between row locks and a limited connection pool.
 //
-// database/sql does not show its queue, and a driver learns of a caller only once that has a connection. But the pool
-// calls the context's Done method from one particular place when it starts to wait, and a transaction's context notices
-// that. It misses the wait if the application has derived a cancellable context, so the result is only a hint.
+// database/sql does not expose its queue, and a driver sees a caller only after the caller has received a connection.
+// However, when the pool starts to wait, it calls the context's Done method from one particular call site. [Calibrate]
+// finds that call site, and the context from [Observe] recognizes it. The wait is missed if the application has derived
+// a cancellable context, so the result is only a hint.
 //
-// This relies on how database/sql is written, so it is confined to the transactions of [Track]. The pool's statistics
-// cannot replace it: they do not say who waits, and a connector cannot find its pool.
+// Because this depends on the implementation of database/sql, it is limited to the transactions that are passed to
+// [Track]. The pool's statistics are no alternative: they do not say who is waiting, and a connector cannot find its
+// pool.
 package connwait
 
 import (
@@ -17,14 +20,14 @@ import (
 	"time"
 )
 
-// maxAge drops a wait whose end was not seen.
+// maxAge is the time after which a wait is dropped if its end was not observed.
 const maxAge = time.Minute
 
 var (
 	// waitSite is the program counter at which database/sql waits. It is zero in a process without a data source.
 	waitSite atomic.Uintptr
 	waits    sync.Map // XID to *wait
-	// tracking spares processes that never call Track a lock.
+	// tracking is set by the first call of Track. Until then, isTracked needs no lock.
 	tracking atomic.Bool
 )
 
@@ -67,6 +70,8 @@ func Observe(ctx context.Context, xid string) context.Context {
 	return &observed{Context: ctx, xid: xid}
 }
 
+// observed is the context that Observe returns. Its Done method inspects its caller to detect the start and end of a
+// wait.
 type observed struct {
 	context.Context
 	xid    string
@@ -81,7 +86,8 @@ func (c *observed) Done() <-chan struct{} {
 	case pc == waitSite.Load():
 		c.queued.Store(true)
 		Start(c.xid)
-	case c.queued.Load() && !strings.HasSuffix(runtime.FuncForPC(pc).Name(), ".awaitDone"): // a goroutine of earlier rows
+	case c.queued.Load() && !strings.HasSuffix(runtime.FuncForPC(pc).Name(), ".awaitDone"):
+		// awaitDone is a goroutine of an earlier query's rows; it does not mean that the wait is over
 		c.resume()
 	}
 	return c.Context.Done()
@@ -95,27 +101,30 @@ func (c *observed) Err() error {
 	return err
 }
 
+// resume records that the wait, if there was one, has ended.
 func (c *observed) resume() {
 	if c.queued.Swap(false) {
 		Stop(c.xid)
 	}
 }
 
-// caller returns the place from which the calling function was called.
+// caller returns the program counter of the call to the function that calls caller.
 func caller() uintptr {
 	var pc [1]uintptr
 	runtime.Callers(3, pc[:])
 	return pc[0]
 }
 
-// Calibrate finds the place at which database/sql waits. queue must ask a full pool for a connection.
+// Calibrate finds the call site at which database/sql waits for a connection. queue must request a connection from a
+// full pool, using the context that it is given.
 func Calibrate(queue func(context.Context)) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	queue(&probe{Context: ctx, cancel: cancel})
 }
 
-// probe relies on the pool to check the context once before it waits. If that changes, no wait is noticed.
+// probe is a context that records the caller of its second Done call as waitSite. This assumes that the pool checks the
+// context exactly once before it waits. If database/sql changes that, no wait is detected.
 type probe struct {
 	context.Context
 	cancel func()

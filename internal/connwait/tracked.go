@@ -6,10 +6,11 @@ import (
 	"github.com/qiao-tx/qiao/internal/aging"
 )
 
-// generationSize bounds the memory of tracked.
+// generationSize limits the number of XIDs in each generation of tracked.
 const generationSize = 1 << 14
 
-// tracked has the latest XIDs of Track. Their ends may be seen by other processes only, so they age out.
+// tracked holds the XIDs that were most recently passed to Track. They age out, because this process may never learn
+// that a transaction has ended.
 var tracked struct {
 	sync.RWMutex
 	xids aging.Map[string, bool]

@@ -1,4 +1,4 @@
-// Package duration parses lengths of time as people write them.
+// Package duration parses durations in more formats than package time does, such as "30d" and "2 weeks".
 package duration
 
 import (
@@ -10,12 +10,12 @@ import (
 
 var (
 	part = regexp.MustCompile(`^([0-9.]+) *(\pL+) *`)
-	// iso is the form of ISO 8601 that Java prints. Months and years have no fixed length.
+	// iso matches the ISO 8601 durations that Java prints. It excludes months and years, which have no fixed length.
 	iso = regexp.MustCompile(`^p([0-9.]+[wd])?(?:t((?:[0-9.]+[hms])+))?$`)
 )
 
-// Parse accepts what time.ParseDuration does, and also days of 24 hours, weeks, spaces, units in words, and ISO 8601:
-// 30d, 1d 12h, 2 weeks, PT30S.
+// Parse parses a duration. In addition to the syntax of time.ParseDuration, it accepts days (of 24 hours), weeks,
+// spaces, spelled-out units and ISO 8601. Examples are "30d", "1d 12h", "2 weeks" and "PT30S".
 func Parse(text string) (d time.Duration, ok bool) {
 	text = strings.TrimSpace(text)
 	if d, err := time.ParseDuration(text); err == nil {
@@ -26,7 +26,7 @@ func Parse(text string) (d time.Duration, ok bool) {
 	}
 	for {
 		m := part.FindStringSubmatch(text)
-		if m == nil || m[2] == "M" { // minutes to some, and months to others
+		if m == nil || m[2] == "M" { // "M" is ambiguous: minutes or months
 			return 0, false
 		}
 		unit, factor := unitOf(strings.ToLower(m[2]))
@@ -41,7 +41,7 @@ func Parse(text string) (d time.Duration, ok bool) {
 	}
 }
 
-// unitOf expresses a unit as a multiple of one of package time.
+// unitOf expresses the named unit as a multiple of a unit that package time knows. For example, "day" is 24 times "h".
 func unitOf(name string) (unit string, factor time.Duration) {
 	switch name {
 	case "w", "week", "weeks":

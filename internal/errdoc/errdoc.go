@@ -50,7 +50,8 @@ func Hazard(kind string) Entry { return Entry(page + "#" + kind) }
 // Text returns message with a pointer to the entry at its end, and with no other pointer.
 func (e Entry) Text(message string) string { return Strip(message) + " (see " + string(e) + ")" }
 
-// Wrap returns an error that matches whatever err matches, and whose text is that of [Entry.Text].
+// Wrap returns an error that matches the same targets as err, and whose message ends with the pointer, as in
+// [Entry.Text].
 func (e Entry) Wrap(err error) error {
 	if joined, ok := err.(joinError); ok {
 		return &pointedJoin{joined, e}
@@ -112,7 +113,8 @@ func Bare(err error) error {
 	return err
 }
 
-// pointed stands in for an error. It adds no level to the chain, because programs may inspect the result of errors.Unwrap.
+// pointed is an error with a pointer added to its message. It replaces the original error in the chain instead of
+// adding a level, because programs may inspect the result of errors.Unwrap.
 type pointed struct {
 	err   error
 	entry Entry
@@ -129,7 +131,7 @@ type joinError interface {
 	Unwrap() []error
 }
 
-// pointedJoin stands in for a joinError, so that a program can still list the parts.
+// pointedJoin is the equivalent of pointed for a joinError. Programs can still list its parts.
 type pointedJoin struct {
 	joinError
 	entry Entry

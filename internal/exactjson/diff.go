@@ -10,29 +10,30 @@ import (
 	"time"
 )
 
-// Difference describes how a decoded value departs from its JSON.
+// Difference describes how a decoded value differs from the JSON that it was decoded from.
 type Difference struct {
-	// Unread are the members of the JSON, other than zero values, that the decoding dropped.
+	// Unread lists the members of the JSON that the decoding dropped, except those with zero values.
 	Unread []Member
-	// Unset are the fields for which the JSON has no member.
+	// Unset lists the fields for which the JSON has no member.
 	Unset []Member
-	// Altered are values that lost digits or elements, and numbers that became times.
+	// Altered lists the values that lost digits or elements, and the numbers that were converted to times.
 	Altered []Member
 }
 
-// Member is a place in a JSON value. All elements of a list or map count as one place.
+// Member identifies a position in a JSON value. All elements of a list or map count as one position.
 type Member struct {
 	// Parent is the name of the enclosing member; empty at the top.
 	Parent, Name string
-	// kind is the Go type of its generic JSON value; nil if it is null or omitted.
+	// kind is the Go type of the member's value when decoded into an any. It is nil if the value is null or omitted.
 	kind reflect.Type
-	// lossy means that its object may write members that it cannot read back.
+	// lossy is true if the enclosing struct may write members that it cannot read back; see isLossy.
 	lossy bool
 }
 
 func (m Member) String() string { return strings.TrimPrefix(m.Parent+"."+m.Name, ".") }
 
-// LooksRenamed reports whether an unread member has an unset sibling of the same JSON type.
+// LooksRenamed reports whether a field seems to have been renamed: an unread member has an unset sibling of the same
+// JSON type.
 func (d Difference) LooksRenamed() bool {
 	return !d.MayBeWriteOnly() && slices.ContainsFunc(d.Unread, func(a Member) bool {
 		return slices.ContainsFunc(d.Unset, func(b Member) bool { return a.Parent == b.Parent && a.kind == b.kind })
@@ -46,7 +47,7 @@ func (d Difference) MayBeWriteOnly() bool {
 		!slices.ContainsFunc(d.Unset, func(m Member) bool { return !m.lossy && m.kind != nil })
 }
 
-// isLossy reports whether t is a struct whose MarshalJSON may write what decoding does not restore.
+// isLossy reports whether t is a struct whose MarshalJSON method may write data that decoding does not restore.
 func isLossy(t reflect.Type) bool {
 	if t.Kind() != reflect.Struct || t == reflect.TypeFor[time.Time]() || !implementsAny(t, marshaler) {
 		return false
@@ -62,7 +63,8 @@ func HasLossy(t reflect.Type) (has bool) {
 	return has
 }
 
-// Diff compares data with decoded, a pointer that Unmarshal has filled from it.
+// Diff compares data with the value that was decoded from it. decoded must be the pointer that was passed to
+// [Unmarshal]. Diff encodes the value again and compares the two JSON trees.
 func Diff(data []byte, decoded any) Difference {
 	d := differ{data: data, target: reflect.TypeOf(decoded).Elem(), fitter: fitter{}, seen: map[finding]bool{}}
 	text, err := Marshal(decoded)
@@ -73,6 +75,7 @@ func Diff(data []byte, decoded any) Difference {
 	return d.Difference
 }
 
+// differ holds the state of one call of Diff. root is data as a generic JSON tree, and target is the decoded type.
 type differ struct {
 	Difference
 	fitter
@@ -87,7 +90,7 @@ type finding struct {
 	member Member
 }
 
-// first reports whether a member is considered for a list for the first time.
+// first marks m as seen for list, and reports whether it had not been seen before.
 func (d *differ) first(list *[]Member, m Member) bool {
 	seen := d.seen[finding{list, m}]
 	d.seen[finding{list, m}] = true
@@ -109,8 +112,8 @@ func elementOf(t reflect.Type) reflect.Type {
 	return anyType
 }
 
-// walk compares a given value with what its decoding as t encodes to again. Within a custom type, one with its own
-// JSON methods, t is only a hint.
+// walk compares given, a value of the original JSON, with again, the same value after being decoded as type t and
+// encoded again. custom is true inside a type with its own JSON methods, where t is only a hint.
 func (d *differ) walk(given, again any, t reflect.Type, at Member, custom bool) {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
@@ -143,6 +146,7 @@ func (d *differ) walk(given, again any, t reflect.Type, at Member, custom bool) 
 	}
 }
 
+// object is the part of walk that compares two JSON objects member by member.
 func (d *differ) object(given, again map[string]any, t reflect.Type, parent string, custom bool) {
 	var fields map[string]reflect.StructField
 	if t.Kind() == reflect.Struct {
@@ -172,22 +176,23 @@ func (d *differ) object(given, again map[string]any, t reflect.Type, parent stri
 			d.add(&d.Unset, Member{Parent: parent, Name: key, kind: reflect.TypeOf(again[key])})
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(fields)) { // those with omitempty
+	for _, name := range slices.Sorted(maps.Keys(fields)) { // fields that omitempty left out
 		if name != "-" && had[name] == "" && has[name] == "" {
 			d.add(&d.Unset, Member{Parent: parent, Name: name})
 		}
 	}
 }
 
-// hidesField reports whether t has a field called name, given that JSON does not fill it: it is unexported, or tagged.
+// hidesField reports whether struct t has a Go field that matches name, ignoring case and underscores. It is called for
+// members that the decoding dropped, so such a field must be unexported, or be renamed or excluded by its tag.
 func hidesField(t reflect.Type, name string) bool {
 	return t.Kind() == reflect.Struct && slices.ContainsFunc(reflect.VisibleFields(t), func(f reflect.StructField) bool {
 		return strings.EqualFold(f.Name, strings.ReplaceAll(name, "_", ""))
 	})
 }
 
-// ignores reports whether the data decodes to the same value without a member. An UnmarshalJSON method may read a
-// member that its type does not write, such as a field's former name.
+// ignores reports whether the data decodes to the same value when key is removed from object. This test is needed
+// because an UnmarshalJSON method may read a member that its type does not write, such as a field's former name.
 func (d *differ) ignores(object map[string]any, key string) bool {
 	value := object[key]
 	delete(object, key)
@@ -197,7 +202,8 @@ func (d *differ) ignores(object map[string]any, key string) bool {
 	return err == nil && Unmarshal(d.data, with) == nil && Unmarshal(rest, without) == nil && reflect.DeepEqual(with, without)
 }
 
-// foldedKeys maps the keys of an object in lower case to the keys, as encoding/json matches names in any case.
+// foldedKeys maps the lower-case form of each key of object to the original key. It is needed because encoding/json
+// matches names case-insensitively.
 func foldedKeys(object map[string]any) map[string]string {
 	keys := make(map[string]string, len(object))
 	for key := range object {
@@ -219,7 +225,8 @@ func isZero(v any) bool {
 	return v == nil || v == false || v == "" || v == "0001-01-01T00:00:00Z"
 }
 
-// Fields lists the members that the structs in a type read, as Member.String has them, in lower case and sorted.
+// Fields returns the names of all JSON members that the structs within t can decode. The names have the format of
+// [Member.String], and are in lower case and sorted.
 func Fields(t reflect.Type) []string {
 	var all []string
 	visitStructs(t, func(t reflect.Type, parent string) {

@@ -8,17 +8,19 @@ import (
 	"reflect"
 )
 
-// Marshal is json.Marshal, except that a floating-point number in an any keeps its
-// fraction, as in 5.0, so that Unmarshal gives the same type back.
+// Marshal is like json.Marshal, but always writes a fraction for a floating-point number in an any. For example,
+// float64(5) becomes 5.0, so that [Unmarshal] returns a float64 again.
 func Marshal(v any) ([]byte, error) { return json.Marshal(WithFractions(v)) }
 
-// WithFractions returns what a json.Encoder must get to write v as Marshal does.
+// WithFractions returns a value that a json.Encoder encodes in the same way as [Marshal] encodes v. It does not modify
+// v.
 func WithFractions(v any) any {
 	newReplacer(withFraction).replaceAny(reflect.ValueOf(&v).Elem(), maxDepth)
 	return v
 }
 
-// withFraction writes a whole floating-point number so that it is read as one.
+// withFraction converts a floating-point number without a fraction, such as 5, to the json.Number "5.0". It reports
+// whether it converted v.
 func withFraction(v any) (any, bool) {
 	r := reflect.ValueOf(v)
 	if !r.CanFloat() || r.Float() != math.Trunc(r.Float()) || math.IsInf(r.Float(), 0) {
@@ -31,14 +33,19 @@ func withFraction(v any) (any, bool) {
 	return json.Number(text) + ".0", true
 }
 
-// Unmarshal is json.Unmarshal, except that each number in an any becomes what Number
-// makes of it. If the data does not have the form of the type, Unmarshal takes what
-// means the same in another form, with into as if it had been empty: 1e2 and 100.0 for
-// an integer, a text with JSON in it for what is no text, a number or boolean for a
-// text, Java's ways to write a date for a time. The error is that of encoding/json.
+// Unmarshal is like json.Unmarshal, but converts each number in an any with [Number].
+//
+// If the data does not match the target type, Unmarshal tries again and accepts these equivalent forms:
+//   - 1e2 or 100.0 for an integer;
+//   - a string that contains JSON, for a target that is not a string;
+//   - a number or boolean for a string;
+//   - Java's date formats for a time.Time.
+//
+// The second attempt decodes into a zero value, which replaces the previous content of into. If it fails too, Unmarshal
+// returns the original error of encoding/json.
 func Unmarshal(data []byte, into any) error { return unmarshal(data, into, decode) }
 
-// UnmarshalFloats is Unmarshal, except that each number in an any is a float64, as with encoding/json.
+// UnmarshalFloats is like [Unmarshal], but decodes each number in an any as a float64, as encoding/json does.
 func UnmarshalFloats(data []byte, into any) error { return unmarshal(data, into, json.Unmarshal) }
 
 func unmarshal(data []byte, into any, decode func([]byte, any) error) error {
@@ -60,6 +67,7 @@ func unmarshal(data []byte, into any, decode func([]byte, any) error) error {
 	return nil
 }
 
+// decode is like json.Unmarshal, but converts each number in an any with Number.
 func decode(data []byte, into any) error {
 	r := newReplacer(func(v any) (any, bool) {
 		n, ok := v.(json.Number)
@@ -79,7 +87,7 @@ func decode(data []byte, into any) error {
 	return err
 }
 
-// decodeNumbers is json.Unmarshal with a json.Number for each number in an any.
+// decodeNumbers is like json.Unmarshal, but decodes each number in an any as a json.Number.
 func decodeNumbers(data []byte, into any) error {
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.UseNumber()
@@ -87,13 +95,13 @@ func decodeNumbers(data []byte, into any) error {
 	if err == nil && len(bytes.TrimLeft(data[d.InputOffset():], " \t\r\n")) == 0 {
 		return nil
 	}
-	// Text after the value, or an early end: json.Unmarshal has the words for it.
+	// For trailing data or truncated input, return the same error as json.Unmarshal.
 	if wrong := json.Unmarshal(data, new(json.RawMessage)); wrong != nil {
 		return wrong
 	}
 	return err
 }
 
-// maxDepth bounds values in values; encoding/json reads no deeper ones, and stops
-// earlier at one that contains itself.
+// maxDepth limits the nesting of values. encoding/json decodes no deeper than this, and it detects a cyclic value at a
+// smaller depth.
 const maxDepth = 10000

@@ -8,11 +8,12 @@ import (
 	"time"
 )
 
-// fitter gives values the form that types want. It holds the fields of structs, by their names in lower case.
+// fitter converts generic JSON values to the form that a Go type expects, for the second attempt of Unmarshal. The map
+// caches the fields of each struct type by their lower-case JSON names.
 type fitter map[reflect.Type]map[string]reflect.StructField
 
-// fit returns a value of JSON in the form that encoding/json takes for a type, as far
-// as there is one.
+// fit converts the generic JSON value v to the form that encoding/json accepts for type t. Parts that cannot be
+// converted are left unchanged.
 func (f fitter) fit(v any, t reflect.Type) any {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
@@ -51,8 +52,8 @@ func (f fitter) fit(v any, t reflect.Type) any {
 	return v
 }
 
-// fitText reads the JSON in a text, unless the type wants a text: so Java's
-// ActionContextUtil writes what is not simple.
+// fitText decodes the JSON that the string v contains, unless t expects a string. Java's ActionContextUtil writes all
+// non-simple values as such strings.
 func (f fitter) fitText(v string, t reflect.Type) any {
 	if t.Kind() == reflect.String || t.Kind() == reflect.Slice && t.Elem().Kind() == reflect.Uint8 {
 		return v
@@ -63,7 +64,8 @@ func (f fitter) fitText(v string, t reflect.Type) any {
 	return v
 }
 
-// unpacked reads the JSON in a text. A text in a text is none, so that this ends.
+// unpacked decodes the JSON that text contains. It rejects JSON that is again a string, so that the recursion of fit
+// ends.
 func unpacked(text string) (v any, ok bool) {
 	if decodeNumbers([]byte(text), &v) != nil || v == nil {
 		return nil, false
@@ -113,8 +115,8 @@ func (f fitter) fields(t reflect.Type) map[string]reflect.StructField {
 	return fields
 }
 
-// fitUnmarshaler leaves the form to a type that reads itself, and gives it the JSON in a text if it does not accept the
-// text.
+// fitUnmarshaler handles a type with its own unmarshaling method. It leaves v unchanged, unless v is a string that the
+// type rejects and that contains valid JSON. In that case it returns that JSON.
 func (f fitter) fitUnmarshaler(v any, t reflect.Type) any {
 	text, ok := v.(string)
 	if !ok {
@@ -127,8 +129,8 @@ func (f fitter) fitUnmarshaler(v any, t reflect.Type) any {
 	return json.RawMessage(text)
 }
 
-// fitTime reads the dates of Java: milliseconds since 1970, and times without a zone,
-// which are those of the process.
+// fitTime converts Java's date formats to a time.Time: milliseconds since 1970, and times without a zone, which are
+// taken to be in the local zone.
 func fitTime(v any) any {
 	text, ok := v.(string)
 	if n, isNumber := v.(json.Number); isNumber {

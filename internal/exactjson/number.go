@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// Number returns a number of JSON as an int64 if it is written as an integer and fits,
-// as a float64 if that has every digit, and else as it is.
+// Number converts n without losing digits. It returns an int64 if n is written as an integer and fits. It returns a
+// float64 if n has a fraction or exponent and a float64 preserves every digit. Otherwise it returns n itself.
 func Number(n json.Number) any {
 	text := n.String()
 	if !strings.ContainsAny(text, ".eE") {
@@ -29,15 +29,15 @@ func Number(n json.Number) any {
 	return f
 }
 
-// decimal is a number of JSON: digits, without zeros at either end, times ten to the
-// power of exponent. Equal numbers are equal decimals.
+// decimal is a normalized JSON number, with the value digits × 10^exponent. digits has no leading or trailing zeros, so
+// equal numbers have equal representations. For example, 1200 and 1.2e3 both have digits "12" and exponent 2.
 type decimal struct {
 	negative bool
 	digits   string
 	exponent int
 }
 
-// parseDecimal reads a number of JSON. It is false for exponents that mean nothing.
+// parseDecimal parses a JSON number. ok is false if the exponent does not fit in 32 bits.
 func parseDecimal(text string) (d decimal, ok bool) {
 	mantissa, exponent := text, "0"
 	if i := strings.IndexAny(text, "eE"); i >= 0 {
@@ -54,8 +54,8 @@ func parseDecimal(text string) (d decimal, ok bool) {
 	return d, err == nil
 }
 
-// whole writes a number that is an integer without fraction and exponent, if 64 bits
-// may hold it, and any other as it is.
+// whole rewrites an integer without fraction and exponent, for example 1e2 as 100. It returns n unchanged if n is not
+// an integer or has too many digits for 64 bits.
 func whole(n json.Number) json.Number {
 	d, ok := parseDecimal(n.String())
 	if !ok || d.exponent < 0 || len(d.digits)+d.exponent > len("18446744073709551615") {
@@ -70,8 +70,7 @@ func whole(n json.Number) json.Number {
 	return json.Number(text)
 }
 
-// Compare returns -1, 0 or 1 as one number of JSON is less than, equal to or greater
-// than another.
+// Compare compares two JSON numbers exactly. It returns -1 if a < b, 0 if a == b, and 1 if a > b.
 func Compare(a, b json.Number) int {
 	x, _ := parseDecimal(a.String())
 	y, _ := parseDecimal(b.String())

@@ -8,14 +8,15 @@ import (
 	"slices"
 )
 
-// replacer replaces the scalars that are held in an any, without changing values that may be shared.
+// replacer walks a value and replaces the numbers that are stored in an any. It copies maps, slices and pointer targets
+// instead of changing them, because they may be shared.
 type replacer struct {
-	// own returns what takes the place of a number, and whether that is another.
+	// own returns the replacement for a number, and reports whether it differs from the original.
 	own func(any) (any, bool)
-	// dynamic are types that may have an any in them, or may not.
+	// dynamic caches the results of holdsAny.
 	dynamic map[reflect.Type]bool
-	// stopped: a value was too deep, as one is that contains itself. encoding/json
-	// has the error for it.
+	// stopped is set when a value is nested too deeply, as a cyclic value is. The walk then ends, and leaves it to
+	// encoding/json to report the error.
 	stopped bool
 }
 
@@ -23,7 +24,8 @@ func newReplacer(own func(any) (any, bool)) *replacer {
 	return &replacer{own: own, dynamic: map[reflect.Type]bool{}}
 }
 
-// replace works on v, which must be settable, or a struct that is embedded in one.
+// replace replaces the numbers within v. v must be settable, or be a struct that is embedded in a settable struct.
+// depth is the remaining nesting allowance.
 func (r *replacer) replace(v reflect.Value, depth int) {
 	if r.stops(depth) || !r.holdsAny(v.Type()) {
 		return
@@ -76,7 +78,7 @@ func (r *replacer) stops(depth int) bool {
 	return r.stopped
 }
 
-// replaceAny works on what an any holds.
+// replaceAny replaces the numbers within the interface value v.
 func (r *replacer) replaceAny(v reflect.Value, depth int) {
 	if v.IsNil() {
 		return
@@ -86,7 +88,7 @@ func (r *replacer) replaceAny(v reflect.Value, depth int) {
 	}
 }
 
-// tree works on a value in an any. It reports whether the result is another one.
+// tree returns v, the content of an any, with its numbers replaced. It reports whether the result is a new value.
 func (r *replacer) tree(v any, depth int) (any, bool) {
 	if r.stops(depth) {
 		return v, false
@@ -128,7 +130,7 @@ func (r *replacer) tree(v any, depth int) (any, bool) {
 	return r.typed(v, depth)
 }
 
-// typed works on a value of a type that is not JSON's own.
+// typed is the part of tree for types other than the generic JSON types, such as structs.
 func (r *replacer) typed(v any, depth int) (any, bool) {
 	t := reflect.TypeOf(v)
 	if k := t.Kind(); (k == reflect.Float32 || k == reflect.Float64) && !hasCustomJSON(t) {
@@ -150,7 +152,7 @@ var (
 	textUnmarshaler = reflect.TypeFor[encoding.TextUnmarshaler]()
 )
 
-// implementsAny reports whether a type or a pointer to it has the methods of one of interfaces.
+// implementsAny reports whether t or a pointer to t implements one of the interfaces.
 func implementsAny(t reflect.Type, interfaces ...reflect.Type) bool {
 	for _, i := range interfaces {
 		if t.Implements(i) || reflect.PointerTo(t).Implements(i) {
@@ -164,7 +166,8 @@ func hasCustomJSON(t reflect.Type) bool {
 	return implementsAny(t, marshaler, unmarshaler, textMarshaler, textUnmarshaler)
 }
 
-// holdsAny reports whether values of a type may have an any in them that encoding/json itself writes and reads.
+// holdsAny reports whether values of type t may contain an any that encoding/json encodes and decodes itself, rather
+// than through a custom method.
 func (r *replacer) holdsAny(t reflect.Type) bool {
 	known, ok := r.dynamic[t]
 	if !ok {

@@ -1,6 +1,8 @@
-// Package hazard reports signs that a transaction may not be atomic.
+// Package hazard logs hazards and forwards them to the coordinator. A hazard is a sign that a transaction may not be
+// atomic, such as a write after the commit.
 //
-// Middleware and data sources have no client at hand, so the clients of the process register here.
+// Start with [Report]. The middleware and data sources that detect hazards have no reference to a client, so each
+// client of the process registers a [Client] here. Log lines and reports are rate-limited for each kind of hazard.
 package hazard
 
 import (
@@ -15,12 +17,13 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// Client is what a connection to the coordinator offers.
+// Client represents a connection to a coordinator, through which hazards are logged and reported.
 type Client struct {
 	Logger *slog.Logger
-	// Affinity is higher the more likely the client's coordinator is to know the transaction, and to accept reports.
+	// Affinity rates the client for a transaction. A higher value means that the client's coordinator is more likely to
+	// know the transaction and to accept reports.
 	Affinity func(xid string) int
-	// Unsent has the reports that the client is to send.
+	// Unsent holds the reports that the client has yet to send.
 	Unsent Queue
 
 	limit Limiter
@@ -29,19 +32,19 @@ type Client struct {
 
 var (
 	mu      sync.Mutex
-	clients []*Client // the newest first; never changed in place
-	// withoutClient limits the log of a process that has no client.
+	clients []*Client // newest first; copied on write
+	// withoutClient limits the rate of log lines in a process that has no client.
 	withoutClient Limiter
 )
 
-// Register offers the client to Report and Log.
+// Register makes the client available to [Report] and [Log].
 func (c *Client) Register() {
 	mu.Lock()
 	defer mu.Unlock()
 	clients = append([]*Client{c}, clients...)
 }
 
-// Unregister ends Register.
+// Unregister undoes Register.
 func (c *Client) Unregister() {
 	mu.Lock()
 	defer mu.Unlock()
@@ -50,12 +53,12 @@ func (c *Client) Unregister() {
 
 type clientKey struct{}
 
-// NewContext returns a context whose hazards go to c alone.
+// NewContext returns a context whose hazards go only to c.
 func NewContext(ctx context.Context, c *Client) context.Context {
 	return context.WithValue(ctx, clientKey{}, c)
 }
 
-// Report logs h, and has one client send it to the coordinator. It does not wait for that.
+// Report logs h and queues it for one client to send to the coordinator. It does not wait until h is sent.
 func Report(ctx context.Context, h ext.Hazard) {
 	h = Clip(h)
 	to := clientsFor(ctx, h.XID)
@@ -65,10 +68,10 @@ func Report(ctx context.Context, h ext.Hazard) {
 	logTo(ctx, to, h)
 }
 
-// Log is Report for a hazard that the coordinator has counted itself.
+// Log logs h without sending it. Use it for a hazard that the coordinator has already counted.
 func Log(ctx context.Context, h ext.Hazard) { logTo(ctx, clientsFor(ctx, h.XID), Clip(h)) }
 
-// Clip bounds the texts of h, which may come from a stranger's request.
+// Clip truncates the strings in h, which may come from an untrusted request.
 func Clip(h ext.Hazard) ext.Hazard {
 	const maxXID, maxKey, maxCause, maxName = 300, 300, 1000, 200
 	h.XID = clip.Ellipsis(h.XID, maxXID)
@@ -80,7 +83,7 @@ func Clip(h ext.Hazard) ext.Hazard {
 	return h
 }
 
-// clientsFor returns the client of ctx, or else those with the highest affinity.
+// clientsFor returns the client that ctx carries or, if there is none, the clients with the highest affinity for xid.
 func clientsFor(ctx context.Context, xid string) (best []*Client) {
 	if c, ok := ctx.Value(clientKey{}).(*Client); ok {
 		return []*Client{c}
@@ -99,7 +102,7 @@ func clientsFor(ctx context.Context, xid string) (best []*Client) {
 	return best
 }
 
-// logTo writes to each distinct logger, since nothing tells which of the clients the hazard belongs to.
+// logTo logs h once to each distinct logger of the clients, because it is unknown which client the hazard belongs to.
 func logTo(ctx context.Context, to []*Client, h ext.Hazard) {
 	if len(to) == 0 {
 		withoutClient.Log(ctx, slog.Default(), time.Now(), Counted{h, 1})

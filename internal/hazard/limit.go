@@ -12,32 +12,36 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// Examples is how many hazards of one kind are logged in a minute, queued, or shown. Further ones are only counted.
+// Examples is the number of hazards of one kind that are logged per minute, queued or displayed in full. Further
+// hazards are only counted.
 const Examples = 5
 
-// Counted is an example that stands for Count hazards of its kind.
+// Counted is one hazard that represents Count hazards of the same kind.
 type Counted struct {
 	ext.Hazard
 	Count int
 }
 
-// Limiter limits the rate of log lines for each kind. The zero value is ready for concurrent use.
+// Limiter limits the rate of log lines for each kind of hazard. The zero value is ready to use, and is safe for
+// concurrent use.
 type Limiter struct {
 	mu      sync.Mutex
 	windows map[ext.HazardKind]window
 }
 
+// window counts the lines that were logged for one kind in the current minute, and the hazards since the last line.
 type window struct {
 	end             time.Time
 	lines, unlogged int
 }
 
-// Log writes a line unless the limit is reached. Its count includes the hazards that got no line since the last one.
+// Log logs h unless the limit for its kind has been reached. The line's count includes the hazards that were suppressed
+// since the previous line.
 func (l *Limiter) Log(ctx context.Context, to *slog.Logger, now time.Time, h Counted, attrs ...any) {
 	l.LogFor(ctx, to, now, h, ext.ClientGo, attrs...)
 }
 
-// LogFor is Log with the remedy in the terms of a kind of client.
+// LogFor is like Log, but words the remedy for the given kind of client.
 func (l *Limiter) LogFor(ctx context.Context, to *slog.Logger, now time.Time, h Counted, client ext.ClientKind, attrs ...any) {
 	if n := l.admit(now, h); n > 0 {
 		message := "hazard: a transaction may not be atomic"
@@ -66,6 +70,7 @@ func loggedRemedy(kind ext.HazardKind, client ext.ClientKind) string {
 	return errdoc.Hazard(string(kind)).Text(remedy)
 }
 
+// admit returns the count to log for h, or 0 if the line must be suppressed.
 func (l *Limiter) admit(now time.Time, h Counted) (count int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -84,16 +89,18 @@ func (l *Limiter) admit(now time.Time, h Counted) (count int) {
 	return count
 }
 
-// Queue holds unsent reports in bounded space. The zero value is ready for concurrent use.
+// Queue holds unsent reports in bounded memory. The zero value is ready to use, and is safe for concurrent use.
 type Queue struct {
 	mu      sync.Mutex
 	reports []Counted
-	// calls has the reports of unverified calls. They are sent last, so that they do not delay the others.
+	// calls holds the reports of unverified calls. They are sent last, so that they do not delay other reports.
 	calls []Counted
 }
 
-// Add queues h or, if there are enough examples of its kind, adds its count to the last of them.
-// An unverified call is dropped instead, because it matters only to its own transaction.
+// Add queues h. If the queue already has Examples reports of that kind, Add only adds h's count to the last of them.
+//
+// The report of an unverified call is never merged, because it matters only to its own transaction. It is dropped if it
+// is a duplicate or too many are queued.
 func (q *Queue) Add(h Counted) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -117,7 +124,7 @@ func (q *Queue) Add(h Counted) {
 	q.reports = append(q.reports, h)
 }
 
-// Take empties the queue, and returns what it held.
+// Take removes and returns all queued reports.
 func (q *Queue) Take() (reports []Counted) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

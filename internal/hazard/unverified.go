@@ -10,8 +10,9 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// A call that succeeds without a receipt may have reached a handler that lacks the middleware. But every call to Java or
-// to a third party looks the same, so these calls have tighter limits than other hazards.
+// An unverified call is a call that succeeded without a receipt, the reply header that lists the work of the called
+// service. Its handler may lack Qiao's middleware. But every call to Java or to a third party looks the same, so these
+// calls have tighter limits than other hazards.
 
 const (
 	// samplesPerMinute is how many calls of one route are reported to the coordinator whatever the transaction's outcome.
@@ -75,7 +76,7 @@ func (c *UnverifiedCall) log(ctx context.Context, to []*Client) {
 	}
 }
 
-// callsWithoutClient limits the log of a process that has no client.
+// callsWithoutClient limits the warnings in a process that has no client.
 var callsWithoutClient callSampler
 
 // callSampler decides which unverified calls are logged and reported. The zero value is ready for concurrent use.
@@ -91,6 +92,7 @@ type routeUsage struct {
 	calls               int
 }
 
+// admit counts a call. It returns the call's route, whether to log a warning, and whether to report the call.
 func (s *callSampler) admit(now time.Time, name string) (route string, warn, sampled bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -99,7 +101,7 @@ func (s *callSampler) admit(now time.Time, name string) (route string, warn, sam
 	}
 	route = s.routes.Of(name)
 	u, known := s.usage[route]
-	// A full table must not silence new routes for ever.
+	// Warn about otherRoutes once an hour, so that a full table does not hide new routes forever.
 	warn = !known || route == otherRoutes && now.Sub(u.warnedAt) >= time.Hour
 	if warn {
 		u.warnedAt = now

@@ -7,28 +7,31 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// A service may keep its replies outside of its database, in order to repeat them for an idempotency key. Such a reply
-// outlasts the rollback of its work, and the next attempt would commit without that work.
+// This file detects stored replies when a transaction is retried. A service may cache its replies outside its database,
+// in order to repeat them for the same idempotency key. Such a reply survives the rollback of its work. The next
+// attempt would receive the cached reply, and commit without that work.
 
-// request identifies a call across the attempts at a transaction.
+// request identifies a call across the attempts of a transaction.
 type request struct{ name, idempotencyKey string }
 
-// Attempts is what the initiator knows of the rolled-back attempts before a transaction. The zero value stands for none.
+// Attempts holds the initiator's record of the earlier, rolled-back attempts of a transaction. The zero value means
+// that there were none.
 type Attempts struct {
-	// LastXID is that of the latest.
+	// LastXID is the XID of the latest attempt.
 	LastXID string
-	// worked has the requests that have done work in one of them, or may have.
+	// worked holds the requests that did work, or may have, in any of the attempts.
 	worked map[request]bool
 }
 
-// Attempts adds the initiator's scope to its earlier attempts. orphaned is the name of a call that has led to an orphan, or "".
+// Attempts returns the record for the next attempt: the earlier attempts plus this one. s must be the initiator's
+// scope. orphaned is the name of a call that caused an orphan, or "".
 func (s *Scope) Attempts(orphaned string) Attempts {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	worked := map[request]bool{}
 	maps.Copy(worked, s.earlier.worked)
 	for _, c := range s.calls {
-		// With a key, the work may have been done by a copy of the request whose reply was lost.
+		// With an idempotency key, the work may have been done by a duplicate request whose reply was lost.
 		if c.hasWork() || c.request.idempotencyKey != "" || orphaned != "" && ext.ShortCallName(c.request.name) == orphaned {
 			worked[c.request] = true
 		}
@@ -40,13 +43,14 @@ func (c *Call) hasWork() bool {
 	return c.receipt.Folded.Count > 0 || slices.ContainsFunc(c.receipt.Scopes, func(w ext.Work) bool { return w.Branches > 0 })
 }
 
-// provesNoWork reports whether the call's receipt rules out that it has done any work. Under other branch types than AT,
-// writes are no branches.
+// provesNoWork reports whether the call's receipt proves that the call did no work. That is possible only under the
+// branch type AT, because under other types writes do not register branches.
 func (c *Call) provesNoWork() bool {
 	return c.state == verified && !c.hasWork() && len(c.receipt.Unverified) == 0 && c.BranchType == ""
 }
 
-// storedReply returns a call that seems to have got the reply of an earlier attempt, or nil. The caller holds s.mu.
+// storedReply returns a call that seems to have received a cached reply from an earlier attempt, or nil. The caller
+// holds s.mu.
 func (s *Scope) storedReply() *Call {
 	if !s.call.Retry {
 		return nil

@@ -11,12 +11,13 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// Call is a call from a scope to another service. Its work counts only after Accept or Unverified.
+// Call tracks one outgoing call from a scope to another service. The called service's work is covered by the scope's
+// receipt only after Accept or Unverified.
 type Call struct {
-	// Call is what the request carries.
+	// Call holds the fields that are sent in the request's Qiao-Call header.
 	ext.Call
 	scope *Scope
-	// queueLimit is the parameter that limits the called service's wait for rows, or "".
+	// queueLimit is the header parameter that limits the called service's wait for row locks, or "".
 	queueLimit string
 
 	// The other fields are guarded by scope.mu.
@@ -25,32 +26,35 @@ type Call struct {
 	state   callState
 	// receipt is empty unless the call is accepted.
 	receipt ext.Receipt
-	// hidden is the hidden error of the accepted reply, if it has one.
+	// hidden is the hidden error of the accepted reply, if any: an exception that a Java handler threw although it
+	// replied with success.
 	hidden ext.HiddenError
-	// first and last are the earliest period in which the call can have begun, and the latest in which it can have ended.
+	// first is the earliest period in which the call can have begun, and last is the latest in which it can have ended.
+	// See period.go.
 	first, last int
-	// outlasts: the service may go on working after the call has been answered.
+	// outlasts is true if the service may keep working after it has replied, as with a stream.
 	outlasts bool
 }
 
-// callState says what has come of a call.
+// callState is the outcome of a call so far.
 type callState uint8
 
 const (
 	unanswered callState = iota
-	// withdrawn: it has failed, and all its work has marks.
+	// withdrawn means that the call failed, and all branches that it may have registered have marks.
 	withdrawn
-	// lost: it has failed, and may have work without marks.
+	// lost means that the call failed, and may have registered branches without marks.
 	lost
-	// verified: it has succeeded with a receipt.
+	// verified means that the call succeeded with a receipt.
 	verified
-	// unverified: it has succeeded without one.
+	// unverified means that the call succeeded without a receipt.
 	unverified
-	// replayed: it has succeeded with the receipt of another transaction, although it may write.
+	// replayed means that a call that may write succeeded with the receipt of another transaction, so its reply came
+	// from a cache.
 	replayed
 )
 
-// NewCall begins a call in the transaction of ctx.
+// NewCall starts tracking an outgoing call in the transaction of ctx, and assigns its path.
 func NewCall(ctx context.Context) *Call {
 	s := ScopeOf(ctx)
 	c := &Call{Call: ext.Call{XID: xid.FromContext(ctx)}}
@@ -75,7 +79,7 @@ func NewCall(ctx context.Context) *Call {
 	return c
 }
 
-// Describe names the called method. idempotencyKey is that of the request, or "".
+// Describe records the name of the called method, and the request's idempotency key, which may be "".
 func (c *Call) Describe(name, idempotencyKey string) {
 	if s := c.scope; s != nil {
 		s.mu.Lock()
@@ -84,8 +88,10 @@ func (c *Call) Describe(name, idempotencyKey string) {
 	}
 }
 
-// Header returns the value that the request carries. It differs from the one that the scope has received even if the
-// path has no room for another number: a request with the same value counts as forwarded.
+// Header returns the value of the request's Qiao-Call header.
+//
+// The value always differs from the header that the scope received, even if the path is too long to be extended. A
+// request with an identical header would be taken for a forwarded one.
 func (c *Call) Header() string {
 	if s := c.scope; s != nil && c.Path == s.call.Path {
 		return c.String() + ";from=" + strconv.FormatUint(s.id, 36) + c.queueLimit
@@ -93,11 +99,14 @@ func (c *Call) Header() string {
 	return c.String() + c.queueLimit
 }
 
-// firstNumbers is the range in which a handler's numbering of its calls begins.
+// firstNumbers is the size of the range from which a handler picks the starting number of its calls.
 const firstNumbers = 1 << 20
 
+// callPath returns the path of the scope's call with the given number. If that would exceed ext.MaxPath, the number is
+// omitted. The caller holds s.mu.
 func (s *Scope) callPath(number uint64) string {
-	if s.call.Path != "" { // an unverified call must not excuse the calls of another run of the handler
+	if s.call.Path != "" {
+		// random offset, so that an unverified path does not also exempt the calls of another run of the handler
 		number += s.id % firstNumbers
 	}
 	if path := s.call.Path + s.later + strconv.FormatUint(number, 36) + "."; len(path) <= ext.MaxPath {
@@ -106,22 +115,24 @@ func (s *Scope) callPath(number uint64) string {
 	return s.call.Path + s.later
 }
 
-// Accept makes r a part of the scope's receipt, in place of what the call had contributed.
+// Accept records that the call succeeded with receipt r. r becomes part of the scope's receipt, and replaces any
+// receipt that the call contributed before.
 func (c *Call) Accept(r ext.Receipt) { c.AcceptWith(r, ext.HiddenError{}) }
 
-// AcceptWith is Accept for a reply that may report a hidden error.
+// AcceptWith is like Accept, but also records the reply's hidden error, if any.
 func (c *Call) AcceptWith(r ext.Receipt, hidden ext.HiddenError) { c.settleWith(verified, r, hidden) }
 
-// Unverified records a success without a receipt.
+// Unverified records that the call succeeded without a receipt, which makes its path unverified.
 func (c *Call) Unverified() { c.settle(unverified, ext.Receipt{Unverified: []string{c.Path}}) }
 
-// Replayed is Unverified for a call that may write, and whose reply has the receipt of another transaction.
+// Replayed is like Unverified, for a call that may write and whose reply carries the receipt of another transaction.
 func (c *Call) Replayed() { c.settle(replayed, ext.Receipt{Unverified: []string{c.Path}}) }
 
-// Withdraw records a failure, also after a success.
+// Withdraw records that the call failed. If it was accepted before, its receipt is removed.
 func (c *Call) Withdraw() { c.settle(withdrawn, ext.Receipt{}) }
 
-// Lose is Withdraw for a failure whose receipt is missing, or leaves paths unverified.
+// Lose is like Withdraw, for a failed call whose receipt is missing or has unverified paths. Such a call may have left
+// branches without marks.
 func (c *Call) Lose() { c.settle(lost, ext.Receipt{}) }
 
 func (c *Call) settle(state callState, r ext.Receipt) { c.settleWith(state, r, ext.HiddenError{}) }
@@ -142,7 +153,8 @@ func (c *Call) settleWith(state callState, r ext.Receipt, hidden ext.HiddenError
 	s.noteEnd(c)
 }
 
-// HiddenError returns the hidden error of the first successful call that has one, or the zero value.
+// HiddenError returns the hidden error of the first successful call that has one, or the zero value. A hidden error is
+// an exception that a Java handler threw although it replied with success.
 func (s *Scope) HiddenError() ext.HiddenError {
 	if s == nil {
 		return ext.HiddenError{}
@@ -171,13 +183,15 @@ func (s *Scope) CallNames() ext.CallNames {
 	return ext.NameCalls(names)
 }
 
-// Receipt returns the receipt of a scope that goes on. It also covers the branches that the scope itself will register.
+// Receipt returns the current receipt of a scope that is still running. It lists the scope even if it has no branch
+// yet, so it also covers the branches that the scope registers later.
 func (s *Scope) Receipt() ext.Receipt {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.receipt(s.id != 0)
 }
 
+// receipt builds the scope's receipt. If listed is false, the scope itself is left out. The caller holds s.mu.
 func (s *Scope) receipt(listed bool) ext.Receipt {
 	var own []ext.Work
 	if listed {
@@ -185,7 +199,7 @@ func (s *Scope) receipt(listed bool) ext.Receipt {
 	}
 	r := s.receiptOf(own, s.calls)
 	if s.forwarded != "" {
-		r.Unverified = slices.Insert(r.Unverified, 0, s.forwarded) // first, since a long receipt is cut
+		r.Unverified = slices.Insert(r.Unverified, 0, s.forwarded) // at the front, because a long receipt is truncated
 	}
 	if s.excusesAll() && s.call.Path != "" {
 		r.Unverified = slices.Insert(r.Unverified, 0, nowhere)
@@ -193,6 +207,7 @@ func (s *Scope) receipt(listed bool) ext.Receipt {
 	return r
 }
 
+// receiptOf merges own with the receipts of calls.
 func (s *Scope) receiptOf(own []ext.Work, calls []*Call) ext.Receipt {
 	r := ext.Receipt{Transaction: xid.ID(s.call.XID), Scopes: own}
 	for _, c := range calls {
@@ -201,10 +216,11 @@ func (s *Scope) receiptOf(own []ext.Work, calls []*Call) ext.Receipt {
 		r.Folded.Count += c.receipt.Folded.Count
 		r.Folded.Sum += c.receipt.Folded.Sum
 	}
-	// A cache may have given one reply twice.
+	// Remove duplicates: a cache may have returned the same reply twice.
 	slices.SortFunc(r.Scopes, func(a, b ext.Work) int { return cmp.Compare(a.Scope, b.Scope) })
 	r.Scopes = slices.CompactFunc(r.Scopes, func(a, b ext.Work) bool { return a.Scope == b.Scope })
-	// Scopes without a branch so far cannot be folded, so they get the room first.
+	// A long receipt folds its last scopes into a count and a sum. Scopes that have no branch yet cannot be folded, so
+	// they go first.
 	slices.SortFunc(r.Scopes, func(a, b ext.Work) int { return cmp.Compare(a.Branches, b.Branches) })
 	return r
 }

@@ -10,25 +10,29 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// The remedies of findings.
+// These errors hold the remedies for findings.
 var (
 	errRunningWrite = errors.New("wait for it, or start it with tm.Go")
 	errRunningCall  = errors.New("wait for it, cancel its context, or start it with tm.Go")
-	// ErrStoredReply is worth another attempt, since the reply may also be that of a lost request of the same one.
+	// ErrStoredReply means that a call seems to have received a cached reply. Another attempt is worthwhile, because
+	// the reply may also stem from a lost request of the current attempt.
 	ErrStoredReply = errors.New("if that service keeps its idempotency records outside of its database, move them there, or give each attempt a new key")
 )
 
-// finding is a reason to doubt that the receipt of an ending scope is what its code has seen.
+// finding is a problem that End has detected: a reason why the scope's receipt may not match the work that its code has
+// seen succeed.
 type finding struct {
 	kind  ext.HazardKind
 	cause string
-	// remedy ends the error, and is nil if the finding is only reported.
+	// remedy is the error with which the scope fails. It is nil if the finding is only reported.
 	remedy error
-	// call names the call in question, if there is one.
+	// call is the name of the affected call, if any.
 	call string
 }
 
-// End waits for the scope's tasks, and returns its final receipt. After an error, the reply or the commit must fail.
+// End must be called when the scope's function or handler has returned. It waits for the scope's tasks, reports any
+// findings as hazards, and returns the final receipt. If it returns an error, the handler's reply or the commit must
+// fail.
 func (s *Scope) End(ctx context.Context) (ext.Receipt, error) {
 	if s == nil {
 		return ext.Receipt{}, nil
@@ -51,7 +55,8 @@ func (s *Scope) End(ctx context.Context) (ext.Receipt, error) {
 	return receipt, nil
 }
 
-// findings returns at most one of each kind. The caller holds s.mu.
+// findings checks for a running write, a running call and a stored reply, and returns at most one finding for each. The
+// caller holds s.mu.
 func (s *Scope) findings() (all []finding) {
 	const stillRunning = " was still running when the function or handler returned"
 	if op := s.running(write); op != nil {
@@ -80,7 +85,8 @@ func (s *Scope) findings() (all []finding) {
 	return all
 }
 
-// running returns an operation of the scope's own that has neither ended nor been given up, or nil. The caller holds s.mu.
+// running returns an operation of the given kind that belongs to this scope and has neither ended nor been aborted, or
+// nil. The caller holds s.mu.
 func (s *Scope) running(kind opKind) *Op {
 	for op := range s.ops {
 		if op.owner == s && op.kind == kind && !op.aborted() {

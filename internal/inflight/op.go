@@ -12,22 +12,25 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// ErrSealed means that a write came too late. Callers wrap it in rm.ErrNotActive.
+// ErrSealed means that a write began after the commit had been requested. Callers wrap it in rm.ErrNotActive.
 var ErrSealed = errors.New("its commit was already requested; wait for goroutines before the transaction's function returns")
 
-// Op is one running write or call. A nil *Op is valid: nobody in this process waits for it.
+// Op is an operation: one running write or unary call, which the commit waits for. A nil *Op is valid, and means that
+// nothing in this process waits for the operation.
 type Op struct {
 	// initiator is the scope whose Seal waits for the operation. It is nil if another process began the transaction.
 	initiator *Scope
-	// owner is the scope whose End sees the operation. It is nil for code that knows only the XID.
+	// owner is the scope that started the operation, and whose End checks whether it is still running. It is nil for
+	// code that knows only the XID.
 	owner *Scope
-	what  string
-	kind  opKind
-	// ctxErr is the argument of AbortsWith.
+	// what describes the operation in errors and reports.
+	what string
+	kind opKind
+	// ctxErr holds the function that was passed to AbortsWith.
 	ctxErr atomic.Value
 }
 
-// opKind is what an operation does.
+// opKind distinguishes writes from calls.
 type opKind uint8
 
 const (
@@ -35,8 +38,8 @@ const (
 	call
 )
 
-// StartCall reports that a unary call to another service begins in the transaction of ctx. It is never refused, since it
-// may only read. It counts as given up once ctx has ended.
+// StartCall registers a unary call to another service in the transaction of ctx. Unlike a write, a call is never
+// refused, because it may only read. It counts as aborted once ctx has ended.
 func StartCall(ctx context.Context, what string) *Op {
 	op := &Op{initiator: find(xid.FromContext(ctx)), owner: ScopeOf(ctx), what: what, kind: call}
 	op.AbortsWith(ctx.Err)
@@ -47,12 +50,14 @@ func StartCall(ctx context.Context, what string) *Op {
 	return op
 }
 
-// StartWrite is [Scope.StartWrite] for code that has no scope.
+// StartWrite is like [Scope.StartWrite], for code that has no scope.
 func StartWrite(xid, what string) (*Op, error) { return (*Scope)(nil).StartWrite(xid, what) }
 
-// StartWrite reports that a change begins in transaction xid; what describes it in errors, as in "a local transaction on
-// orders". Call it before the branch is registered, and Done when the change has become a part of the transaction or has
-// failed. The only error is ErrSealed.
+// StartWrite registers a write in transaction xid. The argument what describes the write in errors, as in "a local
+// transaction on orders".
+//
+// Call StartWrite before the branch is registered. Call Done on the result when the change has become part of the
+// transaction or has failed. The only possible error is ErrSealed.
 func (s *Scope) StartWrite(xid, what string) (*Op, error) {
 	initiator := find(xid)
 	if initiator == nil && s == nil {
@@ -60,7 +65,7 @@ func (s *Scope) StartWrite(xid, what string) (*Op, error) {
 	}
 	op := &Op{initiator: initiator, owner: s, what: what, kind: write}
 	if initiator != nil && !initiator.admit(op) {
-		if s != nil && !s.failed() { // a rollback loses nothing
+		if s != nil && !s.failed() { // if the scope has failed, the write would be rolled back anyway
 			cause := what + " was refused, because the commit had been requested"
 			hazard.Report(context.Background(), ext.Hazard{Kind: ext.HazardLateWrite, XID: xid, Cause: cause, BusinessKey: initiator.businessKey})
 		}
@@ -79,7 +84,7 @@ func (op *Op) enterOwner() {
 	}
 }
 
-// admit adds op to the initiator's scope, and reports whether that takes it.
+// admit adds op to s, the initiator's scope. It returns false if s is sealed, or if op is a call and s ignores calls.
 func (s *Scope) admit(op *Op) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -90,7 +95,7 @@ func (s *Scope) admit(op *Op) bool {
 	return true
 }
 
-// add notes that op runs. The caller holds s.mu.
+// add records op as running. The caller holds s.mu.
 func (s *Scope) add(op *Op) {
 	if s.ops == nil {
 		s.ops = make(map[*Op]bool)
@@ -101,9 +106,11 @@ func (s *Scope) add(op *Op) {
 	}
 }
 
-// AbortsWith declares that the operation is rolled back in the background when a context ends, as database/sql does with
-// a transaction. It counts as having failed at that moment, however long the rollback takes.
-// ctxErr is the Err method of that context; nil withdraws the declaration.
+// AbortsWith declares that the operation is rolled back in the background when a context ends, as database/sql does
+// with a transaction. The operation then counts as failed from the moment that the context ends, however long the
+// rollback takes.
+//
+// ctxErr is the Err method of that context. Passing nil withdraws the declaration.
 func (op *Op) AbortsWith(ctxErr func() error) {
 	if op != nil {
 		op.ctxErr.Store(ctxErr)
@@ -115,7 +122,8 @@ func (op *Op) aborted() bool {
 	return ctxErr != nil && ctxErr() != nil
 }
 
-// Done ends the operation; err is non-nil if it failed, was rolled back or is in doubt. Only the first call counts.
+// Done ends the operation. err must be non-nil if the operation failed, was rolled back or has an unknown outcome. Only
+// the first call has an effect.
 func (op *Op) Done(err error) {
 	if op == nil {
 		return
@@ -128,7 +136,8 @@ func (op *Op) Done(err error) {
 	}
 }
 
-// remove notes that op has ended, and what Seal has to know of that.
+// remove records that op has ended. If op was awaited, remove also stores its error for Seal, or starts the quiet
+// period.
 func (s *Scope) remove(op *Op, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -145,7 +154,8 @@ func (s *Scope) remove(op *Op, err error) {
 	if err != nil && *first == nil {
 		*first = fmt.Errorf("%s was still running at the commit, and failed: %w", op.what, err)
 	}
-	if err == nil && (op.kind == write || s.quietAt.IsZero()) { // calls may be polls that last as long as the transaction
+	if err == nil && (op.kind == write || s.quietAt.IsZero()) {
+		// calls do not extend the period: they may be polls that go on for the whole transaction
 		s.quietAt = time.Now().Add(QuietPeriod)
 	}
 }

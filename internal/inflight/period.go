@@ -9,16 +9,24 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// Java's branches have no marks, so only their order tells which call they are from. The initiator's checkpoints divide
-// that order into periods, and its commit says which kinds of call were running in each.
+// This file helps the coordinator find orphans among branches without marks, such as Java's. The order of registration
+// is the only evidence of which call such a branch came from. So the initiator stores checkpoints among the branches,
+// which divide that order into periods. Its commit request then says which kinds of call were running in each period.
+//
+// A call that failed without a receipt "accuses" its periods: their unmarked branches may be orphans. A call that
+// succeeded without a receipt "excuses" its periods: their unmarked branches may be its work, and so do not count as
+// orphans. See "Failed calls" in tm/DESIGN.md.
 
-// maxCheckpoints bounds the claims of one transaction. Later calls share the last period.
+// maxCheckpoints limits the checkpoints of one transaction, each of which the coordinator must store. Later calls share
+// the last period.
 const maxCheckpoints = 64
 
-// nowhere is the path of no call. Left unverified, it says that work without marks may follow, and excuses no other.
+// nowhere is a path that no call has. A receipt lists it as unverified to signal that unmarked branches may follow,
+// without exempting any marked branch.
 const nowhere = "0."
 
-// HandOn notes that a service may work for the scope at any time, without a call whose outcome is known.
+// HandOn records that the transaction was passed to another service in a way that is not tracked as a call. That
+// service may do work at any time, and the scope does not learn the outcome.
 func (s *Scope) HandOn() {
 	if s != nil {
 		s.mu.Lock()
@@ -27,10 +35,11 @@ func (s *Scope) HandOn() {
 	}
 }
 
-// excusesAll reports whether the scope may have work without marks apart from its calls. The caller holds s.mu.
+// excusesAll reports whether the scope may have unmarked branches that belong to none of its tracked calls, which
+// excuses every period. The caller holds s.mu.
 func (s *Scope) excusesAll() bool { return s.handedOn || s.unmarked > 0 }
 
-// MayOutlast notes that the service may go on working after the call has been answered.
+// MayOutlast records that the called service may keep working after it has replied.
 func (c *Call) MayOutlast() {
 	if s := c.scope; s != nil {
 		s.mu.Lock()
@@ -39,21 +48,25 @@ func (c *Call) MayOutlast() {
 	}
 }
 
-// excuses reports whether the call may have work without marks that is meant to commit.
+// excuses reports whether the call may have unmarked branches that are meant to commit.
 func (c *Call) excuses() bool {
 	return len(c.receipt.Unverified) > 0 || c.state == unanswered && c.outlasts
 }
 
-// accuses reports whether the call may have work without marks that its caller has not seen succeed.
+// accuses reports whether the call may have unmarked branches although its caller has not seen it succeed.
 func (c *Call) accuses() bool { return c.state == lost || c.state == unanswered && !c.outlasts }
 
-// endless reports whether the call's work may go on. Provisional receipts and nowhere have a step that begins with 0.
+// endless reports whether the called service may keep working after its reply. A receipt signals that by an unverified
+// path with a segment that begins with 0, as provisional receipts and the path nowhere have.
 func (c *Call) endless() bool {
 	return c.outlasts || slices.ContainsFunc(c.receipt.Unverified, func(path string) bool { return strings.Contains("."+path, ".0") })
 }
 
-// noteEnd follows each outcome of a call. A failure is rare, so it is always worth a checkpoint. Only the safeguard pays
-// for one after each success, in case the next call fails. The caller holds s.mu.
+// noteEnd is called whenever a call gets an outcome, and decides whether the next call needs a checkpoint. The caller
+// holds s.mu.
+//
+// Failures are rare, so a checkpoint always follows a call that accuses. One follows a success without a receipt only
+// under the safeguard SuccessfulCalls. It costs a write, and is useful only if the next call fails.
 func (s *Scope) noteEnd(c *Call) {
 	c.last = s.checkpoints
 	if c.accuses() || c.excuses() && !c.endless() && s.Has(preset.SuccessfulCalls) {
@@ -61,10 +74,11 @@ func (s *Scope) noteEnd(c *Call) {
 	}
 }
 
-// Checkpoint precedes a call. If the initiator needs a new period for it, store must send that checkpoint to the coordinator.
+// Checkpoint must be called before each outgoing call. If the initiator needs a new period for the call, Checkpoint
+// calls store, which must send the checkpoint to the coordinator.
 func (s *Scope) Checkpoint(store func(period int) error) {
 	period, due := s.nextCheckpoint()
-	if !due || store(period) != nil { // the call then counts in both periods
+	if !due || store(period) != nil { // if storing fails, the call counts in both periods
 		return
 	}
 	s.mu.Lock()
@@ -86,7 +100,8 @@ func (s *Scope) nextCheckpoint() (period int, due bool) {
 	return s.checkpoints, true
 }
 
-// Periods returns those of the initiator, or none if it has made no call.
+// Periods returns the kind of each period, for the initiator's commit request. The result is empty if the initiator has
+// not called any service.
 func (s *Scope) Periods() ext.Periods {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -103,7 +118,7 @@ func (s *Scope) Periods() ext.Periods {
 		}
 	}
 	for _, c := range s.calls {
-		if c.accuses() { // after a time-out, the service is still working
+		if c.accuses() { // all later periods too: after a timeout, the service may still be working
 			fill(c.first, s.checkpoints, ext.PeriodFailed)
 		}
 	}
@@ -117,8 +132,8 @@ func (s *Scope) Periods() ext.Periods {
 	return ext.Periods(periods)
 }
 
-// LostCall returns the path of a handler's call that may have left work without marks behind, or "". It also returns ""
-// if the handler's receipt excuses such work anyway.
+// LostCall returns the path of a failed call of a handler that may have left unmarked branches behind, or "". It also
+// returns "" if the handler's receipt excuses such branches anyway.
 func (s *Scope) LostCall() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

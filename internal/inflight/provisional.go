@@ -8,8 +8,11 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// Provisional is Receipt for a reply that begins while its handler runs. The final receipt may never be read, so this
-// one leaves the scope's open and further calls unverified. Another run of the handler gets other paths for the latter.
+// Provisional returns the receipt for a reply whose headers are sent while the handler is still running. The caller may
+// never read the final receipt, so this receipt declares the scope's unfinished and future calls as unverified.
+//
+// Future calls get an extra path segment that is specific to this run, so that the calls of another run of the handler
+// are not exempted too.
 func (s *Scope) Provisional() ext.Receipt {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -26,13 +29,15 @@ func (s *Scope) Provisional() ext.Receipt {
 			s.excused = append(s.excused, c.Path)
 		}
 	}
-	r.Unverified = slices.Concat(s.excused, r.Unverified) // first, since a long receipt is cut
+	r.Unverified = slices.Concat(s.excused, r.Unverified) // at the front, because a long receipt is truncated
 	return r
 }
 
-// Revocations returns what the coordinator must hear in case the final receipt of an ended handler is lost: that the
-// handler has failed, or else what has come of the calls that were left unverified. Only a checked transaction pays
-// requests for the latter.
+// Revocations returns the corrections to a provisional receipt that a handler must send to the coordinator when it
+// ends, in case its final receipt is lost. It returns nil if there was no provisional receipt.
+//
+// If the handler failed, the whole scope is revoked. Otherwise each unverified path is revoked, except for the work
+// that its calls' receipts list. That costs extra requests, so it is done only in a checked transaction.
 func (s *Scope) Revocations(failed bool) (all []ext.Revocation) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -46,7 +51,7 @@ func (s *Scope) Revocations(failed bool) (all []ext.Revocation) {
 	}
 	for _, path := range s.excused {
 		below := slices.DeleteFunc(slices.Clone(s.calls), func(c *Call) bool { return !strings.HasPrefix(c.Path, path) })
-		if len(below) > 0 && path != s.call.Path { // in a deep chain, calls have the handler's own path
+		if len(below) > 0 && path != s.call.Path { // in a very deep call chain, calls share the handler's own path
 			all = append(all, ext.Revocation{Path: path, Except: s.receiptOf(nil, below)})
 		}
 	}

@@ -7,7 +7,8 @@ import (
 
 var keyEncoding = base32.StdEncoding.WithPadding(base32.NoPadding)
 
-// NewRequestKey returns that of a new branch: 128 random bits, and the scope's Mark.
+// NewRequestKey returns the idempotency key for registering a new branch: 128 random bits, followed by the scope's
+// [Scope.Mark].
 func (s *Scope) NewRequestKey() string {
 	var random [16]byte
 	rand.Read(random[:])

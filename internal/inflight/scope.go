@@ -15,20 +15,26 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// Scope is one execution of code in a global transaction: the initiator's, or one run of a handler. It tracks the
-// running work of that execution, and collects its receipt. The initiator's also tracks all other operations of the
-// transaction in this process. Code that has joined by the XID alone has the nil scope, whose methods collect nothing.
+// Scope is one execution of code in a global transaction: either the initiator's function, or one run of a handler in a
+// called service. It tracks the tasks and operations of that execution, and collects its receipt. The initiator's scope
+// also tracks all other operations of the transaction in this process, so that the commit can wait for them.
+//
+// [Open] creates the initiator's scope, and [Enter] creates a handler's. Code that has joined another process's
+// transaction by the XID alone has a nil *Scope, which collects nothing.
 type Scope struct {
-	// call is the one that the scope serves. The initiator's has no path.
+	// call is the incoming call that the scope serves. For the initiator, its path is empty.
 	call ext.Call
-	// id is 0 if the initiator takes no receipts.
+	// id is the random id by which marks and receipts name the scope. It is 0 in a handler whose caller does not
+	// support receipts.
 	id uint64
-	// run is the path or trail that only this run of a handler has, with its calls. It is empty if the handler's caller
-	// compares receipts, and in a chain that is too deep.
+	// run is a random path or trail that is unique to this run of a handler and its calls. It is empty if the handler's
+	// caller compares receipts, or if the call chain is too deep.
 	run string
-	// forwarded is the path that the handler has received, if its caller may send the same one to others.
+	// forwarded is the path that the handler received, if its caller may send the same path to other services. See
+	// EnterForwarded.
 	forwarded string
-	// safeguards are those of the initiator's client, or those of a handler's process.
+	// safeguards holds the optional checks that apply. The initiator uses its client's, and a handler uses its
+	// process's.
 	safeguards preset.Safeguard
 	// businessKey and earlier are known only to the initiator.
 	businessKey string
@@ -44,48 +50,54 @@ type Scope struct {
 	// ended is set by End: the function or handler has returned.
 	ended bool
 
-	// The receipt (call.go, provisional.go).
+	// State of the receipt (call.go, provisional.go).
 
-	// marked: a request key has the scope's mark, so a branch may exist even if none is counted.
-	marked   bool
+	// marked is set once a request key carries the scope's mark. A branch may then exist even if branches is 0.
+	marked bool
+	// branches counts the confirmed registrations.
 	branches uint64
+	// unmarked counts the branches that were stored without their mark; see Unmarked.
 	unmarked uint64
 	calls    []*Call
-	// excused has the paths that the provisional receipt has left unverified. It is nil if there is no such receipt.
+	// excused holds the paths that the provisional receipt declared as unverified. It is nil if there is no provisional
+	// receipt.
 	excused []string
-	// later is the step that Provisional adds to the paths of further calls.
+	// later is the path segment that Provisional adds for subsequent calls.
 	later string
-	// unreported has the calls without a receipt that are reported only after a rollback (unverified.go).
+	// unreported holds the calls without a receipt that are reported only after a rollback (unverified.go).
 	unreported []*hazard.UnverifiedCall
 
-	// Work without marks (period.go).
+	// State for branches without marks (period.go).
 
-	// handedOn: a service may have got the transaction in a way that is not counted as a call.
+	// handedOn is set if a service may have received the transaction other than through a tracked call.
 	handedOn bool
-	// checkpoints counts those that were sent, and period is the last that is known to be stored.
+	// checkpoints counts the checkpoints that were sent. period is the number of the last checkpoint that is known to
+	// be stored.
 	checkpoints, period int
-	// checkpointDue: the next call should not share a period with one that has ended.
+	// checkpointDue is set if the next call should begin a new period.
 	checkpointDue bool
 
 	// Tasks (task.go).
 
-	// tasks counts those that are running, and started has all.
-	tasks   int
+	// tasks counts the running tasks.
+	tasks int
+	// started holds all tasks, including the finished ones.
 	started []*task
-	// deciding is the sum of that of the tasks. While it is not 0, the cancellation of the stopped tasks is put off.
+	// deciding is the sum of task.deciding over all tasks. While it is not 0, cancelling the tasks in stopped is
+	// postponed.
 	deciding int
 	stopped  []*task
 
 	// Operations (op.go), and the initiator's wait for them (seal.go).
 
-	// ops has those that are running, and says of each whether Seal reports how it ends.
+	// ops holds the running operations. The value is true for an awaited operation, whose failure Seal reports.
 	ops map[*Op]bool
-	// writes counts all that the scope has owned.
+	// writes counts all writes that the scope has started.
 	writes       uint64
 	gate         gate
 	ignoresCalls bool
 	failures     Failures
-	// quietAt is when the goroutines of the awaited operations count as finished.
+	// quietAt is the end of the quiet period; see QuietPeriod.
 	quietAt time.Time
 }
 
@@ -93,20 +105,21 @@ type Scope struct {
 // another client, a framework's own context, or xid.NewContext.
 var initiators sync.Map
 
-// Open returns the initiator's scope of transaction xid, which is found by that XID until Close.
+// Open creates the initiator's scope for transaction xid. Until Close, other code in the process can find the scope by
+// that XID.
 func Open(xid string) *Scope { return OpenWith(xid, Settings{}) }
 
 // Settings describe a transaction that this process has begun.
 type Settings struct {
 	Checked bool
-	// IgnoreCalls makes End and Seal look only at writes.
+	// IgnoreCalls makes End and Seal consider only writes, not calls.
 	IgnoreCalls bool
 	Safeguards  preset.Safeguard
 	BusinessKey string
 	Earlier     Attempts
 }
 
-// OpenWith is Open with settings.
+// OpenWith is like [Open], but applies the given settings.
 func OpenWith(xid string, with Settings) *Scope {
 	s := &Scope{
 		call: ext.Call{XID: xid, Checked: with.Checked, Retry: with.Earlier.LastXID != ""}, id: newID(),
@@ -116,7 +129,7 @@ func OpenWith(xid string, with Settings) *Scope {
 	return s
 }
 
-// Close stops finding the initiator's scope by its XID.
+// Close removes the initiator's scope from the process-wide lookup by XID.
 func (s *Scope) Close() { initiators.CompareAndDelete(s.call.XID, s) }
 
 func find(xid string) *Scope {
@@ -130,7 +143,8 @@ const ContextKey = "github.com/qiao-tx/qiao/internal/inflight"
 
 func newID() uint64 { return max(rand.Uint64(), 1) }
 
-// Enter returns the context and the scope for a handler of call. The caller must End the scope.
+// Enter creates the scope for a handler of call, and returns it with a context that carries it. The caller must End the
+// scope.
 func Enter(ctx context.Context, call ext.Call) (context.Context, *Scope) {
 	s := &Scope{call: call, safeguards: preset.OfProcess()}
 	if call.Path != "" {
@@ -142,8 +156,9 @@ func Enter(ctx context.Context, call ext.Call) (context.Context, *Scope) {
 	return s.Bind(ctx), s
 }
 
-// EnterForwarded is Enter for a call whose header was meant for its caller. That service knows no receipts, but may
-// pass the last one on, so each receipt leaves the whole path unverified.
+// EnterForwarded is like [Enter], for a call whose header was addressed to an intermediate service and forwarded
+// unchanged. That service does not understand receipts, but may pass the last one back to its own caller. So this
+// scope's receipt declares the whole received path as unverified, which covers the intermediate service's other calls.
 func EnterForwarded(ctx context.Context, call ext.Call) (context.Context, *Scope) {
 	ctx, s := Enter(ctx, call)
 	if call.Path != "" {
@@ -154,7 +169,7 @@ func EnterForwarded(ctx context.Context, call ext.Call) (context.Context, *Scope
 	return ctx, s
 }
 
-// newRun adds a random step to a path or a trail. It returns "" if there is no room.
+// newRun appends a random segment to a path or trail. It returns "" if the result would be too long.
 func newRun(below string) string {
 	run := below + "0" + strconv.FormatUint(rand.Uint64()>>24, 36) + "." // no call's number begins with 0
 	if len(run) > ext.MaxPath {
@@ -163,15 +178,16 @@ func newRun(below string) string {
 	return run
 }
 
-// Run returns the path or trail that only this run of a handler has, or "" if it has none.
+// Run returns the path or trail that is unique to this run of a handler, or "" if it has none.
 func (s *Scope) Run() string { return s.run }
 
-// Bind returns a context whose work in the scope's transaction belongs to the scope.
+// Bind returns a context that carries s. Work that uses the context in the scope's transaction belongs to s.
 func (s *Scope) Bind(ctx context.Context) context.Context {
 	return context.WithValue(ctx, ContextKey, s) //lint:ignore SA1029 the key is the path of this package
 }
 
-// ScopeOf returns the handler's scope in the transaction of ctx, or else the initiator's if that is this process.
+// ScopeOf returns the scope for the transaction of ctx. It prefers a handler's scope that ctx carries, and falls back
+// to the initiator's scope if this process began the transaction. Otherwise it returns nil.
 func ScopeOf(ctx context.Context) *Scope {
 	x := xid.FromContext(ctx)
 	if x == "" {
@@ -183,7 +199,8 @@ func ScopeOf(ctx context.Context) *Scope {
 	return find(x)
 }
 
-// HandlerXID returns the transaction that the handler of ctx serves, even if ctx has suspended it, or "".
+// HandlerXID returns the XID of the transaction that the handler of ctx serves, even if ctx has suspended that
+// transaction. It returns "" outside a handler.
 func HandlerXID(ctx context.Context) string {
 	if s, _ := ctx.Value(ContextKey).(*Scope); s != nil {
 		return s.call.XID
@@ -191,28 +208,31 @@ func HandlerXID(ctx context.Context) string {
 	return ""
 }
 
-// MarkUnawaited records that the handler's caller may go on before the handler returns.
+// MarkUnawaited records that the handler's caller may continue without waiting for the handler to return.
 func (s *Scope) MarkUnawaited() { s.unawaited.Store(true) }
 
-// Unawaited reports whether ctx is that of a handler in transaction x whose caller may go on before it returns.
+// Unawaited reports whether ctx belongs to a handler in transaction x for which MarkUnawaited was called.
 func Unawaited(ctx context.Context, x string) bool {
 	s, _ := ctx.Value(ContextKey).(*Scope)
 	return s != nil && s.call.XID == x && s.unawaited.Load()
 }
 
-// IsInitiator reports whether the scope is that of the code that has begun the transaction.
+// IsInitiator reports whether s is the scope of the code that began the transaction.
 func (s *Scope) IsInitiator() bool { return s != nil && s.id != 0 && s.call.Path == "" }
 
-// Checked reports whether the transaction refuses hazards.
+// Checked reports whether the transaction is checked, which means that hazards such as orphans prevent its commit
+// instead of only being reported.
 func (s *Scope) Checked() bool { return s != nil && s.call.Checked }
 
 // Has reports whether a safeguard applies to the scope.
 func (s *Scope) Has(safeguard preset.Safeguard) bool { return s != nil && s.safeguards.Has(safeguard) }
 
-// OwesReceipt reports whether the scope is a handler's, whose branches can be orphans unless its reply is accepted.
+// OwesReceipt reports whether s is a handler's scope. A handler's branches may become orphans unless its caller accepts
+// its reply.
 func (s *Scope) OwesReceipt() bool { return s != nil && (s.call.Path != "" || s.call.Trail != "") }
 
-// Mark returns the end of the request key for a new branch.
+// Mark returns the suffix for the request key of a new branch. It names the scope and its path, so that the coordinator
+// can compare the branch with the receipt.
 func (s *Scope) Mark() string {
 	if s == nil {
 		return ""
@@ -222,7 +242,8 @@ func (s *Scope) Mark() string {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.ended && s.call.Path != "" { // the reply has left, so the branch must become an orphan
+	if s.ended && s.call.Path != "" {
+		// the reply has been sent, so use an id that no receipt lists; the branch becomes an orphan
 		return ext.Mark{Scope: newID(), Path: s.call.Path}.String()
 	}
 	s.marked = true
@@ -245,8 +266,8 @@ func (s *Scope) HasBranches() bool {
 	return s.branches > 0
 }
 
-// Unmarked notes that a branch was stored without its mark, by a Java coordinator that shares Qiao's store during a
-// move. The receipt must not count that branch.
+// Unmarked records that a branch was stored without its mark. That happens during a migration, when a Java coordinator
+// shares Qiao's store. The receipt must not count that branch.
 func (s *Scope) Unmarked() {
 	if s != nil {
 		s.mu.Lock()
@@ -282,7 +303,8 @@ func (s *Scope) Idle() bool {
 	return s.writes == 0 && s.branches == 0 && s.calls == nil && s.started == nil
 }
 
-// awaitChange releases s.mu until wake is called, ctx ends or timeout fires. timeout may be nil.
+// awaitChange blocks until wake is called, ctx ends or timeout fires. timeout may be nil. The caller holds s.mu, which
+// is released during the wait.
 func (s *Scope) awaitChange(ctx context.Context, timeout <-chan time.Time) {
 	if s.changed == nil {
 		s.changed = make(chan struct{})
@@ -297,7 +319,7 @@ func (s *Scope) awaitChange(ctx context.Context, timeout <-chan time.Time) {
 	}
 }
 
-// wake makes everybody in awaitChange look at the scope again. The caller holds s.mu.
+// wake wakes all goroutines that are blocked in awaitChange. The caller holds s.mu.
 func (s *Scope) wake() {
 	if s.changed != nil {
 		close(s.changed)

@@ -8,27 +8,28 @@ import (
 	"github.com/qiao-tx/qiao/internal/preset"
 )
 
-// QuietPeriod is how long Seal goes on waiting after an awaited operation. Its goroutine probably has more to do, and
-// sealing at once would cut exactly between a debit and its credit. A commit that awaits nothing does not wait.
+// QuietPeriod is how long Seal keeps waiting after an awaited operation has succeeded. The operation's goroutine
+// probably has more to do, and sealing at once could let a debit through but refuse the matching credit. A commit that
+// finds no running operation does not wait.
 const QuietPeriod = 200 * time.Millisecond
 
-// gate says how the initiator's scope treats a new operation.
+// gate determines how the initiator's scope treats a new operation.
 type gate uint8
 
 const (
-	// open admits it.
+	// open admits new operations.
 	open gate = iota
-	// draining admits it as an awaited one: Seal is waiting.
+	// draining means that Seal is waiting. New operations are admitted, and Seal awaits them too.
 	draining
-	// sealed refuses it.
+	// sealed refuses new operations.
 	sealed
 )
 
-// Failures has the first error of the awaited writes, and that of the awaited calls.
+// Failures holds the first error among the awaited writes, and the first among the awaited calls.
 type Failures struct{ Write, Call error }
 
-// Watch makes Seal report the failures of the operations that run now. Earlier failures are not reported: the
-// application could see them before it asked for the commit.
+// Watch marks the currently running operations as awaited, so that Seal reports their failures. Earlier failures are
+// not reported, because the application could see them before it requested the commit.
 func (s *Scope) Watch() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -37,15 +38,19 @@ func (s *Scope) Watch() {
 
 func (s *Scope) watch() {
 	for op := range s.ops {
-		// Without the safeguard, RollbackOnFailedCall also applies to a call that the function has cancelled.
+		// Without the safeguard FinishedCalls, tm's RollbackOnFailedCall also applies to a call that the function has
+		// cancelled.
 		if !op.aborted() || op.kind == call && !s.Has(preset.FinishedCalls) {
 			s.ops[op] = true
 		}
 	}
 }
 
-// Seal waits until no operation runs, and refuses writes from then on. It returns early when an awaited write has failed,
-// and when ctx ends or the deadline passes: the error then names an operation that still runs.
+// Seal prepares the initiator's scope for the commit: it waits until no operation is running, and refuses writes from
+// then on. It returns the failures of the operations that it awaited.
+//
+// Seal returns early if an awaited write fails. It also returns when ctx ends or the deadline passes, with an error
+// that names an operation that is still running.
 func (s *Scope) Seal(ctx context.Context, deadline time.Time) (Failures, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -58,7 +63,7 @@ func (s *Scope) Seal(ctx context.Context, deadline time.Time) (Failures, error) 
 	return s.failures, err
 }
 
-// drain is the wait of Seal. It releases s.mu meanwhile.
+// drain does the waiting for Seal. The caller holds s.mu, which is released during the wait.
 func (s *Scope) drain(ctx context.Context, deadline time.Time) error {
 	for s.failures.Write == nil {
 		wait := time.Until(deadline)
@@ -76,14 +81,14 @@ func (s *Scope) drain(ctx context.Context, deadline time.Time) error {
 	return nil
 }
 
-// Waited reports whether an operation succeeded only after Watch or Seal was called.
+// Waited reports whether any operation succeeded only after Watch or Seal was called.
 func (s *Scope) Waited() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return !s.quietAt.IsZero()
 }
 
-// Unseal accepts writes and tasks again.
+// Unseal undoes Seal and End, so that the scope accepts writes and tasks again.
 func (s *Scope) Unseal() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -20,19 +20,23 @@ var ErrTask = errors.New("a function of tm.Go failed")
 
 var errEnded = errors.New("tm.Go was called after the function or handler had returned")
 
+// task is a function that was started with tm.Go and runs in its own goroutine.
 type task struct {
 	cancel context.CancelFunc
-	// detached means that its caller's context never ends. Work that outlives the task may rely on that.
+	// detached is true if the context that was passed to Go can never be cancelled. Work that outlives the task may
+	// rely on that.
 	detached bool
-	// done and deciding are guarded by Scope.mu. deciding counts the task's calls of Decide that have not ended.
-	done     bool
+	// done is set when the function has returned. It is guarded by Scope.mu.
+	done bool
+	// deciding counts the task's unfinished calls of Decide. It is guarded by Scope.mu.
 	deciding int
 }
 
-// taskKey is the context key of a task of one scope.
+// taskKey is the context key under which a task of the given scope is stored.
 type taskKey struct{ scope *Scope }
 
-// Go runs fn in a goroutine for which Wait and End wait. An error means that fn does not run.
+// Go runs fn as a task: in a new goroutine that Wait and End wait for. If fn fails or panics, the scope fails. If Go
+// returns an error, fn does not run.
 func (s *Scope) Go(ctx context.Context, fn func(context.Context) error) error {
 	t := &task{detached: ctx.Done() == nil}
 	parent := ctx
@@ -47,13 +51,13 @@ func (s *Scope) Go(ctx context.Context, fn func(context.Context) error) error {
 	go func() {
 		err := errors.New("it called runtime.Goexit")
 		defer func() {
-			if p := recover(); p != nil { // a server would have survived the same panic in the handler
-				err = fmt.Errorf("panic: %v", p) // without the stack, since it goes into the reply
+			if p := recover(); p != nil { // a server would have recovered from the same panic in the handler
+				err = fmt.Errorf("panic: %v", p) // no stack trace, because the error goes into the reply
 				slog.ErrorContext(ctx, "a function of tm.Go panicked", "xid", s.call.XID, "panic", p, "stack", string(debug.Stack()))
 			}
 			s.endTask(t, err)
 		}()
-		err = fn(connwait.Observe(ctx, s.call.XID)) // again, since WithCancel hides the calls of Done
+		err = fn(connwait.Observe(ctx, s.call.XID)) // observe again, because WithCancel hides the calls of Done
 		if errors.Is(err, context.Canceled) && parent.Err() != nil && !s.Has(preset.LastingTasks) {
 			err = fmt.Errorf("%w (%s)", err, cancelRemedy)
 		}
@@ -63,8 +67,8 @@ func (s *Scope) Go(ctx context.Context, fn func(context.Context) error) error {
 
 const cancelRemedy = "if a deferred cancel or a time-out middleware has ended its context, set client.Config.Preset"
 
-// taskContext derives the context of a task. Code that has returned cancels its context as a matter of course, so under
-// LastingTasks only the deadline is inherited.
+// taskContext derives the context of a task. Code routinely cancels its context when it returns, for example with a
+// deferred cancel. So under the safeguard LastingTasks, the task inherits only the deadline and not the cancellation.
 func (s *Scope) taskContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	if !s.Has(preset.LastingTasks) || ctx.Err() != nil {
 		return context.WithCancel(ctx)
@@ -85,7 +89,7 @@ func (s *Scope) addTask(t *task) error {
 		return errEnded
 	}
 	s.tasks++
-	s.started = append(s.started, t) // not cancelled when it ends: tasks that it has started may use its context
+	s.started = append(s.started, t) // not cancelled when it returns: tasks that it started may still use its context
 	return nil
 }
 
@@ -100,9 +104,11 @@ func (s *Scope) endTask(t *task, err error) {
 	s.wake()
 }
 
-// Decide declares that the caller commits or rolls back, until it calls done. If ctx is that of a running task, the
-// task meanwhile waits neither for itself nor for other tasks that decide. No task is cancelled meanwhile, since the
-// caller's hooks use ctx, which may derive from that of another task.
+// Decide declares that the caller is committing or rolling back the transaction, until it calls done. It has an effect
+// only if ctx belongs to a task, which is then called a deciding task.
+//
+// A deciding task waits neither for itself nor for other deciding tasks. No task is cancelled until done is called,
+// because the caller's hooks use ctx, which may be derived from another task's context.
 func (s *Scope) Decide(ctx context.Context) (done func()) {
 	t, _ := ctx.Value(taskKey{s}).(*task)
 	if t == nil {
@@ -122,7 +128,7 @@ func (s *Scope) Decide(ctx context.Context) (done func()) {
 	}
 }
 
-// isDecider reports whether ctx is that of a running task that has called Decide. The caller holds s.mu.
+// isDecider reports whether ctx belongs to a running task that is within Decide. The caller holds s.mu.
 func (s *Scope) isDecider(ctx context.Context) bool {
 	if s.deciding == 0 {
 		return false
@@ -131,7 +137,7 @@ func (s *Scope) isDecider(ctx context.Context) bool {
 	return t != nil && !t.done && t.deciding > 0
 }
 
-// mustWait reports whether a task runs that the caller has to wait for. The caller holds s.mu.
+// mustWait reports whether any running task must be awaited by the code that ctx belongs to. The caller holds s.mu.
 func (s *Scope) mustWait(ctx context.Context) bool {
 	if !s.isDecider(ctx) {
 		return s.tasks > 0
@@ -139,7 +145,7 @@ func (s *Scope) mustWait(ctx context.Context) bool {
 	return slices.ContainsFunc(s.started, func(t *task) bool { return !t.done && t.deciding == 0 })
 }
 
-// cancelStopped cancels the tasks that StopTasks has chosen, unless a task decides. The caller holds s.mu.
+// cancelStopped cancels the tasks that StopTasks has selected, unless a task is within Decide. The caller holds s.mu.
 func (s *Scope) cancelStopped() {
 	if s.deciding > 0 {
 		return
@@ -150,12 +156,14 @@ func (s *Scope) cancelStopped() {
 	s.stopped = nil
 }
 
-// stopGrace is how long StopTasks waits for tasks that do not heed their context.
+// stopGrace is how long StopTasks waits for tasks that ignore the cancellation of their context.
 const stopGrace = 3 * time.Second
 
-// StopTasks cancels the tasks of a scope that has ended or failed, and waits for them even if ctx has ended. It
-// logs a warning if it gives up. A task that decides cancels only those that do not, and waits for none: they may be
-// waiting for it.
+// StopTasks cancels the tasks of a scope that has ended or failed. It waits up to stopGrace for them, even if ctx has
+// ended, and logs a warning if they are still running then.
+//
+// If it is called by a deciding task (see [Scope.Decide]), it cancels only the tasks that are not deciding. It does not
+// wait then, because those tasks may be waiting for the caller.
 func (s *Scope) StopTasks(ctx context.Context, log *slog.Logger) {
 	s.mu.Lock()
 	busy := s.mustWait(ctx)
@@ -178,7 +186,8 @@ func (s *Scope) StopTasks(ctx context.Context, log *slog.Logger) {
 	}
 }
 
-// AwaitTasks reports whether all tasks return before ctx ends. Unlike Wait, it goes on after a failure.
+// AwaitTasks waits until all tasks have returned or ctx ends, and reports whether all have returned. Unlike Wait, it
+// keeps waiting after a failure.
 func (s *Scope) AwaitTasks(ctx context.Context) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -188,14 +197,15 @@ func (s *Scope) AwaitTasks(ctx context.Context) bool {
 	return s.tasks == 0
 }
 
-// Wait returns when the scope has no task left, or has failed. It fails the scope if ctx ends first.
+// Wait blocks until all tasks have returned or the scope has failed, and returns the scope's error. If ctx ends first,
+// it fails the scope.
 func (s *Scope) Wait(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.wait(ctx)
 }
 
-// Busy reports whether a task runs.
+// Busy reports whether any task is running.
 func (s *Scope) Busy() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -209,7 +219,7 @@ func (s *Scope) HasTasks() bool {
 	return s.started != nil
 }
 
-// wait releases s.mu meanwhile.
+// wait implements Wait. The caller holds s.mu, which is released during the wait.
 func (s *Scope) wait(ctx context.Context) error {
 	for s.mustWait(ctx) && s.err == nil {
 		if ctx.Err() != nil {

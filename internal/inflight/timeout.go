@@ -11,15 +11,15 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// maxReplyMargin caps the time that a handler keeps for its reply after a wait for row locks.
+// maxReplyMargin caps the time that a handler reserves for sending its reply after a wait for row locks.
 const maxReplyMargin = 250 * time.Millisecond
 
 // ErrCallerTimedOut refuses the first branch of a handler whose caller has already timed out.
 var ErrCallerTimedOut = errors.New("the caller has timed out and may have repeated the call, so this attempt must not write")
 
-// CallerTimeout is the time-out of a running handler's caller. A caller such as Dubbo repeats a call that times out, but
-// not one that fails. So the handler should rather fail with a lock conflict than still wait for rows at the time-out.
-// A nil *CallerTimeout limits nothing.
+// CallerTimeout holds the deadline of a running handler's caller. A caller such as Dubbo repeats a call that times out,
+// but not a call that fails. So it is better for the handler to fail in time with a lock conflict than to be still
+// waiting for row locks at the deadline. A nil *CallerTimeout limits nothing.
 type CallerTimeout struct {
 	timeout time.Duration
 	// deadline is when the caller gives up, and waitEnd is when waits for row locks end.
@@ -32,8 +32,8 @@ type CallerTimeout struct {
 
 type callerTimeoutKey struct{}
 
-// WithCallerTimeout returns the context for a handler whose caller gives up at the deadline. It does not cancel that
-// context. Call end when the handler has returned.
+// WithCallerTimeout returns the context for a handler whose caller gives up at the deadline. The context is not
+// cancelled at the deadline. Call end when the handler has returned.
 func WithCallerTimeout(ctx context.Context, deadline time.Time) (_ context.Context, end func()) {
 	timeout := time.Until(deadline)
 	margin := min(max(timeout/5, 0), maxReplyMargin)
@@ -66,9 +66,12 @@ func (t *CallerTimeout) callerWaits() bool {
 	return t != nil && !t.ended.Load() && time.Now().Before(t.deadline)
 }
 
-// queueLimit returns the parameter of Qiao-Call that keeps a Java service with the starter from making this scope late by
-// queueing for rows. In an unchecked transaction, a handler that is late may be repeated, and both runs would commit. It
-// does not know the deadlines of all its callers, so it allows no queueing.
+// queueLimit returns the Qiao-Call parameter that limits how long the called service may queue for row locks, or "" for
+// no limit. Java services with Qiao's starter obey it. The limit keeps their queueing from making this scope miss its
+// caller's deadline.
+//
+// A handler in an unchecked transaction allows no queueing at all. If it is late, its call may be repeated and both
+// runs would commit, and it does not know the deadlines of all its callers.
 func (s *Scope) queueLimit(ctx context.Context) string {
 	if !s.IsInitiator() && !s.call.Checked {
 		return ext.WithQueueLimit("", 0)
@@ -79,12 +82,13 @@ func (s *Scope) queueLimit(ctx context.Context) string {
 	return ""
 }
 
-// AdmitBranch returns ErrCallerTimedOut if the caller has timed out, and the handler has neither registered a branch of
-// transaction xid nor made a call. A handler that has done part of its work may finish it, because the retry of an
-// idempotent service may count on that. So may a handler in a checked transaction: its branch is an orphan, and the
-// rollback that follows is safer than a commit without it.
+// AdmitBranch returns ErrCallerTimedOut if the caller has timed out and the handler has neither registered a branch of
+// transaction xid nor made a call. There are two cases in which a late handler may continue:
+//   - It has done part of its work, because the retry of an idempotent service may rely on that work being finished.
+//   - The transaction is checked. The branch then becomes an orphan, and the resulting rollback is safer than a commit
+//     without the branch.
 //
-// A refusal is reported, because the caller may have counted on the write after all, as with a one-way call.
+// A refusal is reported as a hazard, because the caller may have relied on the write after all, as with a one-way call.
 func (t *CallerTimeout) AdmitBranch(ctx context.Context, xid string) error {
 	if t == nil || t.scope == nil || t.scope.call.XID != xid || t.ended.Load() || time.Now().Before(t.deadline) {
 		return nil

@@ -1,4 +1,6 @@
-// Package phasetwo marks the context in which a client handles a phase-two request of the coordinator.
+// Package phasetwo passes information between a client and a resource through the context of a phase-two request, the
+// coordinator's request to commit or roll back a branch. The client passes its [Options] to the resource, and the
+// resource reports back with [MarkMissing] and [Park].
 package phasetwo
 
 import (
@@ -28,7 +30,7 @@ func NewContext(ctx context.Context, o Options) context.Context {
 	return context.WithValue(ctx, key{}, o)
 }
 
-// FromContext returns the options of the request that ctx handles; ok is false if it handles none.
+// FromContext returns the options of the phase-two request that ctx belongs to. ok is false outside such a request.
 func FromContext(ctx context.Context) (o Options, ok bool) {
 	o, ok = ctx.Value(key{}).(Options)
 	return o, ok

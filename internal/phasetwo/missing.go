@@ -7,8 +7,8 @@ import (
 
 type missingKey struct{}
 
-// Missing is the context for a resource's Commit that notes a call of MarkMissing. An error would not do, because the
-// commit must count as done.
+// Missing is a context that records whether [MarkMissing] was called on it. The client passes it to a resource's
+// Commit. The resource cannot return an error instead, because the commit must count as done.
 type Missing struct {
 	context.Context
 	marked atomic.Bool
@@ -24,8 +24,8 @@ func (m *Missing) Value(key any) any {
 	return m.Context.Value(key)
 }
 
-// MarkMissing says that the database lacks the branch, although this process saw its phase one succeed and has not
-// tried to finish it before.
+// MarkMissing reports to the client that the database does not have the branch, although this process saw its phase one
+// succeed and has not tried to finish it before.
 func MarkMissing(ctx context.Context) {
 	if m, ok := ctx.Value(missingKey{}).(*Missing); ok {
 		m.marked.Store(true)

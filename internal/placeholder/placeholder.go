@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// Number replaces the question marks with $1, $2 and so on. It does not parse, so it is not for users' statements.
+// Number replaces the question marks in statement with $1, $2 and so on. It does not parse the SQL and would also
+// replace question marks in string literals, so it must not be used for users' statements.
 func Number(statement string) string {
 	parts := strings.Split(statement, "?")
 	for i := 1; i < len(parts); i++ {

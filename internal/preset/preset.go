@@ -1,4 +1,6 @@
-// Package preset defines the numbered sets of safe defaults. Package client documents each safeguard for users.
+// Package preset defines the SDK's safeguards and presets. A safeguard is an optional safety check or safe default, and
+// a preset is a numbered set of safeguards that never changes once it is released. Package client documents each
+// safeguard for users.
 package preset
 
 import (
@@ -7,7 +9,7 @@ import (
 	"sync/atomic"
 )
 
-// Safeguard is a safe default, or several of them joined with |.
+// Safeguard is a bit set of one or more safeguards, combined with |.
 type Safeguard uint32
 
 // The safeguards.
@@ -34,7 +36,8 @@ const (
 	TimelyConflicts
 )
 
-// presets has the safeguards of each number. A released one never changes: append a new one instead.
+// presets holds the safeguards of each preset, indexed by its number. Never change a released preset; append a new one
+// instead.
 var presets = [...]Safeguard{
 	0,
 	CheckedCommits | FinishedCalls | FreshReplies | LastingTasks | PreparedBranches | LiveInitiators | StrictWrites | LockedReads | DecidedAnswers | SuccessfulCalls,
@@ -53,7 +56,7 @@ func Numbered(n int) (Safeguard, error) {
 // Has reports whether s includes any of others.
 func (s Safeguard) Has(others Safeguard) bool { return s&others != 0 }
 
-// Provider is a coordinator whose client has a preset.
+// Provider is implemented by coordinator connections that expose the safeguards of their client.
 type Provider interface{ Safeguards() Safeguard }
 
 var (
@@ -82,5 +85,6 @@ func count(s Safeguard, delta int) {
 	process.Store(uint32(union))
 }
 
-// OfProcess returns the safeguards that any open client has. They apply where no client is at hand, as in filters.
+// OfProcess returns the union of the safeguards of all open clients. It is for code that has no reference to a client,
+// such as RPC filters.
 func OfProcess() Safeguard { return Safeguard(process.Load()) }

@@ -6,14 +6,16 @@ import (
 	"strings"
 )
 
-// A database's message may be in any language, or come from a trigger. So it is kept only if its code is known to come
-// without values.
+// A database's error message may be in any language or come from a trigger, so values cannot be recognized in it. A
+// message is therefore kept only if its error code is known never to include values.
 
-// namesOnlyClasses are the SQLSTATE classes of connections, transactions, privileges, names, resources and locks.
+// namesOnlyClasses lists the SQLSTATE classes whose messages contain names but no values: errors about connections,
+// transactions, privileges, names, resources and locks.
 var namesOnlyClasses = []string{"08", "0A", "25", "28", "3D", "3F", "40", "42", "53", "54", "55", "57", "58", "70", "XA"}
 
-// namesOnlyNumbers are MySQL's errors of other classes that quote no value: a full disk or table, too many connections, NOT NULL,
-// a lock wait, a range, a read-only server, no default, a length, foreign keys, a time limit, and CHECK.
+// namesOnlyNumbers lists the MySQL errors of other classes that quote no value. They report a full disk or table, too
+// many connections, a NOT NULL violation, a lock wait, a value out of range, a read-only server, a missing default, a
+// value that is too long, a foreign key violation, a time limit, or a CHECK violation.
 var namesOnlyNumbers = []string{
 	"1021", "1040", "1048", "1114", "1205", "1264", "1290", "1364", "1406", "1451", "1452", "1836", "3024", "3572", "3819", "4025",
 }
@@ -23,10 +25,11 @@ var (
 	mysqlKey   = regexp.MustCompile(`'( for key '[\w.]+')(?: \(\w+\))?$`)
 
 	postgresStart = regexp.MustCompile(`\b(?:ERROR|pq): `)
-	// postgresState is how pgx, bun's pgdriver and lib/pq end a message.
+	// postgresState matches the SQLSTATE that pgx, bun's pgdriver and lib/pq append to a message.
 	postgresState = regexp.MustCompile(` \((?:SQLSTATE[ =])?([0-9A-Z]{5})\)`)
 )
 
+// mysqlError is the rule for MySQL errors. It keeps the name of a violated unique key.
 func mysqlError(text string) (at int, kept string) {
 	for _, match := range mysqlStart.FindAllStringSubmatchIndex(text, -1) {
 		number, class := text[match[2]:match[3]], ""
@@ -46,13 +49,14 @@ func mysqlError(text string) (at int, kept string) {
 	return -1, ""
 }
 
+// postgresError is the rule for PostgreSQL errors. It keeps the SQLSTATE.
 func postgresError(text string) (at int, kept string) {
 	at = endOf(postgresStart, text)
 	if at < 0 {
 		return at, ""
 	}
 	states := postgresState.FindAllStringSubmatch(text[at:], -1)
-	if len(states) == 0 { // an older lib/pq, or a text that was shortened. PostgreSQL's own messages quote values.
+	if len(states) == 0 { // an older lib/pq, or a truncated message; PostgreSQL's own messages put values in quotes
 		if quote := strings.IndexAny(text[at:], `"'«»„“`); quote >= 0 {
 			return at + quote, ""
 		}

@@ -1,8 +1,9 @@
-// Package redact removes the values of rows from the text of an error, for logs and spans. Names of tables, columns and
-// constraints stay.
+// Package redact removes row values from error messages before they go into logs and spans. Names of tables, columns
+// and constraints are kept.
 //
-// It works on text, because the coordinator has nothing else, and must also handle what earlier releases of the SDK
-// send. A value may contain anything, so its end cannot be found: the text is cut where the first value may begin.
+// It works on text, because the coordinator receives only the message, and must also handle messages from earlier
+// releases of the SDK. A value may contain any characters, so its end cannot be found. The message is therefore cut
+// where the first value may begin.
 package redact
 
 import (
@@ -10,10 +11,11 @@ import (
 	"strings"
 )
 
-// Mark stands for what was removed.
+// Mark replaces the removed text.
 const Mark = "[redacted]"
 
-// A rule finds the first place where a value may begin, or returns -1. kept is what is worth keeping of the rest.
+// A rule returns the first offset in text at which a value may begin, or -1. kept is a harmless part of the remaining
+// text that is appended after Mark.
 type rule func(text string) (at int, kept string)
 
 var rules = []rule{changedRow, conversion, mysqlError, postgresError}
@@ -35,7 +37,7 @@ func Text(text string) string {
 	return text[:first] + Mark + rest
 }
 
-// Error returns err, or an error with its redacted text if that differs.
+// Error returns an error with the redacted message of err. It returns err itself if there is nothing to remove.
 func Error(err error) error {
 	if _, done := err.(redacted); done || err == nil { // a second pass would remove the names that follow a Mark
 		return err
@@ -47,7 +49,8 @@ func Error(err error) error {
 	return err
 }
 
-// redacted keeps the cause for log handlers that match errors. It hides any other method, such as Format.
+// redacted is an error with a redacted message. It keeps the cause for log handlers that match errors, but hides the
+// cause's other methods, such as Format.
 type redacted struct {
 	text  string
 	cause error
@@ -57,17 +60,19 @@ func (r redacted) Error() string { return r.text }
 func (r redacted) Unwrap() error { return r.cause }
 
 var (
-	// rowStart and rowColumn are parts of image.Difference.String.
+	// rowStart and rowColumn match parts of the output of image.Difference.String.
 	rowStart  = regexp.MustCompile(`\btable [^\n]*?, row `)
 	rowColumn = regexp.MustCompile(`^[^\n]*?(, column \S+): expected `)
 
-	// conversionStart precedes the reason why a value cannot be converted, in AT or in the standard library.
+	// conversionStart matches the text that precedes the reason for a failed value conversion, in AT or in the standard
+	// library.
 	conversionStart = regexp.MustCompile(`does not take a recorded value |does not fit the column's type: |` +
 		`undo record cannot be decoded: |only Java reads: table \S+: |\bcolumn \S+ \([^\n]*?\): |` +
 		`converting driver\.Value type \S+ |strconv\.\w+: parsing |\bparsing time `)
 	jsonNumber = regexp.MustCompile(`(cannot unmarshal number) -?\d\S*`)
 )
 
+// changedRow is the rule for AT's errors about a row that another writer has changed. It keeps the column's name.
 func changedRow(text string) (at int, kept string) {
 	at = endOf(rowStart, text)
 	if at < 0 {

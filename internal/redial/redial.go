@@ -1,5 +1,5 @@
-// Package redial has an HTTP transport that abandons its connections after a time-out, as their peer may have died
-// silently.
+// Package redial provides an HTTP transport that stops using its connections after a timeout, because their peer may
+// have died without closing them.
 package redial
 
 import (
@@ -10,17 +10,18 @@ import (
 	"time"
 )
 
-// Transport is an http.Transport whose connections are not used for further calls once one has waited for an answer in
-// vain. Over HTTP/1 net/http closes such a connection. Over HTTP/2 it continues it until TCP gives up, about a quarter
-// of an hour after a machine has died, and all calls of its service would fail meanwhile. (Pings would find out, too,
-// but gRPC's servers punish them.)
+// Transport wraps an http.Transport, and switches to new connections as soon as a request has timed out.
+//
+// Over HTTP/1, net/http already closes a connection whose request timed out. Over HTTP/2 it keeps using the connection
+// until TCP gives up, about 15 minutes after the peer's machine has died, and all calls to that service would fail
+// meanwhile. HTTP/2 pings would detect the problem too, but gRPC servers penalize clients that send them.
 type Transport struct {
 	current atomic.Pointer[http.Transport]
 }
 
 // New returns a Transport with the settings of t.
 func New(t *http.Transport) *Transport {
-	if t.IdleConnTimeout == 0 { // else connections that are left would stay open for ever
+	if t.IdleConnTimeout == 0 { // otherwise abandoned connections would stay open forever
 		t.IdleConnTimeout = 90 * time.Second
 	}
 	r := &Transport{}
@@ -33,7 +34,7 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	used := t.current.Load()
 	response, err := used.RoundTrip(r)
 	if err != nil && errors.Is(r.Context().Err(), context.DeadlineExceeded) && t.current.CompareAndSwap(used, used.Clone()) {
-		used.CloseIdleConnections() // those in use close when they have been idle for a while
+		used.CloseIdleConnections() // busy connections close later, by the idle timeout
 	}
 	return response, err
 }

@@ -1,10 +1,12 @@
 package rowdiff
 
-// Record is an undo record as values, from which package repairsql writes the SQL that undoes it.
+// Record holds the contents of an undo record as plain values. Package repairsql generates the SQL that undoes the
+// branch from it.
 type Record struct {
-	// Dialect is MySQL, PostgreSQL or SQLite, and UndoTable the name of undo_log in its SQL.
+	// Dialect is MySQL, PostgreSQL or SQLite. UndoTable is the name of the undo_log table as it is written in that
+	// dialect.
 	Dialect, UndoTable string
-	// Branches are the values of branch_id in the rows of undo_log that hold the record. A long record has several.
+	// Branches holds the branch_id of each row of undo_log that stores the record. A long record spans several rows.
 	Branches []int64
 	// Rows are in the order in which they were changed.
 	Rows []RecordedRow
@@ -14,8 +16,10 @@ type Record struct {
 // are unset. Key is empty if the table has no key.
 type RecordedRow struct {
 	ChangedRow
-	// Debit means that all columns are counters, which are undone by their difference.
+	// Debit means that all columns are counters, which are undone by reversing the difference instead of restoring the
+	// old value.
 	Debit bool
-	// Children describe, by the columns in Key, the rows that a foreign key would change if this inserted row were deleted.
+	// Children describes the rows that a foreign key would change if this inserted row were deleted. Each entry selects
+	// such rows by the columns in its Key.
 	Children []ChangedRow
 }

@@ -1,8 +1,9 @@
-// Package rowdiff describes the rows that keep an AT branch from being rolled back, and carries that description from
-// the service to the coordinator.
+// Package rowdiff describes the rows that prevent the rollback of an AT branch because another writer has changed them.
+// It also encodes that report ([Differences]), so that the service can send it to the coordinator.
 //
-// Seata's protocol has only a message for a failure, so the report is the message's last line. Every codec, forwarding
-// node and store keeps it that way, including those of releases that do not read it.
+// Seata's protocol carries only a message string for a failure, so the report is appended as the message's last line;
+// see [Message] and [Split]. In that form every codec, forwarding node and store preserves it, even in releases that do
+// not understand it.
 package rowdiff
 
 import (
@@ -16,7 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/errdoc"
 )
 
-// Differences are the rows of one branch that were changed outside global transactions.
+// Differences lists the rows of one branch that were changed outside global transactions.
 type Differences struct {
 	// ID is unique to the rollback attempt that found them.
 	ID string `json:"id"`
@@ -25,20 +26,21 @@ type Differences struct {
 	Rows    []ChangedRow `json:"rows"`
 	// More means that further rows differ. The next attempt reports them once these are repaired.
 	More bool `json:"more,omitempty"`
-	// Undone means that the rollback has stopped at rows that are as they were before their statement.
+	// Undone means that the rollback stopped because the rows already have the values from before the branch's
+	// statement.
 	Undone bool `json:"undone,omitempty"`
 }
 
-// ChangedRow is a row that is not as the branch left it.
+// ChangedRow describes a row that differs from the state in which the branch left it.
 type ChangedRow struct {
 	Schema string      `json:"schema,omitempty"`
 	Table  string      `json:"table"`
 	Key    []KeyColumn `json:"key"`
-	// Change is what the other writer did: Updated, Deleted or Inserted.
+	// Change is the kind of the other writer's change: Updated, Deleted or Inserted.
 	Change string `json:"change"`
 	// Created means that the row did not exist before the branch.
 	Created bool `json:"created,omitempty"`
-	// Columns are those that differ, without the key.
+	// Columns lists the columns that differ, excluding the key.
 	Columns []ChangedColumn `json:"columns,omitempty"`
 	// Manual means that these values are not enough for a safe repair.
 	Manual bool `json:"manual,omitempty"`
@@ -57,8 +59,8 @@ type KeyColumn struct {
 	Value ColumnValue `json:"value"`
 }
 
-// ChangedColumn has a column's values before the branch, after it, and as the rollback found them. A value is zero
-// where there was no row.
+// ChangedColumn holds a column's values before the branch, after the branch, and as the rollback found them. A value is
+// the zero ColumnValue if the row did not exist at that time.
 type ChangedColumn struct {
 	Name   string      `json:"name"`
 	Before ColumnValue `json:"before,omitzero"`
@@ -66,7 +68,7 @@ type ChangedColumn struct {
 	Found  ColumnValue `json:"found,omitzero"`
 }
 
-// ColumnValue is a value as text, so that no number is rounded on its way.
+// ColumnValue holds a value as text, so that numbers are not rounded in transit.
 type ColumnValue struct {
 	Type string `json:"type"`
 	Text string `json:"text,omitempty"`
@@ -107,10 +109,10 @@ func Message(err error) string {
 	return text
 }
 
-// Size returns how many bytes the row adds to an encoded report.
+// Size returns the number of bytes that the row adds to an encoded report.
 func (r *ChangedRow) Size() int { return len(encode(r)) + len(",") }
 
-// encode returns JSON in ASCII, because some stores replace other characters.
+// encode returns v as JSON with all non-ASCII characters escaped, because some stores replace such characters.
 func encode(v any) string {
 	text, _ := json.Marshal(v) // strings and booleans cannot fail
 	var b strings.Builder
@@ -126,7 +128,7 @@ func encode(v any) string {
 	return b.String()
 }
 
-// Join is the inverse of Split.
+// Join appends an encoded report to text. It is the inverse of [Split].
 func Join(text, report string) string {
 	if report == "" {
 		return text
@@ -134,7 +136,7 @@ func Join(text, report string) string {
 	return text + marker + report
 }
 
-// Split separates a message into the text for people and the encoded report, which may be empty.
+// Split separates a message into its human-readable text and the encoded report, which may be empty.
 func Split(message string) (text, report string) {
 	last := max(strings.LastIndexByte(message, '\n'), 0)
 	if report, ok := strings.CutPrefix(message[last:], marker); ok && len(report) <= MaxBytes {
@@ -143,7 +145,7 @@ func Split(message string) (text, report string) {
 	return message, ""
 }
 
-// Decode returns nil unless report is complete.
+// Decode parses an encoded report. It returns nil if the report is truncated, invalid or has no rows.
 func Decode(report string) *Differences {
 	var d Differences
 	if json.Unmarshal([]byte(report), &d) != nil || len(d.Rows) == 0 {

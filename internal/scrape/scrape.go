@@ -15,23 +15,22 @@ import (
 	"github.com/prometheus/common/model"
 )
 
-// Limits of one page.
+// Limits for fetching one metrics page.
 const (
-	timeout  = time.Minute // what is measured may be busy
+	timeout  = time.Minute // the server may be under heavy load
 	maxBytes = 4 << 20
 )
 
-// Values are samples by metric name; those of one name that differ in labels
-// are added up.
+// Values maps metric names to values. Samples that differ only in their labels are summed.
 type Values map[string]float64
 
-// Fetch reads the page at the URL. It may be retried.
+// Fetch fetches and parses the metrics page at url. It is safe to retry.
 func Fetch(ctx context.Context, url string) (Values, error) { return FetchBy(ctx, nil, url) }
 
-// Dialer makes a connection.
+// Dialer opens a network connection.
 type Dialer = func(ctx context.Context, network, address string) (net.Conn, error)
 
-// FetchBy is Fetch; secure, unless nil, makes the connections to URLs that begin with https.
+// FetchBy is like [Fetch], but uses secure, if it is not nil, to open the connections for https URLs.
 func FetchBy(ctx context.Context, secure Dialer, url string) (Values, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -55,7 +54,7 @@ func FetchBy(ctx context.Context, secure Dialer, url string) (Values, error) {
 	return values, nil
 }
 
-// Parse reads the text format.
+// Parse parses metrics in the Prometheus text format.
 func Parse(r io.Reader) (Values, error) {
 	parser := expfmt.NewTextParser(model.UTF8Validation)
 	families, err := parser.TextToMetricFamilies(r)

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Placement says in which database group Arana puts the rows of a table.
+// Placement describes how the Arana proxy distributes the rows of a table over its database groups (the shards).
 type Placement struct {
 	// Column is the shard key.
 	Column string
@@ -16,13 +16,14 @@ type Placement struct {
 	Groups []string
 }
 
-// SameShards reports whether equal shard keys lead to the same group in both tables.
+// SameShards reports whether two tables are sharded alike, so that rows with equal shard keys are in the same database
+// group.
 func (p Placement) SameShards(other Placement) bool {
 	return p.Expression == other.Expression && slices.Equal(p.Groups, other.Groups)
 }
 
-// AranaPlacement asks Arana for the placement of a table, which must have exactly one database rule. The caller must
-// have checked that table is a plain name.
+// AranaPlacement queries Arana for the placement of a table, which must have exactly one database rule. The table's
+// name becomes part of the SQL text, so the caller must have checked that it is a plain identifier.
 func AranaPlacement(ctx context.Context, q Querier, table string) (Placement, error) {
 	rules, err := readColumns(ctx, q, "SHOW DATABASE RULES FROM `"+table+"`", "column", "expr")
 	if err != nil {

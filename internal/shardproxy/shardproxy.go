@@ -1,8 +1,11 @@
-// Package shardproxy recognizes sharding proxies, through which a local transaction may span databases and is then not
-// atomic.
+// Package shardproxy detects whether a database connection leads to a sharding proxy: Arana, ShardingSphere-Proxy or
+// Vitess. Through a sharding proxy, a local transaction may span several databases and is then not atomic. Qiao relies
+// on that atomicity when it writes a record, such as an undo record or an outbox message, together with the
+// application's rows. Start reading at [Detect].
 //
-// The probes need no privilege and change nothing. Other servers answer them with a syntax error, which means no
-// proxy. So does mere success, with which some servers answer what they do not know.
+// Detection uses probes: statements that only one kind of proxy understands. The probes need no privileges and change
+// nothing. An ordinary server rejects a probe with a syntax error. Some servers instead report success for any
+// statement that they do not know, so success counts as a proxy only if the result has the expected column.
 package shardproxy
 
 import (
@@ -17,7 +20,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// Remedy ends every message about such a proxy.
+// Remedy is the advice that ends every error message and warning about a sharding proxy.
 const Remedy = "open each shard's own database, or behind Arana use TCC with fence.NewSharded; see docs/sharding.md"
 
 // The names that Detect returns.
@@ -33,8 +36,11 @@ type Querier interface {
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 }
 
-// Detect returns the name of the sharding proxy that q is connected to, or "". Vitess counts only if the session's
-// keyspace has several shards. An error means that the database may be sharded; the name then says what is known.
+// Detect returns the name of the sharding proxy that q is connected to, or "" if there is none. Vitess is reported only
+// if the session's keyspace has several shards.
+//
+// After an error, the caller must assume that the database may be sharded. The name is returned with the error if the
+// proxy has already been identified.
 func Detect(ctx context.Context, q Querier, postgres bool) (proxy string, err error) {
 	if postgres {
 		return detectForPostgreSQL(ctx, q)
@@ -44,7 +50,8 @@ func Detect(ctx context.Context, q Querier, postgres bool) (proxy string, err er
 	if strings.Contains(version, ShardingSphere) {
 		return ShardingSphere, nil
 	}
-	// Arana passes VERSION() on to a shard, where it may fail. The empty name means the session's tenant.
+	// Probe for Arana even if VERSION() has failed: Arana forwards VERSION() to a shard, where it may fail. The empty
+	// name selects the session's tenant.
 	_, err = readColumns(ctx, q, "SHOW NODES FROM ``", "cluster")
 	if err == nil {
 		return Arana, nil
@@ -62,7 +69,9 @@ func detectForPostgreSQL(ctx context.Context, q Querier) (string, error) {
 	if isPostgreSQL(ctx, q) {
 		return "", nil
 	}
-	// Here the version is the database's own. 5.1 cannot prepare this statement, and names its class in the error.
+	// With PostgreSQL, the proxy reports the version of the database behind it, so a probe is needed.
+	// ShardingSphere-Proxy 5.1 cannot prepare this statement, but its error message contains the name of one of its
+	// Java classes.
 	_, err := readColumns(ctx, q, "SHOW SHARDING TABLE RULES", "actual_data_nodes")
 	if err == nil || strings.Contains(err.Error(), "org.apache.shardingsphere.") {
 		return ShardingSphere, nil
@@ -73,17 +82,20 @@ func detectForPostgreSQL(ctx context.Context, q Querier) (string, error) {
 	return "", nil
 }
 
-// isPostgreSQL spares a real server the probe, which it would log as an error. ShardingSphere-Proxy cannot parse nested
-// comments, and its later versions answer SHOW themselves, with "" for this setting.
+// isPostgreSQL reports whether q is connected to a real PostgreSQL server. The check avoids sending the ShardingSphere
+// probe to a real server, which would log it as an error.
+//
+// ShardingSphere-Proxy fails the check in one of two ways. Either it cannot parse the nested comment, or, in later
+// versions, it handles SHOW itself and returns "" for this setting.
 func isPostgreSQL(ctx context.Context, q Querier) bool {
 	var size int
 	return q.QueryRowContext(ctx, "SHOW /* /* */ */ block_size").Scan(&size) == nil && size > 0
 }
 
-// Warn logs a warning if a table is reached through a sharding proxy. That is no error, because it works as long as
-// each transaction stays in the table's database.
+// Warn logs a warning if one of Qiao's tables is accessed through a sharding proxy. This is not an error, because the
+// setup works as long as each transaction stays in the database that contains the table.
 func Warn(ctx context.Context, q Querier, postgres bool, table string) {
-	if proxy, _ := Detect(ctx, q, postgres); proxy != "" { // SQLite fails the probes
+	if proxy, _ := Detect(ctx, q, postgres); proxy != "" { // the error is ignored, because SQLite fails the probes
 		slog.WarnContext(ctx, "through a sharding proxy, rows of other shards can commit without their record in this table",
 			"proxy", proxy, "table", table, "remedy", Remedy)
 	}
@@ -91,7 +103,8 @@ func Warn(ctx context.Context, q Querier, postgres bool, table string) {
 
 var errNoColumn = errors.New("the answer lacks the expected column")
 
-// readColumns returns some columns of a query's rows, as text.
+// readColumns runs a query and returns the named columns of every row, as text. It returns errNoColumn if the result
+// lacks one of the columns.
 func readColumns(ctx context.Context, q Querier, query string, names ...string) ([][]string, error) {
 	rows, err := q.QueryContext(ctx, query)
 	if err != nil {

@@ -11,7 +11,8 @@ import (
 
 const mysqlSyntaxError = 1064
 
-// detectVitess is Detect for vtgate. The version is only a hint, because an operator can change it.
+// detectVitess is the part of Detect that probes for vtgate, the Vitess proxy. The server's version string is only a
+// hint, because an operator can change it.
 func detectVitess(ctx context.Context, q Querier, version string) (string, error) {
 	target, err := readColumns(ctx, q, "SHOW VITESS_TARGET", "Target")
 	if err == nil && len(target) == 1 {
@@ -29,7 +30,8 @@ func detectVitess(ctx context.Context, q Querier, version string) (string, error
 	return "", fmt.Errorf("ask whether the server is Vitess: %w", err)
 }
 
-// checkKeyspace counts the shards of a session's target, such as "shop" or "shop@primary".
+// checkKeyspace counts the shards of the keyspace in a session's target, such as "shop" or "shop@primary". It returns
+// "" if there is exactly one shard, and Vitess otherwise.
 func checkKeyspace(ctx context.Context, q Querier, target string) (string, error) {
 	keyspace := target
 	if end := strings.IndexAny(target, "@:/["); end >= 0 {

@@ -1,4 +1,4 @@
-// Package sleep has a time.Sleep that a context can cancel.
+// Package sleep provides a time.Sleep that a context can cancel.
 package sleep
 
 import (
@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// For waits for d. It returns the error of ctx if that ends first.
+// For waits for the duration d. If ctx ends first, For returns the context's error.
 func For(ctx context.Context, d time.Duration) error {
 	if err := ctx.Err(); err != nil || d <= 0 {
 		return err

@@ -1,5 +1,5 @@
-// Package sqlctx has the context values that tell a data source how to treat a statement. Packages that only run
-// statements can set them without linking the data source.
+// Package sqlctx defines the context values that control how a data source treats a statement. It is separate from
+// package datasource so that packages which only run statements can set these values without linking the data source.
 package sqlctx
 
 import "context"
@@ -10,28 +10,31 @@ type (
 	dirtyKey       struct{}
 )
 
-// WithGlobalLocks overrides datasource.Config.GlobalLocks.
+// WithGlobalLocks returns a context that overrides datasource.Config.GlobalLocks for the statements that run with it.
 func WithGlobalLocks(ctx context.Context, respect bool) context.Context {
 	return context.WithValue(ctx, globalLocksKey{}, respect)
 }
 
-// GlobalLocks returns the value of WithGlobalLocks, and whether there is one.
+// GlobalLocks returns the value that WithGlobalLocks stored in ctx, and whether a value was stored.
 func GlobalLocks(ctx context.Context) (respect, set bool) {
 	respect, set = ctx.Value(globalLocksKey{}).(bool)
 	return respect, set
 }
 
-// AllowDirty exempts queries from datasource.LockReads.
+// AllowDirty returns a context whose queries are exempt from datasource.LockReads.
 func AllowDirty(ctx context.Context) context.Context { return context.WithValue(ctx, dirtyKey{}, true) }
 
-// AllowsDirty reports whether ctx has the mark of AllowDirty.
+// AllowsDirty reports whether ctx was marked by AllowDirty.
 func AllowsDirty(ctx context.Context) bool { return ctx.Value(dirtyKey{}) != nil }
 
-// Bookkeeping marks statements on Qiao's own tables, which strict mode and LockReads let pass. Never pass the result to
-// the application's code. Unlike datasource.AllowLocal, it does not extend from BeginTx to the transaction's statements.
+// Bookkeeping returns a context for statements on Qiao's own tables. These statements are exempt from strict mode and
+// from LockReads, so never pass the returned context to the application's code.
+//
+// Each statement needs the mark in its context. Unlike with datasource.AllowLocal, marking the context of BeginTx does
+// not cover the transaction's statements.
 func Bookkeeping(ctx context.Context) context.Context {
 	return context.WithValue(ctx, bookkeepingKey{}, true)
 }
 
-// IsBookkeeping reports whether ctx has the mark of Bookkeeping.
+// IsBookkeeping reports whether ctx was marked by Bookkeeping.
 func IsBookkeeping(ctx context.Context) bool { return ctx.Value(bookkeepingKey{}) != nil }

@@ -1,8 +1,10 @@
-// Package sqlerr classifies the errors of MySQL, MariaDB, PostgreSQL and SQLite. It imports no driver, so it registers
-// none, and understands their forks.
+// Package sqlerr classifies the errors of MySQL, MariaDB, PostgreSQL and SQLite, with predicates such as [Duplicate],
+// [Deadlock] and [Transient]. It imports no driver, so using it registers no driver, and it also works with forks of
+// the drivers.
 //
-// Databases answer in the language of their installation, and quote values. So an error's code decides, and its text
-// counts only if there is no code for the class. Every function accepts nil and wrapped errors.
+// Errors are classified by their codes. The message text is unreliable, because databases translate it into the
+// language of the installation, and because it may quote the application's values. The text is used only if no code is
+// available for the class of error. Every function accepts nil and wrapped errors.
 package sqlerr
 
 import (
@@ -21,7 +23,8 @@ func Duplicate(err error) bool {
 	}.has(err)
 }
 
-// ErrNoTable is what a data source reports for a missing table before the database sees the statement.
+// ErrNoTable is the error that a data source returns if it finds that a table is missing before it sends the statement
+// to the database.
 var ErrNoTable = errors.New("no such table")
 
 // NoTable reports whether err says that a table does not exist.
@@ -47,16 +50,22 @@ func Deadlock(err error) bool {
 	return class{mysql: []uint16{1020, 1213}, states: []string{"40001", "40P01"}}.has(err)
 }
 
-// FailedCertification reports whether err is how a MySQL replication group refuses a commit that conflicts with another
-// member's. It is no proof: a member that is leaving the group may answer so for a commit that the others carry out.
+// FailedCertification reports whether MySQL Group Replication has refused a commit because it conflicts with a
+// transaction on another member.
+//
+// The error does not prove that the transaction was rolled back. A member that is leaving the group may return it for a
+// commit that the remaining members apply.
 func FailedCertification(err error) bool {
 	return class{mysql: []uint16{3101}}.has(err)
 }
 
-// AbortedByApplier reports whether a member of a MySQL replication group has rolled a transaction back, because it held
-// a row that another member has changed. Error 1180 says "during COMMIT" even if another statement gets it. With the other
-// two, InnoDB misses a savepoint that the server still has. The numbers stand for any failure of the storage engine, whose
-// reason is never translated.
+// AbortedByApplier reports whether a member of a MySQL replication group has rolled a transaction back because the
+// transaction had locked a row that another member has changed.
+//
+// MySQL reports this with one of three errors. Error 1180 says "during COMMIT", even if it is returned for another
+// statement. Errors 1030 and 1181 occur when InnoDB has lost a savepoint that the server layer still knows. All three
+// numbers stand for any failure of the storage engine, so the text must be checked too. That is safe, because the
+// engine's reason is never translated.
 func AbortedByApplier(err error) bool {
 	switch MySQLNumber(err) {
 	case 1180:
@@ -72,7 +81,8 @@ func ReadOnly(err error) bool {
 	return class{mysql: []uint16{1290, 1792, 1836}, states: []string{"25006"}}.has(err)
 }
 
-// TooManyConnections reports whether err refuses a connection because the server or the user has too many.
+// TooManyConnections reports whether a connection was refused because the server or the user has reached its connection
+// limit.
 func TooManyConnections(err error) bool {
 	return class{mysql: []uint16{1040, 1203, 1226}, states: []string{"53300"}}.has(err)
 }
@@ -86,25 +96,29 @@ func Disconnected(err error) bool {
 	}.has(err)
 }
 
-// BadValue reports whether err refuses a value that is too long, outside the character set, or against a CHECK or
-// NOT NULL constraint. A retry does not help.
+// BadValue reports whether the database has rejected a value, for example because it is too long, is outside the
+// character set, or violates a CHECK or NOT NULL constraint. A retry does not help.
 func BadValue(err error) bool {
 	return class{
 		mysql:  []uint16{1048, 1118, 1153, 1264, 1265, 1292, 1300, 1366, 1406, 3140, 3819, 3854, 4025},
 		states: []string{"22", "23502", "23514", "54000"},
 		sqlite: []int{18, 20, 275, 1299},                  // SQLITE_TOOBIG, _MISMATCH, _CONSTRAINT_CHECK, _CONSTRAINT_NOTNULL
-		texts:  []string{"packet for query is too large"}, // the MySQL driver's own refusal
+		texts:  []string{"packet for query is too large"}, // the MySQL driver's error for an oversized statement
 	}.has(err)
 }
 
-// class lists the codes of one kind of error.
+// class lists the codes by which each database reports one kind of error.
 type class struct {
+	// mysql holds the error numbers of MySQL and MariaDB.
 	mysql  []uint16
-	states []string // prefixes of SQLSTATEs
+	states []string // prefixes of SQLSTATEs, for PostgreSQL
+	// sqlite holds SQLite's extended result codes.
 	sqlite []int
-	texts  []string
+	// texts holds substrings of the message, for errors without a usable code.
+	texts []string
 }
 
+// has reports whether err belongs to the class.
 func (c class) has(err error) bool {
 	if err == nil {
 		return false
@@ -141,7 +155,8 @@ func MySQLNumber(err error) uint16 {
 	return 0
 }
 
-// SQLState returns the SQLSTATE of an error that has a method for it, as those of pgx and lib/pq do, or "".
+// SQLState returns the SQLSTATE of an error that has a SQLState method, as the errors of pgx and lib/pq do. For other
+// errors it returns "".
 func SQLState(err error) string {
 	var coded interface{ SQLState() string }
 	if errors.As(err, &coded) {

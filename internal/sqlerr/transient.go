@@ -9,11 +9,11 @@ import (
 	"strings"
 )
 
-// Transient reports whether a statement failed for a reason that may pass: it was killed, timed out, lost its
-// connection, or found the server overloaded. Such an error says nothing about the server's features, so a probe must
-// not take it to mean that a feature is absent.
+// Transient reports whether a statement failed for a temporary reason: it was killed, timed out, lost its connection,
+// or found the server overloaded. A transient error gives no information about the server's features, so code that
+// probes for a feature must not conclude that the feature is absent.
 //
-// Unknown errors are not transient, because proxies and mocks refuse statements with errors of their own.
+// Unknown errors are not transient, because proxies and mocks reject unsupported statements with non-standard errors.
 func Transient(err error) bool {
 	if IsAny(err, context.Canceled, context.DeadlineExceeded, driver.ErrBadConn, sql.ErrConnDone, io.EOF, io.ErrUnexpectedEOF) {
 		return true

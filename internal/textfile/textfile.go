@@ -1,5 +1,6 @@
-// Package textfile decodes hand-written files to UTF-8. It accepts byte-order marks and UTF-16, and names any other
-// encoding in its error.
+// Package textfile helps to read files that people edit by hand, such as configuration files. [Decode] converts a file
+// to UTF-8. It accepts byte-order marks, UTF-16 and UTF-32, and for any other encoding returns an error with a guess at
+// its name. [YAMLHint] explains common mistakes in YAML files.
 package textfile
 
 import (
@@ -12,9 +13,10 @@ import (
 	"golang.org/x/text/encoding/unicode/utf32"
 )
 
-// Decode returns the text of a file in UTF-8, without a byte-order mark. A file in a
-// code page, such as GBK, has no mark, and the same bytes mean something in others:
-// Decode refuses it, with the line and the encoding that it may have.
+// Decode returns the text of a file in UTF-8, without a byte-order mark.
+//
+// It rejects a file in a legacy code page such as GBK. Those files have no mark, and the same bytes are valid in
+// several code pages, so they cannot be converted safely. The error gives the line number and the likely encoding.
 func Decode(data []byte) ([]byte, error) {
 	name, e := detectEncoding(data)
 	if e != nil {
@@ -39,12 +41,14 @@ func Decode(data []byte) ([]byte, error) {
 	return data, nil
 }
 
+// line returns the number of the line that contains the byte offset at, counting from 1.
 func line(text []byte, at int) int { return bytes.Count(text[:at], []byte{'\n'}) + 1 }
 
-// detectEncoding recognises an encoding by its byte-order mark, or by the zero bytes of ASCII characters.
+// detectEncoding recognizes UTF-16 and UTF-32 by the byte-order mark, or by the zero bytes in ASCII characters. For any
+// other encoding it returns nil.
 func detectEncoding(data []byte) (name string, e encoding.Encoding) {
 	starts := func(mark string) bool { return bytes.HasPrefix(data, []byte(mark)) }
-	zeros := func(pattern string) bool { // 0 stands for a zero byte, x for another
+	zeros := func(pattern string) bool { // in a pattern, 0 matches a zero byte and x any other byte
 		if len(data) < len(pattern) {
 			return false
 		}
@@ -68,8 +72,8 @@ func detectEncoding(data []byte) (name string, e encoding.Encoding) {
 	return "", nil
 }
 
-// codePage guesses from how the bytes beyond ASCII stand: those of Chinese in pairs,
-// those of European letters mostly alone.
+// codePage guesses the code page of text that is not UTF-8. In Chinese text, non-ASCII bytes come in pairs. In European
+// text, they mostly stand alone.
 func codePage(data []byte) string {
 	pairs, alone := 0, 0
 	for i := 0; i < len(data); i++ {

@@ -10,8 +10,8 @@ import (
 
 var unknownAnchor = regexp.MustCompile(`unknown anchor '(.*)' referenced`)
 
-// YAMLHint returns what to append to an error about YAML text: a common cause, or the line where the parser names
-// none. It may be empty. It never quotes the text, which may hold secrets.
+// YAMLHint returns a hint to append to an error from parsing YAML text, or "". The hint points to a common mistake, or
+// supplies the line number if the parser's error has none. It never quotes the text, which may contain secrets.
 func YAMLHint(text []byte, err error) string {
 	var alias *regexp.Regexp
 	if m := unknownAnchor.FindStringSubmatch(err.Error()); m != nil {
@@ -28,11 +28,12 @@ func YAMLHint(text []byte, err error) string {
 		}
 	}
 	if alias == nil && !strings.Contains(err.Error(), "line ") {
-		return "; see line 1" // the parser counts from 0, and takes 0 for no line
+		return "; see line 1" // the parser counts lines from 0, and omits line 0 from its errors
 	}
 	return ""
 }
 
+// mistakeIn describes a common mistake in a line of YAML, or returns "" if it finds none.
 func mistakeIn(line []byte) string {
 	rest := bytes.TrimLeft(line, " \t\r\n")
 	indent := line[:len(line)-len(rest)]

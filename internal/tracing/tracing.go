@@ -1,5 +1,6 @@
-// Package tracing creates the SDK's OpenTelemetry spans, and links a phase-two request to the trace of its branch. It
-// uses the global TracerProvider; without one nothing is recorded.
+// Package tracing creates the SDK's OpenTelemetry spans. Through [Branches], it also adds the span of a phase-two
+// request to the trace in which the branch was registered. It uses the global TracerProvider, and records nothing
+// unless the program has set a provider.
 package tracing
 
 import (
@@ -19,8 +20,11 @@ import (
 
 var tracer = otel.Tracer("github.com/qiao-tx/qiao")
 
-// placeholder is the provider that OpenTelemetry has until a program sets one. Its spans record nothing, but are allocated.
-// It is nil if one was set earlier, or if the library has renamed the type, and then every span is started.
+// placeholder is OpenTelemetry's default provider, which is in place until the program sets a real provider. Its spans
+// record nothing but still allocate, so Start skips them.
+//
+// placeholder is nil if a provider was set before this package was initialized, or if the library has renamed the type.
+// Start then always starts a span.
 var placeholder = func() trace.TracerProvider {
 	if p := otel.GetTracerProvider(); fmt.Sprintf("%T", p) == "*global.tracerProvider" {
 		return p
@@ -28,10 +32,10 @@ var placeholder = func() trace.TracerProvider {
 	return nil
 }()
 
-// noSpan records nothing.
+// noSpan is a span that records nothing.
 var noSpan = trace.SpanFromContext(context.Background())
 
-// Attributes. Their names are documented.
+// Span attributes. Their names are documented for users.
 const (
 	xidKey      = attribute.Key("qiao.xid")
 	branchKey   = attribute.Key("qiao.branch")
@@ -39,31 +43,31 @@ const (
 	businessKey = attribute.Key("qiao.business_key")
 )
 
-// Start begins a span, about the transaction x unless that is empty.
+// Start begins a span. If the XID x is not empty, it is added as an attribute.
 func Start(ctx context.Context, name, x string) (context.Context, trace.Span) {
 	if otel.GetTracerProvider() == placeholder && !trace.SpanContextFromContext(ctx).IsValid() {
 		return ctx, noSpan
 	}
-	ctx, span := tracer.Start(ctx, strings.Clone(name)) // so that the caller's name can stay on its stack
+	ctx, span := tracer.Start(ctx, strings.Clone(name)) // the copy keeps name from escaping to the heap
 	SetXID(span, x)
 	return ctx, span
 }
 
-// SetXID says which transaction a span is about.
+// SetXID adds the XID x to a span, unless x is empty.
 func SetXID(span trace.Span, x string) {
 	if x != "" && span.IsRecording() {
 		span.SetAttributes(xidKey.String(x))
 	}
 }
 
-// SetBusinessKey adds a transaction's business key to a span, if it has one.
+// SetBusinessKey adds a transaction's business key to a span, unless the key is empty.
 func SetBusinessKey(span trace.Span, key string) {
 	if key != "" && span.IsRecording() {
 		span.SetAttributes(businessKey.String(key))
 	}
 }
 
-// End ends a span; err, which may be nil, is why what it stands for failed.
+// End ends a span. If err is not nil, the span is marked as failed, with the redacted error message.
 func End(span trace.Span, err error) {
 	if err != nil && span.IsRecording() {
 		span.SetStatus(codes.Error, redact.Text(errdoc.Strip(err.Error())))
@@ -71,19 +75,22 @@ func End(span trace.Span, err error) {
 	span.End()
 }
 
-// maxBranches bounds what Branches remembers.
+// maxBranches is the number of recent branches whose traces are remembered.
 const maxBranches = 10_000
 
-// Branches remembers in which traces branches were registered. Most phase-two requests come to the process that has
-// registered the branch, soon after; the spans of others begin traces of their own.
+// Branches remembers the trace in which each recent branch was registered, so that the branch's phase-two request can
+// join that trace.
+//
+// Most phase-two requests arrive soon after the registration, and at the process that registered the branch. The span
+// of any other request starts a new trace.
 type Branches struct {
 	mu     sync.Mutex
-	spans  map[int64]trace.SpanContext // nil, as oldest, before the first
-	oldest []int64                     // a ring: the branch that is forgotten next is at next
+	spans  map[int64]trace.SpanContext // by branch ID; nil, like oldest, until the first registration
+	oldest []int64                     // a ring buffer of branch IDs; oldest[next] is evicted next
 	next   int
 }
 
-// Registered notes the trace of ctx for a branch.
+// Registered records that a branch was registered in the trace of ctx, if that trace is sampled.
 func (b *Branches) Registered(ctx context.Context, branch int64) {
 	span := trace.SpanContextFromContext(ctx)
 	if !span.IsSampled() {
@@ -100,7 +107,8 @@ func (b *Branches) Registered(ctx context.Context, branch int64) {
 	b.spans[branch] = span
 }
 
-// Order begins the span of a phase-two request, in the branch's trace if that is known.
+// Order begins the span of a phase-two request (an "order" to commit or roll back a branch). The span joins the trace
+// of the branch's registration if that trace is known.
 func (b *Branches) Order(ctx context.Context, name, x string, branch int64, resource string) (context.Context, trace.Span) {
 	b.mu.Lock()
 	span, known := b.spans[branch]

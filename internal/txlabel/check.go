@@ -6,26 +6,31 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// Check accompanies a begin or a commit. The client sends the request's part, and fills in the answer's.
+// Check carries Qiao's extension fields of a begin or commit request from package tm to the client, and the result
+// back. The client sends the request fields, such as the receipt in Commit. It fills in Answered and Verdict from the
+// response.
 type Check struct {
 	ext.Commit
-	// KeepAliveUntil, if a begin has it, is closed when the transaction needs no more keep-alives.
+	// KeepAliveUntil requests keep-alives for the transaction if it is set on a begin. The channel is closed when the
+	// transaction needs no more keep-alives.
 	KeepAliveUntil <-chan struct{}
-	// RetryOf and Inside are those of a begin.
+	// RetryOf and Inside are sent with a begin. RetryOf is the XID of the transaction that the new transaction retries,
+	// and Inside is the XID of a suspended outer transaction. See ext.Begin.
 	RetryOf, Inside string
-	// Answered is false if the outcome is unknown, or known only from a status query.
+	// Answered is true if the coordinator has responded to the request itself. It is false if the outcome is unknown,
+	// or known only from a status query.
 	Answered bool
 	ext.Verdict
 }
 
 type checkKey struct{}
 
-// With returns the context for the request.
+// With returns a context that carries c, to be used for the request.
 func (c *Check) With(ctx context.Context) context.Context {
 	return context.WithValue(ctx, checkKey{}, c)
 }
 
-// CheckOf returns the Check of a request, or an empty one.
+// CheckOf returns the Check in a request's context, or an empty Check if there is none.
 func CheckOf(ctx context.Context) *Check {
 	if c, ok := ctx.Value(checkKey{}).(*Check); ok {
 		return c

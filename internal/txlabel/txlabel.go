@@ -1,5 +1,6 @@
-// Package txlabel carries a transaction's business key, its receipt and the cause of its rollback from tm and the saga engines to
-// the client. They travel in the context, so they also pass through an application's own wrapper of a Coordinator.
+// Package txlabel passes extra information about a transaction from package tm and the saga engines to the client: the
+// business key, the cause of a rollback, and the receipt (the list of work that the initiator knows of). The values
+// travel in the context, so they reach the client even through an application's wrapper around a Coordinator.
 package txlabel
 
 import (
@@ -8,11 +9,12 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Label is a text that accompanies a request to the coordinator.
+// Label identifies a text value that is sent with a request to the coordinator. It also serves as the context key for
+// that value.
 type Label int
 
 const (
-	// Key is the business key of a begin.
+	// Key is the application's name for a transaction, such as an order number. It is sent with a begin.
 	Key Label = iota
 	// Cause is the reason for a rollback.
 	Cause
@@ -20,7 +22,8 @@ const (
 
 var limits = [...]int{Key: protocol.MaxBusinessKey, Cause: protocol.MaxCause}
 
-// With returns a context in which the label is text, truncated to its limit. An empty text hides an inherited one.
+// With returns a context in which the label has the value text, truncated to the label's size limit. An empty text
+// hides a value inherited from ctx.
 func (l Label) With(ctx context.Context, text string) context.Context {
 	if text == l.From(ctx) {
 		return ctx
@@ -28,7 +31,7 @@ func (l Label) With(ctx context.Context, text string) context.Context {
 	return context.WithValue(ctx, l, protocol.Truncate(text, limits[l]))
 }
 
-// From returns the label's text, or "".
+// From returns the label's value in ctx, or "" if it has none.
 func (l Label) From(ctx context.Context) string {
 	text, _ := ctx.Value(l).(string)
 	return text

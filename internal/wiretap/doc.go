@@ -1,5 +1,5 @@
-// Package wiretap looks at the bytes of Seata connections.
+// Package wiretap extracts the frames of Seata's protocol from network traffic, for debugging.
 //
-// Its job is to find the frames in a stream of bytes, of which some may be missing; to forward connections and hand
-// out what passes.
+// [Stream] splits a byte stream into frames, and can recover if some bytes are missing. [Proxy] forwards TCP
+// connections and reports each frame that passes through.
 package wiretap

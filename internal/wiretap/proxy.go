@@ -10,42 +10,42 @@ import (
 	"time"
 )
 
-// Direction of what passes.
+// Direction is the direction in which data passes through a Proxy.
 type Direction uint8
 
-// Directions: from the client that connected, or to it.
+// ToTarget is the direction from the client to the proxy's target, and FromTarget is the reverse.
 const (
 	ToTarget Direction = iota
 	FromTarget
 )
 
-// Event is something that a proxy saw.
+// Event is a frame that passed through a Proxy, or a change in the state of a connection.
 type Event struct {
 	At time.Time
-	// Connection counts from 1.
+	// Connection is the number of the connection, counting from 1.
 	Connection int
 	Direction  Direction
-	// Piece is what passed, unless Note says what happened to the connection.
+	// Piece is the frame that passed, or the error found in its place. It is unset if Note is not empty.
 	Piece Piece
-	Note  string
+	// Note describes a change in the connection's state, such as "closed".
+	Note string
 }
 
-// Proxy forwards connections and shows what passes. Bytes are forwarded whatever
-// they are: a message that nobody understands reaches its receiver all the same.
+// Proxy forwards TCP connections and reports the frames that pass through. It forwards all bytes unchanged, so a
+// message that it cannot parse still reaches its receiver.
 type Proxy struct {
 	// Target is the host:port that each connection is forwarded to.
 	Target string
-	// Show is given all events, one at a time, and each message before it is
-	// forwarded, so that no answer to it can be seen earlier, by this proxy or by
-	// another one. A slow Show slows the connections down: nothing is dropped.
+	// Show is called for every event, never concurrently. It receives a message before the message is forwarded, so no
+	// proxy can report a response before its request. A slow Show slows down the connections; events are never dropped.
 	Show func(Event)
 
-	mu    sync.Mutex // held around Show
-	count int        // connections so far; of the accepting goroutine
+	mu    sync.Mutex // held while Show runs
+	count int        // connections accepted so far; used only by the goroutine of Serve
 }
 
-// Serve forwards what the listener accepts until ctx ends, and then closes all
-// connections and returns nil. The error is the listener's, which is closed in any case.
+// Serve forwards the connections that the listener accepts. When ctx ends, it closes all connections and returns nil.
+// If the listener fails, it returns that error. The listener is closed in both cases.
 func (p *Proxy) Serve(ctx context.Context, listener net.Listener) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
@@ -72,7 +72,7 @@ func (p *Proxy) Serve(ctx context.Context, listener net.Listener) error {
 	}
 }
 
-// connection is one of a proxy's.
+// connection is a client's connection to the proxy, paired with the proxy's connection to the target.
 type connection struct {
 	proxy          *Proxy
 	number         int
@@ -84,7 +84,7 @@ func (c *connection) forward(ctx context.Context) {
 	c.note(fmt.Sprintf("open from %s", c.client.RemoteAddr()))
 	target, err := new(net.Dialer).DialContext(ctx, "tcp", c.proxy.Target)
 	if ctx.Err() != nil && err != nil {
-		c.note("closed") // by Serve, which says nothing about the target
+		c.note("closed") // Serve is stopping, so the error says nothing about the target
 		return
 	}
 	if err != nil {
@@ -105,7 +105,7 @@ func (c *connection) forward(ctx context.Context) {
 	c.note("closed")
 }
 
-// pipe forwards one direction until its source ends, and then says so to its
+// pipe forwards one direction of the connection until the source ends, and then closes that direction at the
 // destination.
 func (c *connection) pipe(d Direction, to, from net.Conn) {
 	var stream Stream
@@ -124,7 +124,7 @@ func (c *connection) pipe(d Direction, to, from net.Conn) {
 		}
 		stream.Close(show)
 		if half, ok := to.(interface{ CloseWrite() error }); ok && errors.Is(err, io.EOF) {
-			_ = half.CloseWrite() // the other direction may go on
+			_ = half.CloseWrite() // the opposite direction may continue
 			return
 		}
 		_ = to.Close()

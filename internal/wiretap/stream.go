@@ -8,45 +8,45 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// Errors of a Piece.
+// Errors that Piece.Err can wrap.
 var (
-	// ErrTruncated: the stream ends within a frame.
+	// ErrTruncated means that the stream ends, or has a gap, in the middle of a frame.
 	ErrTruncated = errors.New("the frame is cut short")
-	// ErrForeign: the stream begins with something that is no frame.
+	// ErrForeign means that the stream does not begin with a frame, so it carries a different protocol.
 	ErrForeign = errors.New("another protocol")
-	// ErrLost: where the next frame begins is not known.
+	// ErrLost means that the start of the next frame is unknown, so the rest of the stream is ignored.
 	ErrLost = errors.New("what follows cannot be read")
 )
 
-// Piece is one frame of a stream, or why there is none.
+// Piece is one frame of a stream, or an error that was found in place of a frame.
 type Piece struct {
-	// Offset of the frame, or of what is none, from the start of the stream. An
-	// *rpc.FrameError within Err counts from there.
+	// Offset is the position of the frame or the invalid data, in bytes from the start of the stream. The offset in an
+	// *rpc.FrameError within Err is relative to this position.
 	Offset int64
-	// Frame is the bytes of one whole frame; it holds until the next call.
+	// Frame holds the bytes of one whole frame. It is valid only until the next call of a method of the Stream.
 	Frame []byte
 	Err   error
 }
 
-// Stream finds the frames in the bytes of one direction of a connection. The
-// zero value is the start of one.
+// Stream splits the bytes of one direction of a connection into frames. The zero value is ready for the first bytes of
+// a connection.
 type Stream struct {
 	inspector rpc.Inspector
-	buf       []byte // what no frame was found in yet
-	offset    int64  // of buf
+	buf       []byte // the start of an incomplete frame
+	offset    int64  // the position of buf in the stream
 	state     state
 }
 
 type state uint8
 
 const (
-	fresh     state = iota // nothing was read yet
-	reading                // frames were read; buf begins with another one
-	searching              // bytes are missing: frames begin again with some Feed
-	lost                   // what comes is of no interest
+	fresh     state = iota // no frame has been read yet
+	reading                // frames have been read, and buf starts at a frame boundary
+	searching              // after a gap, waiting for a Feed that starts with a frame
+	lost                   // the rest of the stream is ignored
 )
 
-// Feed takes the next bytes and emits what they complete.
+// Feed adds the next bytes of the stream, and calls emit for each frame that they complete.
 func (s *Stream) Feed(b []byte, emit func(Piece)) {
 	if s.state == searching && len(s.buf) == 0 && !beginsFrame(b) {
 		s.offset += int64(len(b))
@@ -80,9 +80,11 @@ func beginsFrame(b []byte) bool {
 	return len(b) >= frame.HeaderLen && b[0] == 0xda && b[1] == 0xda
 }
 
+// giveUp discards bytes that cannot be parsed. Unless the stream is searching for a frame after a gap, it reports the
+// error and ignores the rest of the stream.
 func (s *Stream) giveUp(rest []byte, err error, emit func(Piece)) {
 	switch s.state {
-	case searching: // a guess that was wrong
+	case searching: // the bytes only looked like a frame, so keep searching
 	case fresh:
 		emit(Piece{Offset: s.offset, Err: fmt.Errorf("%w: %w", ErrForeign, err)})
 	default:
@@ -95,8 +97,8 @@ func (s *Stream) giveUp(rest []byte, err error, emit func(Piece)) {
 	s.buf = nil
 }
 
-// Skip says that n bytes are missing, or so many that nobody knows (0). Frames
-// are looked for at the start of what is fed later.
+// Skip records a gap of n missing bytes, or of unknown size if n is 0. The stream then ignores input until a call of
+// Feed starts with a frame header.
 func (s *Stream) Skip(n int64, emit func(Piece)) {
 	if s.state == lost {
 		return
@@ -108,7 +110,7 @@ func (s *Stream) Skip(n int64, emit func(Piece)) {
 	s.buf, s.state = nil, searching
 }
 
-// Close ends the stream.
+// Close ends the stream, and reports an incomplete frame if there is one.
 func (s *Stream) Close(emit func(Piece)) {
 	if len(s.buf) > 0 {
 		emit(Piece{Offset: s.offset, Err: fmt.Errorf("%w: %s", ErrTruncated, shortage(s.buf))})
@@ -116,7 +118,7 @@ func (s *Stream) Close(emit func(Piece)) {
 	s.buf, s.state = nil, lost
 }
 
-// shortage says what the start of a frame lacks.
+// shortage describes how many bytes of an incomplete frame have arrived, for an error message.
 func shortage(b []byte) string {
 	if len(b) >= frame.HeaderLen0 && b[2] == frame.V0 {
 		return fmt.Sprintf("of a message of version 0 only %d bytes are there", len(b)-frame.HeaderLen0)

@@ -1,5 +1,6 @@
-// Package codec has what all codecs of message bodies share: their error type, and which of Seata's two Java package
-// names a peer uses.
+// Package codec defines the types that the codecs for message bodies (packages native, pb and hessian) have in common.
+// [Error] reports a failure to encode or decode. [Names] identifies which of Seata's two Java package names a peer
+// uses.
 package codec
 
 import (
@@ -9,29 +10,29 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Errors of codecs, always inside an *Error.
+// The reasons for which a codec fails. A codec always returns them wrapped in an *Error.
 var (
-	// ErrTruncated: the body ends within a field.
+	// ErrTruncated means that the body ends in the middle of a field.
 	ErrTruncated = errors.New("the body ends within a field")
-	// ErrUnknownType: a message that the codec has no layout for.
+	// ErrUnknownType means that the codec does not support the type of the message.
 	ErrUnknownType = errors.New("unknown message type")
-	// ErrNested: a message inside a merged one that may not be there.
+	// ErrNested means that a merged message, which bundles several messages, contains a message that cannot be bundled.
 	ErrNested = errors.New("a merged message within a merged message")
-	// ErrTooLong: a text or a list longer than the format allows.
+	// ErrTooLong means that a string or a list is longer than the format allows.
 	ErrTooLong = errors.New("too long for the format")
-	// ErrInvalid: a value that the format does not define.
+	// ErrInvalid means that a field has a value that the format does not define.
 	ErrInvalid = errors.New("invalid value")
 )
 
-// Error says which message could not be encoded or decoded, and where.
+// Error describes a failure to encode or decode a message: the message's type, the position in the body, and the cause.
 type Error struct {
 	// Op is "encode" or "decode".
 	Op string
-	// Type is the type of the outermost message; 0 when not even that is known.
+	// Type is the type of the outermost message, or 0 if the type could not be determined.
 	Type protocol.TypeCode
-	// Offset counts bytes from the start of the body.
+	// Offset is the position of the failure, in bytes from the start of the body.
 	Offset int
-	// Err wraps one of the sentinels of this package.
+	// Err wraps one of this package's sentinel errors, such as ErrTruncated.
 	Err error
 }
 
@@ -41,19 +42,20 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error { return e.Err }
 
-// Names is the Java package that a peer's class and message names begin with.
-// A peer understands only its own.
+// Names identifies the Java package that prefixes a peer's class names and message names. Seata renamed its package in
+// version 2.1. The Protobuf and Hessian codecs send these names, and a Java peer understands only the prefix of its own
+// version.
 type Names uint8
 
 // Values of Names.
 const (
-	// Apache: org.apache.seata, since Seata 2.1.
+	// Apache stands for org.apache.seata, which Seata 2.1 and later use.
 	Apache Names = iota
-	// IO: io.seata, before it.
+	// IO stands for io.seata, which Seata used before version 2.1.
 	IO
 )
 
-// String is the Java package.
+// String returns the name of the Java package.
 func (n Names) String() string {
 	if n == IO {
 		return "io.seata"

@@ -19,8 +19,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/compress"
 )
 
-// Captured is a body that Java Seata sent, decompressed, and what Java's
-// decoder read in it.
+// Captured holds a message body that Java Seata sent, after decompression. Decoded holds the field values that Java's
+// decoder read from the body, which are the expected result for Qiao's decoders.
 type Captured struct {
 	Name    string
 	Class   string
@@ -28,10 +28,11 @@ type Captured struct {
 	Decoded map[string]any
 }
 
-// captures is how many files of captured frames there are.
+// captures is the expected number of capture files. Checking it keeps tests from passing when a file is missing.
 const captures = 7
 
-// LoadCaptured reads the bodies in a codec of all captured frames in a directory.
+// LoadCaptured reads the capture files in dir, and returns the bodies of all frames that use the codec with the given
+// id.
 func LoadCaptured(tb testing.TB, dir string, codec byte) []Captured {
 	tb.Helper()
 	files, err := filepath.Glob(filepath.Join(dir, "*.jsonl"))
@@ -76,8 +77,8 @@ func LoadCaptured(tb testing.TB, dir string, codec byte) []Captured {
 	return all
 }
 
-// javaNames are the names of fields in Java where they are not the Go names in
-// lower camel case. A field has one of them, depending on the class.
+// javaNames maps a Go field name to its possible Java names, of which each Java class uses one. Fields that are not
+// listed have the Go name in lower camel case.
 var javaNames = map[string][]string{
 	"Code":          {"resultCode"},
 	"Message":       {"msg"},
@@ -92,13 +93,14 @@ var javaNames = map[string][]string{
 	"XID":           {"xid"},
 }
 
-// javaClass is a message's Java class where it is not the Go name with
-// Request, or Response for Result.
+// javaClass maps a Go message type to its Java class. It lists the exceptions to the naming rule of classOf.
 var javaClass = map[string]string{
 	"RegisterTM": "RegisterTMRequest", "Merged": "MergedWarpMessage", "MergedResult": "MergeResultMessage",
 	"BatchResult": "BatchResultMessage", "GlobalStatusRequest": "GlobalStatusRequest",
 }
 
+// classOf returns the name of m's Java class. As a rule, GlobalBegin becomes GlobalBeginRequest, and GlobalBeginResult
+// becomes GlobalBeginResponse.
 func classOf(m protocol.Message) string {
 	name := reflect.TypeOf(m).Elem().Name()
 	if class, ok := javaClass[name]; ok {
@@ -110,8 +112,8 @@ func classOf(m protocol.Message) string {
 	return name + "Request"
 }
 
-// Compare checks that m has the fields of decoded, all of them and no
-// others. Null in decoded is an empty value.
+// Compare checks that m has exactly the fields and values that Java's decoder reported in decoded. A null in decoded
+// matches an empty value.
 func Compare(t *testing.T, decoded map[string]any, m protocol.Message) {
 	t.Helper()
 	assert.Equal(t, decoded["@class"], classOf(m))
@@ -161,7 +163,7 @@ func compareValue(t *testing.T, name string, want, got any) {
 		assert.Equal(t, fmt.Sprint(want), fmt.Sprint(got), name)
 	case protocol.GlobalStatus, protocol.BranchStatus, protocol.BranchType, protocol.ExceptionCode, protocol.ResultCode:
 		if want == nil && name == "resultCode" {
-			return // a registration's answer has none on the wire; ours derives it
+			return // a registration response has no result code on the wire; Qiao's decoder derives it
 		}
 		text := fmt.Sprint(want)
 		assert.Truef(t, strings.HasSuffix(text, fmt.Sprintf("(%d)", got)), "%s: %d is not %s", name, got, text)

@@ -13,17 +13,18 @@ import (
 	"github.com/qiao-tx/qiao/protocol/codec"
 )
 
-// Codec is a codec whose messages tell the package names of the peer.
+// Codec holds the functions of a codec under test. It suits the codecs whose messages include the peer's Java package
+// name, that is, Protobuf and Hessian.
 type Codec struct {
 	Decode func(body []byte) (protocol.Message, codec.Names, error)
 	Append func(dst []byte, m protocol.Message, names codec.Names) ([]byte, error)
 }
 
-// Survives checks that messages are decoded as they were encoded: none of their fields is lost, cut, or swapped with
-// another of its kind.
+// Survives checks that each message is unchanged after encoding and decoding, with both Java package names. This
+// detects fields that are lost, truncated, or swapped with another field of the same type.
 func (c Codec) Survives(t *testing.T, messages []protocol.Message) {
 	t.Helper()
-	// No Java client that the tests can run has this status.
+	// Add a status that is too new for any Java client that the tests can run.
 	newest := &protocol.BranchReport{XID: "x", BranchID: 1, Status: protocol.BranchPhaseOnePrepareFailed}
 	for _, m := range append([]protocol.Message{newest}, messages...) {
 		for _, names := range []codec.Names{codec.Apache, codec.IO} {
@@ -38,14 +39,14 @@ func (c Codec) Survives(t *testing.T, messages []protocol.Message) {
 	}
 }
 
-// Refused is a message that a codec does not encode.
+// Refused is a test case with a message that the codec must refuse to encode, and the expected error.
 type Refused = struct {
 	Name    string
 	Message protocol.Message
 	Want    error
 }
 
-// Refuses checks that the codec says why it does not encode messages, and writes nothing of them.
+// Refuses checks that encoding each message fails with the expected error, and leaves the destination buffer unchanged.
 func (c Codec) Refuses(t *testing.T, messages []Refused) {
 	t.Helper()
 	for _, r := range messages {
@@ -61,8 +62,8 @@ func (c Codec) Refuses(t *testing.T, messages []Refused) {
 	}
 }
 
-// Check decodes foreign bytes. The outcome must be a typed error, or a message
-// whose encoded form is the same after another turn.
+// Check verifies that the codec handles arbitrary input safely. Decoding body must either fail with a *codec.Error, or
+// return a message whose encoding stays the same after another round of decoding and encoding.
 func (c Codec) Check(tb testing.TB, body []byte) {
 	m, names, err := c.Decode(body)
 	if err != nil {
@@ -86,11 +87,11 @@ func (c Codec) Check(tb testing.TB, body []byte) {
 	}
 }
 
-// CostsLittleMemory checks that no length or count in a damaged body has the decoder reserve memory that the bytes do
-// not warrant.
+// CostsLittleMemory decodes damaged variants of body, and checks that the allocated memory is proportional to the size
+// of the input. It catches a decoder that trusts a corrupt length or count when it allocates.
 func CostsLittleMemory(t *testing.T, body []byte, decode func(damaged []byte)) {
 	t.Helper()
-	const perByte, flat = 32, 2048 // bytes of memory that one decoding may use
+	const perByte, flat = 32, 2048 // the memory budget of one decoding, in bytes
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	runs := EachDamage(body, decode)

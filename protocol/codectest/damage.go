@@ -2,10 +2,11 @@ package codectest
 
 import "flag"
 
-// everything is set by make codecs.
+// everything turns off the sampling in Few and EachDamage. `make codecs` sets it.
 var everything = flag.Bool("every-damage", false, "damage every byte of every captured body in every way, for many minutes")
 
-// Few returns the first n bodies of each kind: most captured bodies differ in their texts alone.
+// Few returns the first n bodies of each kind. A sample is enough, because most captured bodies differ only in their
+// strings. With the flag -every-damage, Few returns all bodies.
 func Few[Body any, Kind comparable](all []Body, n int, kind func(Body) Kind) []Body {
 	if *everything {
 		return all
@@ -20,8 +21,9 @@ func Few[Body any, Kind comparable](all []Body, n int, kind func(Body) Kind) []B
 	return few
 }
 
-// EachDamage calls f with every truncation of body, every flip of one bit, and every byte set to 0x00, 0x7f and
-// 0xff, and returns how often. Of a byte within a text it flips one bit only, as its neighbours are read alike.
+// EachDamage calls f with damaged variants of body, and returns the number of calls. The variants are every truncation,
+// every single-bit flip, and every byte set to 0x00, 0x7f and 0xff. A byte in the middle of a string gets only one bit
+// flip, because a decoder treats its neighbours in the same way.
 func EachDamage(body []byte, f func(damaged []byte)) (calls int) {
 	for n := range body {
 		f(body[:n])
@@ -45,8 +47,8 @@ func EachDamage(body []byte, f func(damaged []byte)) (calls int) {
 	return calls
 }
 
-// withinText reports whether the byte at i seems to be a character with others on both sides. The characters at the
-// ends of a text do not count: damage there can take in what follows, or what is before.
+// withinText reports whether the byte at i appears to be in the middle of a string, with printable characters on both
+// sides. Characters near the ends of a string are excluded, because damage there can affect the adjacent fields.
 func withinText(body []byte, i int) bool {
 	const near = 4
 	if i < near || i+near >= len(body) {

@@ -1,5 +1,7 @@
-// Package codectest helps to test a codec. It has bodies captured from Java Seata with the values that Java read from
-// them, messages of every type, random messages and damaged bytes.
+// Package codectest provides test data and checks for the codecs of message bodies.
+//
+// [LoadCaptured] returns bodies captured from Java Seata, with the values that Java read from them. [EveryMessage] and
+// [Random] generate messages, and [EachDamage] generates corrupt input. [Codec] runs the common checks.
 package codectest
 
 import (
@@ -10,9 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// EveryMessage is one empty message of every type that has a body and holds no
-// others. The answers to registrations are left out: how much of one is sent
-// depends on the codec.
+// EveryMessage returns an empty message of every type that has a body and contains no other messages. It omits the
+// responses to registrations, because the codecs differ in which of their fields they send.
 func EveryMessage() []protocol.Message {
 	return []protocol.Message{
 		&protocol.RegisterTM{}, &protocol.RegisterRM{}, &protocol.UnregisterRM{},
@@ -30,8 +31,8 @@ func EveryMessage() []protocol.Message {
 	}
 }
 
-// Fill gives every field of m a value of its own, or at least one that every
-// codec has and that is not empty.
+// Fill sets the fields of m to test values. Strings and numbers get distinct values, so that swapped fields are
+// noticed. Other fields get a value that every codec supports, and that is not zero except for the result code.
 func Fill(m protocol.Message) {
 	var n int64
 	fill(reflect.ValueOf(m).Elem(), &n)
@@ -49,7 +50,7 @@ func fill(v reflect.Value, n *int64) {
 	case reflect.Bool:
 		v.SetBool(true)
 	case reflect.Uint8:
-		v.SetUint(0) // a result code: only a failure has a message
+		v.SetUint(0) // the result code Failed, because only a failure carries a message
 	case reflect.Int8: // an enumeration
 		v.SetInt(highest(v)/2 + *n%2)
 	default:
@@ -57,7 +58,7 @@ func fill(v reflect.Value, n *int64) {
 	}
 }
 
-// highest is the highest value of an enumeration that every codec has.
+// highest returns the highest value of v's enumeration type that every codec supports.
 func highest(v reflect.Value) int64 {
 	switch v.Interface().(type) {
 	case protocol.GlobalStatus:

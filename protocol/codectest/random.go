@@ -9,17 +9,17 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Random makes random messages.
+// Random generates messages with random contents.
 type Random struct {
 	*rand.Rand
-	// Wide also takes the values of enumerations that Seata's protobuf codec lacks.
+	// Wide includes the enumeration values that Seata's Protobuf codec lacks.
 	Wide bool
-	// Empty also leaves texts empty, of those that may be: without an XID or a
-	// version, Java's seata codec reads no further in a message.
+	// Empty allows optional strings to be empty. The XID and the version are never empty, because Java's seata codec
+	// would stop reading the message there.
 	Empty bool
 }
 
-// Message is a message of any type that Java Seata 2.5.0 has, filled at random.
+// Message returns a message with random contents, of any type that Java Seata 2.5.0 knows.
 func (r Random) Message() protocol.Message {
 	switch r.IntN(12) {
 	case 0:
@@ -44,14 +44,14 @@ func (r Random) single() protocol.Message {
 		all := EveryMessage()
 		m := all[r.IntN(len(all))]
 		if m.TypeCode() == protocol.TypeUnregisterRM {
-			continue // newer than 2.5.0
+			continue // this type is newer than Seata 2.5.0
 		}
 		r.fill(reflect.ValueOf(m).Elem(), "")
 		return m
 	}
 }
 
-// several is one to twelve messages that fit, with ids.
+// several returns between one and twelve random messages for which fits returns true, and a random id for each.
 func (r Random) several(fits func(protocol.Message) bool) (messages []protocol.Message, ids []int32) {
 	for range 1 + r.IntN(12) {
 		m := r.single()
@@ -70,7 +70,7 @@ func (r Random) fill(v reflect.Value, name string) {
 			r.fill(v.Field(i), v.Type().Field(i).Name)
 		}
 		if result, ok := v.Addr().Interface().(*protocol.Result); ok && result.Code == protocol.ResultSuccess {
-			result.Message = "" // success has none in the seata codec
+			result.Message = "" // the seata codec sends no message with a success
 		}
 	case reflect.String:
 		long := name == "LockKey" || name == "ApplicationData" || name == "ResourceIDs"
@@ -90,7 +90,7 @@ func (r Random) fill(v reflect.Value, name string) {
 	}
 }
 
-// enum is a value of an enumeration.
+// enum returns a random value of v's enumeration type.
 func (r Random) enum(v reflect.Value) int64 {
 	if _, ok := v.Interface().(protocol.BranchStatus); ok && !r.Wide {
 		return 1 + r.Int64N(highest(v)) // Java's protobuf codec fails on a report of Unknown
@@ -102,7 +102,7 @@ func (r Random) enum(v reflect.Value) int64 {
 		lowest := int64(protocol.ExceptionLockKeyConflict)
 		code := lowest + r.Int64N(highest(v)-lowest+1)
 		if code == int64(protocol.ExceptionFailedLockGlobalTransaction) {
-			code++ // Java's protobuf codec fails on it
+			code++ // Java's protobuf codec fails on this code
 		}
 		return code
 	}
@@ -112,7 +112,7 @@ func (r Random) enum(v reflect.Value) int64 {
 	return r.Int64N(highest(v) + 1)
 }
 
-// highestOfJava is the highest value of an enumeration in Java Seata 2.5.0.
+// highestOfJava returns the highest value of v's enumeration type in Java Seata 2.5.0.
 func highestOfJava(v reflect.Value) int64 {
 	switch v.Interface().(type) {
 	case protocol.GlobalStatus:
@@ -125,7 +125,7 @@ func highestOfJava(v reflect.Value) int64 {
 	return int64(protocol.ExceptionBroken)
 }
 
-// number is one of any size, small and extreme ones more often.
+// number returns a random int32 of any magnitude. It favours small values and boundary values.
 func (r Random) number() int32 {
 	switch r.IntN(4) {
 	case 0:
@@ -136,8 +136,8 @@ func (r Random) number() int32 {
 	return int32(r.Uint32()) >> r.IntN(31)
 }
 
-// text is some characters, up to the limit of a field of two bytes' length, or
-// far beyond it for a long one.
+// text returns a random string. The string fits a field with a two-byte length, unless long is set; then it may be far
+// longer.
 func (r Random) text(long, mayBeEmpty bool) string {
 	n := 1 + r.IntN(40)
 	switch r.IntN(40) {

@@ -11,16 +11,16 @@ import (
 )
 
 const (
-	// bzip2Magic begins a bzip2 file. Java's CBZip2OutputStream leaves it to its
-	// caller, and Seata does not write it.
+	// bzip2Magic is the prefix of a standard bzip2 file. Java's CBZip2OutputStream expects its caller to write the
+	// prefix, and Seata does not.
 	bzip2Magic = "BZ"
 	// bzip2MinLen is the length of an empty stream.
 	bzip2MinLen = 12
 )
 
-// bunzip2 reads with the smallest block that holds the body: a reader takes
-// memory, 400 kB for each step of 100 kB, by the size that the packed bytes
-// announce, and Java always announces 900 kB.
+// bunzip2 decompresses a bzip2 stream. It tries the smallest block size first, and uses the declared block size only if
+// that fails. This saves memory: the reader allocates 400 kB for each 100 kB of declared block size, and Java always
+// declares 900 kB.
 func (p *Pool) bunzip2(buf, packed []byte, limit int) ([]byte, error) {
 	if len(packed) < bzip2MinLen {
 		return nil, fmt.Errorf("%w: %d bytes, the shortest has %d", ErrDamaged, len(packed), bzip2MinLen)
@@ -29,14 +29,15 @@ func (p *Pool) bunzip2(buf, packed []byte, limit int) ([]byte, error) {
 		return nil, fmt.Errorf("%w: it begins with %x", ErrDamaged, packed[:2])
 	}
 	body, err := bunzip2Blocks(buf, packed, '1', limit)
-	var structural bzip2.StructuralError // a block that is too large is one
+	var structural bzip2.StructuralError // a block that is too large causes this error
 	if errors.As(err, &structural) && packed[1] != '1' {
 		return bunzip2Blocks(buf, packed, packed[1], limit)
 	}
 	return body, err
 }
 
-// bunzip2Blocks reads blocks of at most the size: a digit, in units of 100 kB.
+// bunzip2Blocks decompresses packed as if its header declared the given block size. The size is an ASCII digit, in
+// units of 100 kB.
 func bunzip2Blocks(buf, packed []byte, size byte, limit int) ([]byte, error) {
 	return readUnsized(buf, limit, func() (io.Reader, error) {
 		head := []byte{bzip2Magic[0], bzip2Magic[1], packed[0], size}
@@ -45,8 +46,8 @@ func bunzip2Blocks(buf, packed []byte, size byte, limit int) ([]byte, error) {
 	})
 }
 
-// appendBzip2 writes blocks of 100 kB: bodies are short, and working memory goes
-// with the size of a block.
+// appendBzip2 appends the compressed body to dst. It uses the smallest block size, 100 kB, because bodies are short and
+// working memory grows with the block size.
 func (p *Pool) appendBzip2(dst, body []byte) ([]byte, error) {
 	out := bytes.NewBuffer(dst)
 	w, ok := p.bzip2Writers.Get().(*bzip2writer.Writer)

@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// Ids of compressors (org.apache.seata.core.compressor.CompressorType).
+// The ids of the compressors, as in org.apache.seata.core.compressor.CompressorType.
 const (
 	None     byte = 0
 	Gzip     byte = 1
@@ -20,18 +20,18 @@ const (
 
 // Errors of this package.
 var (
-	// ErrUnsupported: a compressor that is not spoken here.
+	// ErrUnsupported means that this package does not implement the compressor.
 	ErrUnsupported = errors.New("unsupported compressor")
-	// ErrTooLarge: the body would be longer than allowed.
+	// ErrTooLarge means that the decompressed body would exceed the limit.
 	ErrTooLarge = errors.New("decompressed body too large")
-	// ErrDamaged: the bytes are not what the compressor writes.
+	// ErrDamaged means that the input is not valid in the compressor's format.
 	ErrDamaged = errors.New("damaged compressed body")
 )
 
-// Pool holds the working memory of compressors, about a megabyte for each that
-// is at work, and leaves it to the garbage collector when it lies idle. The
-// zero value is ready for use, by any goroutine; the connections of a process
-// best share one.
+// Pool compresses and decompresses bodies, and reuses the working memory of the compressors between calls. Each running
+// compressor needs about a megabyte. The garbage collector frees idle compressors.
+//
+// The zero value is ready to use, and is safe for concurrent use. The connections of a process should share one Pool.
 type Pool struct {
 	gzipReaders, gzipWriters     sync.Pool
 	flateReaders, flateWriters   sync.Pool
@@ -40,14 +40,15 @@ type Pool struct {
 	zstdDecoders, zstdEncoders   sync.Pool
 }
 
-// method is one compressor; without functions it is known by name only.
+// method holds the name and the functions of a compressor. The functions are nil for an unsupported compressor, whose
+// name is needed only for error messages.
 type method struct {
 	name   string
 	pack   func(p *Pool, dst, body []byte) ([]byte, error)
 	unpack func(p *Pool, buf, packed []byte, limit int) ([]byte, error)
 }
 
-// methods are all compressors by id. Nobody writes to them.
+// methods lists all compressors, indexed by id. It is read-only.
 var methods = [...]method{
 	None:     {"none", appendPlain, plain},
 	Gzip:     {"gzip", (*Pool).appendGzip, (*Pool).gunzip},
@@ -59,7 +60,8 @@ var methods = [...]method{
 	Zstd:     {"zstd", (*Pool).appendZstd, (*Pool).unzstd},
 }
 
-// methodOf returns the compressor with the id. The error wraps ErrUnsupported.
+// methodOf returns the compressor with the given id, or an error that wraps ErrUnsupported. The name is set in both
+// cases.
 func methodOf(id byte) (method, error) {
 	m := method{name: "unknown"}
 	if int(id) < len(methods) {
@@ -83,8 +85,7 @@ func ByName(name string) (byte, error) {
 	return 0, fmt.Errorf("%w %q; valid are %s", ErrUnsupported, name, alternatives(", "))
 }
 
-// Names are the names of the compressors that are spoken, as Seata's setting
-// transport.compressor has them.
+// Names returns the names of the supported compressors, as they are spelled in Seata's setting transport.compressor.
 func Names() []string {
 	var names []string
 	for _, m := range methods {
@@ -95,14 +96,15 @@ func Names() []string {
 	return names
 }
 
-// alternatives lists the names, the last two with a word between them.
+// alternatives joins the names of the supported compressors with commas, and puts the separator last before the final
+// name.
 func alternatives(last string) string {
 	names := Names()
 	return strings.Join(names[:len(names)-1], ", ") + last + names[len(names)-1]
 }
 
-// Append appends body, packed by the compressor with the id, to dst. The error
-// wraps ErrUnsupported; dst is then unchanged.
+// Append compresses body with the compressor id, and appends the result to dst. For an unsupported id, it returns dst
+// unchanged and an error that wraps ErrUnsupported.
 func (p *Pool) Append(dst []byte, id byte, body []byte) ([]byte, error) {
 	m, err := methodOf(id)
 	if err != nil {
@@ -111,10 +113,9 @@ func (p *Pool) Append(dst []byte, id byte, body []byte) ([]byte, error) {
 	return m.pack(p, dst, body)
 }
 
-// Expand returns the body that the compressor with the id packed, of at most
-// limit bytes. The body lies in buf's memory when that suffices; packed by None
-// it is packed itself. The error wraps ErrUnsupported, ErrTooLarge or
-// ErrDamaged.
+// Expand decompresses packed with the compressor id, and returns a body of at most limit bytes. The result reuses buf's
+// memory if buf is large enough. For the id None, the result is packed itself, not a copy. An error wraps
+// ErrUnsupported, ErrTooLarge or ErrDamaged.
 func (p *Pool) Expand(buf []byte, id byte, packed []byte, limit int) ([]byte, error) {
 	m, err := methodOf(id)
 	if err != nil {
@@ -140,8 +141,9 @@ func checkSize(size uint64, limit int) error {
 	return nil
 }
 
-// outputBuffer returns size bytes for the decompressed body, reusing buf if it is large enough. One byte of packed
-// expands to at most ratio bytes.
+// outputBuffer validates the size that the input declares, and returns a buffer of that size for the decompressed body.
+// It reuses buf if buf is large enough. The format's maximum compression ratio is ratio: one byte of packed expands to
+// at most that many bytes.
 func outputBuffer(buf []byte, size uint64, packed []byte, ratio uint64, limit int) ([]byte, error) {
 	if size > ratio*uint64(len(packed)) {
 		return nil, fmt.Errorf("%w: %d bytes cannot come from %d", ErrDamaged, size, len(packed))

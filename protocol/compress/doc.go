@@ -1,16 +1,16 @@
-// Package compress compresses and decompresses the bodies of frames and undo records. It has Seata's compressors by id,
-// in the containers that Java uses, and limits the decompressed size.
+// Package compress compresses and decompresses frame bodies and undo records, in the formats that Java Seata uses. A
+// compressor is selected by Seata's numeric id. Start with [Pool.Append] and [Pool.Expand].
 //
-// Most packed bodies say how long they become: gzip and zip at their end, zstd at
-// its beginning, lz4 before each of its blocks. That number is compared with the
-// cap, and with the most that the format can make of so few bytes, before memory
-// is taken. Then exactly that much is taken, once, and a body that turns out
-// longer or shorter is damaged. Deflater and bzip2 say nothing: what does not fit
-// the memory at hand is first expanded to nowhere, to learn its size.
+// Compressed input is untrusted, so the decompressed size is limited. Most formats declare that size: gzip and zip at
+// the end, zstd at the beginning, and lz4 before each block. Before any memory is allocated, the declared size is
+// checked against the caller's limit and against the format's maximum compression ratio. Exactly that much memory is
+// then allocated, once. A body that turns out longer or shorter is reported as damaged.
 //
-// The containers are those of the classes under org.apache.seata.compressor, and
-// two of them surprise: zip is an entry without the directory that ends a file,
-// and bzip2 lacks the two bytes BZ at its beginning. 7z (sevenz) has no class in
-// Seata's releases before 2.6 and needs random access to what it unpacks; it is
-// refused by name.
+// Deflater and bzip2 do not declare a size. If such input does not fit the available buffer, it is decompressed twice:
+// the first pass only measures the size, and discards the output.
+//
+// The container formats match the Java classes under org.apache.seata.compressor. Two of them are unusual: zip is a
+// single entry without the central directory that ends a zip file, and bzip2 lacks the leading bytes "BZ". 7z (sevenz)
+// is refused with an error that names it. Seata has no class for it before release 2.6, and decompressing it needs
+// random access.
 package compress

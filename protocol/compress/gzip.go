@@ -10,19 +10,20 @@ import (
 )
 
 const (
-	// gzipMinLen is the length of a gzip member of nothing: header and trailer.
+	// gzipMinLen is the combined length of the gzip header and trailer.
 	gzipMinLen = 18
-	// gzipRatio: deflate's longest match, 258 bytes, takes at least two bits.
+	// gzipRatio is deflate's maximum compression ratio. Its longest match, 258 bytes, takes at least two bits.
 	gzipRatio = 1032
 )
 
-// gzipReader is a reader with the bytes that it reads.
+// gzipReader pairs a decompressor with its input reader, so that both are pooled together.
 type gzipReader struct {
 	packed bytes.Reader
 	z      gzip.Reader
 }
 
-// gunzip reads one member. Java would read several as one; no peer writes them.
+// gunzip decompresses a single gzip member. Java would also accept several concatenated members, but no peer sends
+// those.
 func (p *Pool) gunzip(buf, packed []byte, limit int) ([]byte, error) {
 	if len(packed) < gzipMinLen {
 		return nil, fmt.Errorf("%w: %d bytes, the shortest has %d", ErrDamaged, len(packed), gzipMinLen)
@@ -46,7 +47,7 @@ func (p *Pool) gunzip(buf, packed []byte, limit int) ([]byte, error) {
 	return body, nil
 }
 
-// fill reads body, and then nothing more may follow.
+// fill decompresses the input into body. The output must have exactly the length of body.
 func (r *gzipReader) fill(body []byte) error {
 	if err := r.z.Reset(&r.packed); err != nil {
 		return err
@@ -55,8 +56,8 @@ func (r *gzipReader) fill(body []byte) error {
 	return readWhole(&r.z, &r.packed, body, "trailer")
 }
 
-// readWhole reads body from z, which unpacks packed, and then nothing more may
-// follow. The length of body is what the packed form's sizes says.
+// readWhole fills body from z, which decompresses packed. It returns an error if any output or input is left over. The
+// parameter sizes names the part of the format that declared the length, such as "trailer", for the error message.
 func readWhole(z io.Reader, packed *bytes.Reader, body []byte, sizes string) error {
 	if _, err := io.ReadFull(z, body); err != nil {
 		return err

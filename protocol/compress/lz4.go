@@ -9,20 +9,20 @@ import (
 	"github.com/pierrec/lz4/v4"
 )
 
-// The container of lz4-java's LZ4BlockOutputStream: blocks of a header and their
-// bytes, ended by an empty block. All numbers are little endian.
+// These constants describe the container format of lz4-java's LZ4BlockOutputStream. A stream is a sequence of blocks,
+// and ends with an empty block. Each block has a header and data. All numbers are little endian.
 const (
 	lz4Magic = "LZ4Block"
-	// Offsets in the header: the token, which is a method and the level of the
-	// block size; the packed and the expanded length; the checksum.
+	// The offsets of the fields in a block's header: the token, the compressed length, the decompressed length, and the
+	// checksum. The token holds the method in its high four bits, and the level in its low four bits.
 	lz4Token, lz4Packed, lz4Expanded, lz4Sum, lz4HeaderLen = 8, 9, 13, 17, 21
 
 	lz4Raw, lz4Compressed byte = 0x10, 0x20
 	// Blocks of level n hold at most 1024<<n bytes. Seata writes level 0.
 	lz4BlockLen     = 1 << 10
 	lz4HighestLevel = 15
-	// lz4Ratio: one byte of a length adds at most 255 bytes, and a block's header
-	// counts among the packed bytes.
+	// lz4Ratio is the maximum compression ratio. Each byte of a match length adds at most 255 bytes of output, and the
+	// block headers count as compressed bytes too.
 	lz4Ratio = 255
 
 	lz4Seed    = 0x9747b28c
@@ -37,7 +37,7 @@ type lz4Block struct {
 	sum      uint32
 }
 
-// nextLZ4 takes the first block off the packed bytes.
+// nextLZ4 parses and validates the first block of packed, and returns the block and the remaining input.
 func nextLZ4(packed []byte) (b lz4Block, rest []byte, err error) {
 	if len(packed) < lz4HeaderLen {
 		return b, nil, fmt.Errorf("%d bytes where the header of a block has %d", len(packed), lz4HeaderLen)
@@ -87,8 +87,8 @@ func (p *Pool) unlz4(buf, packed []byte, limit int) ([]byte, error) {
 	return body, nil
 }
 
-// lz4Size adds up what the blocks say, until the empty one, which must be the
-// last.
+// lz4Size returns the sum of the decompressed lengths that the block headers declare. The input must end with the empty
+// block.
 func lz4Size(packed []byte) (size uint64, err error) {
 	for {
 		var block lz4Block
@@ -148,7 +148,7 @@ func appendLZ4Block(c *lz4.Compressor, b, block []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if n == 0 || n >= len(block) { // it does not get shorter
+	if n == 0 || n >= len(block) { // compression does not shorten this block
 		b = appendLZ4Header(b[:start], lz4Raw, len(block), len(block), sum)
 		return append(b, block...), nil
 	}
@@ -163,14 +163,14 @@ func appendLZ4Header(b []byte, method byte, packed, expanded int, sum uint32) []
 	return binary.LittleEndian.AppendUint32(b, sum)
 }
 
-// xxh32 is the checksum XXH32 (https://github.com/Cyan4973/xxHash, doc/xxhash_spec.md).
+// xxh32 computes the XXH32 checksum (https://github.com/Cyan4973/xxHash, doc/xxhash_spec.md).
 func xxh32(b []byte, seed uint32) uint32 {
 	const p1, p2, p3, p4, p5 uint32 = 2654435761, 2246822519, 3266489917, 668265263, 374761393
 	le := binary.LittleEndian
 	h := seed + p5
 	n := uint32(len(b))
 	if len(b) >= 16 {
-		// The sums wrap: constants of them would overflow.
+		// These sums must wrap around. As constant expressions they would overflow and fail to compile.
 		lanes := [4]uint32{seed, seed, seed, seed}
 		lanes[0] += p1
 		lanes[0] += p2

@@ -1,6 +1,6 @@
 package compress
 
-// Name is the name of a compressor in Seata's settings, or "unknown".
+// Name returns the name that Seata's settings use for the compressor id, or "unknown".
 func Name(id byte) string {
 	m, _ := methodOf(id)
 	return m.name

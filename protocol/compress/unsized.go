@@ -6,13 +6,14 @@ import (
 	"io"
 )
 
-// initialBufferSize is the memory that is taken for a body of unknown size, in bytes.
+// initialBufferSize is the number of bytes first allocated for a body of unknown size.
 const initialBufferSize = 4 << 10
 
-// readUnsized reads the body of a format that does not say its size. open starts to
-// read it, from its beginning each time; every error of a reader means damage. A
-// body that fits buf, or initialBufferSize bytes, is read once. A longer one is read twice,
-// the first time for its size alone, so that what is too large costs no memory.
+// readUnsized decompresses a format that does not declare its decompressed size. Each call of open must return a reader
+// that starts at the beginning of the body. Any error of that reader is reported as ErrDamaged.
+//
+// A body that fits into buf, or into initialBufferSize bytes, is read once. A longer body is read twice. The first pass
+// only measures its size, so that no memory is allocated for a body that exceeds the limit.
 func readUnsized(buf []byte, limit int, open func() (io.Reader, error)) ([]byte, error) {
 	if cap(buf) < initialBufferSize {
 		buf = make([]byte, initialBufferSize)
@@ -42,7 +43,7 @@ func readUnsized(buf []byte, limit int, open func() (io.Reader, error)) ([]byte,
 	}
 	body := make([]byte, size)
 	if _, err = io.ReadFull(r, body); err == nil {
-		_, err = io.Copy(io.Discard, r) // its end, with the checksum
+		_, err = io.Copy(io.Discard, r) // read to the end, which verifies the checksum
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
@@ -50,11 +51,12 @@ func readUnsized(buf []byte, limit int, open func() (io.Reader, error)) ([]byte,
 	return body, nil
 }
 
-// errCut is the end of the packed bytes within the body. Readers report it as
-// io.ErrUnexpectedEOF, which io.ReadFull also says of a body that fits.
+// errCut means that the compressed input is truncated. Decompressors report that as io.ErrUnexpectedEOF. But
+// io.ReadFull returns the same error for a complete body that is shorter than the buffer, so readUnsized needs a
+// distinct error.
 var errCut = errors.New("the packed bytes end too early")
 
-// strictReader is a reader that reports a cut as errCut.
+// strictReader wraps a decompressor, and replaces its io.ErrUnexpectedEOF with errCut.
 type strictReader struct{ r io.Reader }
 
 func (s strictReader) Read(p []byte) (int, error) {

@@ -6,14 +6,15 @@ import (
 	"sync"
 )
 
-// writer is a compressor that writes one body after the other.
+// writer is a streaming compressor that can be reset and reused for the next body.
 type writer interface {
 	io.WriteCloser
 	Reset(io.Writer)
 }
 
-// appendBy appends the body as one of the writers packs it; open makes a new one. They write for speed: bodies are short,
-// and most of one is texts that occur once.
+// appendBy compresses body and appends the result to dst. It takes a writer from the pool, or calls open to create one.
+// All callers choose the fastest compression level, because bodies are short and consist mostly of strings that occur
+// only once.
 func appendBy(writers *sync.Pool, open func(io.Writer) (writer, error), dst, body []byte) ([]byte, error) {
 	out := bytes.NewBuffer(dst)
 	w, ok := writers.Get().(writer)
@@ -31,7 +32,7 @@ func appendBy(writers *sync.Pool, open func(io.Writer) (writer, error), dst, bod
 	if err := w.Close(); err != nil {
 		return dst, err
 	}
-	w.Reset(nil) // the pool keeps no message alive
+	w.Reset(nil) // so that the pooled writer does not keep the output in memory
 	writers.Put(w)
 	return out.Bytes(), nil
 }

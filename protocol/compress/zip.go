@@ -10,17 +10,18 @@ import (
 	"io"
 )
 
-// Java's stream is one entry of a zip file: a header, the deflated body and a
-// descriptor with its sizes. The directory that ends a file never leaves Java's
-// ZipOutputStream. Its ZipInputStream needs none, and neither does this.
+// These constants describe Seata's zip format, which is a single entry of a zip file: a header, the deflated body, and
+// a data descriptor with the sizes. The central directory that normally ends a zip file is missing, because Seata takes
+// the output before Java's ZipOutputStream has written it. Neither Java's ZipInputStream nor this package needs the
+// directory.
 const (
 	zipHeaderMagic     = "PK\x03\x04"
 	zipDescriptorMagic = "PK\x07\x08"
-	zipHeaderLen       = 30 // before the name
+	zipHeaderLen       = 30 // excluding the entry's name
 	zipDescriptorLen   = 16
 	zipMinLen          = zipHeaderLen + zipDescriptorLen
 
-	zipVersion      = 20 // the first with deflate
+	zipVersion      = 20 // 2.0, the first version that supports deflate
 	zipSizesFollow  = 1 << 3
 	zipNamesAreUTF8 = 1 << 11
 	zipDeflated     = 8
@@ -28,13 +29,14 @@ const (
 	zipName         = "zip"
 )
 
-// flateReader is a reader with the bytes that it reads.
+// flateReader pairs a decompressor with its input reader, so that both are pooled together.
 type flateReader struct {
 	packed bytes.Reader
 	z      io.ReadCloser
 }
 
-// unzip reads one entry. Java would read several as one; no peer writes them.
+// unzip decompresses a single zip entry. Java would also accept several entries and concatenate them, but no peer sends
+// more than one.
 func (p *Pool) unzip(buf, packed []byte, limit int) ([]byte, error) {
 	deflated, err := zipContent(packed)
 	if err != nil {
@@ -63,7 +65,7 @@ func (p *Pool) unzip(buf, packed []byte, limit int) ([]byte, error) {
 	return body, nil
 }
 
-// zipContent returns what is between the header and the descriptor.
+// zipContent validates the entry's header and descriptor, and returns the deflated data between them.
 func zipContent(packed []byte) ([]byte, error) {
 	if len(packed) < zipMinLen {
 		return nil, fmt.Errorf("%d bytes, the shortest has %d", len(packed), zipMinLen)
@@ -86,7 +88,7 @@ func zipContent(packed []byte) ([]byte, error) {
 	return packed[start:end], nil
 }
 
-// fill reads body, and then nothing more may follow.
+// fill decompresses the input into body. The output must have exactly the length of body.
 func (r *flateReader) fill(body []byte) error {
 	if err := r.z.(flate.Resetter).Reset(&r.packed, nil); err != nil {
 		return err
@@ -94,16 +96,17 @@ func (r *flateReader) fill(body []byte) error {
 	return readWhole(r.z, &r.packed, body, "descriptor")
 }
 
-// appendZip writes what Java does, but for the time, which nobody reads.
+// appendZip appends body to dst as a zip entry in Java's layout. The only difference is a fixed modification time,
+// which no reader uses.
 func (p *Pool) appendZip(dst, body []byte) ([]byte, error) {
 	le := binary.LittleEndian
 	b := append(dst, zipHeaderMagic...)
 	b = le.AppendUint16(b, zipVersion)
 	b = le.AppendUint16(b, zipSizesFollow|zipNamesAreUTF8)
 	b = le.AppendUint16(b, zipDeflated)
-	b = le.AppendUint16(b, 0) // the time
+	b = le.AppendUint16(b, 0) // the modification time
 	b = le.AppendUint16(b, zipNewYear1980)
-	b = append(b, make([]byte, 12)...) // checksum and sizes: they follow
+	b = append(b, make([]byte, 12)...) // the checksum and sizes are in the descriptor instead
 	b = le.AppendUint16(b, uint16(len(zipName)))
 	b = le.AppendUint16(b, 0) // no extra field
 	b = append(b, zipName...)

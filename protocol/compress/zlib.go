@@ -8,13 +8,13 @@ import (
 	"io"
 )
 
-// zlibReader is a reader with the bytes that it reads.
+// zlibReader pairs a decompressor with its input reader, so that both are pooled together.
 type zlibReader struct {
 	packed bytes.Reader
 	z      io.ReadCloser
 }
 
-// unzlib reads what Java's Deflater writes: a zlib stream.
+// unzlib decompresses a zlib stream, which is the output format of Java's Deflater.
 func (p *Pool) unzlib(buf, packed []byte, limit int) ([]byte, error) {
 	r, ok := p.zlibReaders.Get().(*zlibReader)
 	if !ok {

@@ -7,15 +7,15 @@ import (
 )
 
 const (
-	// zstdRatio: a block of four bytes, the shortest that is not empty, becomes
-	// at most 128 KiB.
+	// zstdRatio is the maximum compression ratio. The shortest non-empty block has four bytes, and expands to at most
+	// 128 KiB.
 	zstdRatio = 32 << 10
-	// zstdMaxWindow covers every undo record: a body in one segment is its own
-	// window. No memory is taken for it, only for the body.
+	// zstdMaxWindow is large enough for any undo record. It must be that large because the window of a single-segment
+	// frame is as large as the whole body. Memory is allocated only for the body, not for the window.
 	zstdMaxWindow = 256 << 20
 )
 
-// unzstd wants the size in the header, as Java does.
+// unzstd decompresses a zstd frame. Like Java, it requires the frame's header to declare the decompressed size.
 func (p *Pool) unzstd(buf, packed []byte, limit int) ([]byte, error) {
 	var header zstd.Header
 	if err := header.Decode(packed); err != nil {
@@ -47,9 +47,8 @@ func (p *Pool) unzstd(buf, packed []byte, limit int) ([]byte, error) {
 	return out, nil
 }
 
-// appendZstd writes a single segment, because only then is the size of a short
-// body in the header, without which Java reads it as empty. Java writes no
-// checksum either.
+// appendZstd appends body to dst as a single-segment zstd frame. Only that mode puts the size of a short body into the
+// header, and without the size Java reads the body as empty. Like Java, appendZstd writes no checksum.
 func (p *Pool) appendZstd(dst, body []byte) ([]byte, error) {
 	e, ok := p.zstdEncoders.Get().(*zstd.Encoder)
 	if !ok {

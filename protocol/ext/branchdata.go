@@ -8,14 +8,17 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Guarded reports whether the application data of an AT branch promises that Java either undoes its record exactly or
-// fails to read it.
+// Guarded reports whether the application data of an AT branch has the flag qiao-guarded. With this flag, the Go SDK
+// guarantees that a Java service either undoes the branch's undo record exactly or fails to read the record. The
+// coordinator may therefore offer the rollback to a Java service.
 func Guarded(applicationData string) bool {
 	return strings.Contains(applicationData, `"qiao-guarded":true`)
 }
 
-// WithoutOrigin returns the application data with which any service takes a missing undo record for undone. A resource
-// of the application's own keeps its data.
+// WithoutOrigin returns the application data of an AT branch without its origin, the member that identifies where phase
+// one ran. Without an origin, any service that finds no undo record treats the branch as rolled back. Of the flags,
+// only BranchResolved is kept. Data that has no origin, such as the data of an application-defined resource, is
+// returned unchanged.
 func WithoutOrigin(applicationData string) string {
 	switch {
 	case !strings.HasPrefix(applicationData, originPrefix):
@@ -26,8 +29,8 @@ func WithoutOrigin(applicationData string) string {
 	return ""
 }
 
-// DatabaseOf returns the element of Hello.Databases that the service of an AT branch had when it opened its data source,
-// or "" if the application data has none.
+// DatabaseOf returns the database identity in the application data of an AT branch, or "" if there is none. The
+// identity is the element of Hello.Databases that the branch's service determined when it opened its data source.
 func DatabaseOf(applicationData string) string {
 	var data struct {
 		Origin struct {
@@ -40,24 +43,29 @@ func DatabaseOf(applicationData string) string {
 	return data.Origin.Server
 }
 
+// originPrefix starts the application data that the Go SDK writes for an AT branch. The origin identifies the database
+// server and the application that ran phase one.
 const originPrefix = `{"qiao-origin":`
 
-// BranchFlag is a member of the application data of an AT branch. The flags decide what a rollback does about rows that
-// it finds already undone.
+// BranchFlag is a JSON member that can be added to the application data of an AT branch. The coordinator stores that
+// data with the branch, and returns it in each phase-two request.
 type BranchFlag string
 
-// The service sets BranchChecked at the registration. The coordinator adds the others to a request to roll back.
+// These flags control how a rollback treats rows that are already undone, that is, rows that already equal their before
+// image. The service sets BranchChecked when it registers the branch. The coordinator adds the other two flags to a
+// rollback request.
 const (
-	BranchChecked  BranchFlag = `"qiao-checked":true`  // Such rows stop the rollback.
-	BranchRetried  BranchFlag = `"qiao-retried":true`  // It has stopped for an operator before, so they are not reported.
-	BranchResolved BranchFlag = `"qiao-resolved":true` // An operator vouches for them.
+	BranchChecked  BranchFlag = `"qiao-checked":true`  // Already undone rows stop the rollback.
+	BranchRetried  BranchFlag = `"qiao-retried":true`  // The rollback has stopped before, so the rows are not reported again.
+	BranchResolved BranchFlag = `"qiao-resolved":true` // An operator has confirmed that the rows are correct.
 )
 
-// BranchUnchanged marks a branch whose undo record shows no change, so that it only holds locks. Unlike one with
-// LocksOnlyData, it has that record, and every service finishes it as usual.
+// BranchUnchanged marks a branch whose undo record shows no change, so the branch only holds locks. Unlike a branch
+// with LocksOnlyData, it does have an undo record, and every service runs its phase two as usual.
 const BranchUnchanged BranchFlag = `"qiao-unchanged":true`
 
-// AddTo sets the flag, unless the data is Java's or the application's own.
+// AddTo returns the application data with the flag added. Data without an origin comes from Java or from the
+// application itself, and is returned unchanged.
 func (f BranchFlag) AddTo(applicationData string) string {
 	if !strings.HasPrefix(applicationData, originPrefix) {
 		return applicationData
@@ -65,15 +73,18 @@ func (f BranchFlag) AddTo(applicationData string) string {
 	return applicationData[:len(applicationData)-1] + "," + string(f) + "}"
 }
 
-// In reports whether the flag is set.
+// In reports whether the application data contains the flag.
 func (f BranchFlag) In(applicationData string) bool {
 	return strings.Contains(applicationData, string(f))
 }
 
 const requestKeyPrefix = `{"qiao-request":`
 
-// WithRequestKey adds a request key to the application data of an AT or XA branch, unless that is no JSON object. This is
-// the place for the keys of all clients but the Go SDK: every release takes a branch with a key of its own for the SDK's.
+// WithRequestKey adds a request key, the idempotency key of a branch registration, to the application data of an AT or
+// XA branch. Data that is neither empty nor a JSON object is returned unchanged.
+//
+// The request keys of all clients other than the Go SDK are stored this way. They cannot be stored in the branch's own
+// field for the key, because every release assumes that a branch with a key in that field comes from the Go SDK.
 func WithRequestKey(applicationData, key string) string {
 	members, isObject := strings.CutPrefix(strings.TrimSpace(cmp.Or(applicationData, "{}")), "{")
 	if !isObject || !json.Valid([]byte("{"+members)) {
@@ -82,11 +93,12 @@ func WithRequestKey(applicationData, key string) string {
 	if strings.TrimSpace(members) != "}" {
 		members = "," + members
 	}
-	quoted, _ := json.Marshal(key) // a string cannot fail
+	quoted, _ := json.Marshal(key) // encoding a string cannot fail
 	return requestKeyPrefix + string(quoted) + members
 }
 
-// MoveRequestKey applies WithRequestKey to a registration, so that its branch is not taken for the Go SDK's.
+// MoveRequestKey moves the request key of an AT or XA registration from the head map into the application data, so that
+// the branch is not mistaken for a branch of the Go SDK. See WithRequestKey.
 func MoveRequestKey(b *protocol.BranchRegister, h Head) {
 	if key := h[protocol.HeadRequest]; key != "" && KeyMeansGoSDK(b.Type) {
 		b.ApplicationData = WithRequestKey(b.ApplicationData, key)
@@ -101,25 +113,27 @@ func RequestKeyIn(t protocol.BranchType, applicationData string) string {
 		return ""
 	}
 	var key string
-	_ = json.NewDecoder(strings.NewReader(value)).Decode(&key) // what is no string is no key
+	_ = json.NewDecoder(strings.NewReader(value)).Decode(&key) // the key stays empty if the value is not a string
 	return key
 }
 
-// KeyMeansGoSDK reports whether the coordinator treats a branch of type t differently if it is stored with a request key.
+// KeyMeansGoSDK reports whether the coordinator assumes that a branch of type t comes from the Go SDK if the branch is
+// stored with a request key.
 func KeyMeansGoSDK(t protocol.BranchType) bool { return t == protocol.TypeAT || t == protocol.TypeXA }
 
-// LocksOnlyData is the application data of an AT branch that only holds row locks, and never has an undo record. It is
-// Guarded and has no origin, so any service on the database can finish it.
+// LocksOnlyData is the application data of an AT branch that only holds row locks, and never has an undo record. The
+// data is Guarded and has no origin, so any service that uses the database can run the branch's phase two.
 const LocksOnlyData = `{"qiao-locks-only":true,"qiao-guarded":true}`
 
 const locksOnlyMember = `"qiao-locks-only":true`
 
-// WithLocksOnly marks the application data of an XA branch that has changed nothing. It must be a JSON object with a member.
+// WithLocksOnly marks the application data of an XA branch to show that the branch has changed nothing. The data must
+// be a non-empty JSON object.
 func WithLocksOnly(applicationData string) string {
 	return strings.TrimSuffix(applicationData, "}") + "," + locksOnlyMember + "}"
 }
 
-// LocksOnly reports whether a branch has LocksOnlyData, or the mark of WithLocksOnly.
+// LocksOnly reports whether the application data is LocksOnlyData or was marked by WithLocksOnly.
 func LocksOnly(applicationData string) bool {
 	return strings.Contains(applicationData, locksOnlyMember)
 }

@@ -8,19 +8,21 @@ import (
 	"github.com/qiao-tx/qiao/internal/clip"
 )
 
-// CallNames has the names of the initiator's calls in their order, query-escaped and separated by spaces.
+// CallNames lists the names of the calls that a transaction's initiator has made, in order. The names are query-escaped
+// and separated by spaces. The list is sent with the commit request, so that the coordinator can name the call that
+// caused an orphan branch.
 type CallNames string
 
-// Limits of CallNames, in bytes.
+// The size limits of one name and of the whole list, in bytes.
 const (
 	maxCallName  = 120
 	maxCallNames = 4000
 )
 
-// ShortCallName returns a name as CallNames has it.
+// ShortCallName truncates a call's name to the length that CallNames allows.
 func ShortCallName(name string) string { return clip.Ellipsis(name, maxCallName) }
 
-// NameCalls encodes as many names as there is room for.
+// NameCalls encodes names as CallNames. It drops the last names if the list would exceed its size limit.
 func NameCalls(names []string) CallNames {
 	var text []byte
 	for _, name := range names {
@@ -33,14 +35,15 @@ func NameCalls(names []string) CallNames {
 	return CallNames(strings.TrimRight(string(text), " "))
 }
 
-// CallNumber returns the number of the initiator's call with which a path begins, counted from 1, or 0.
+// CallNumber returns the first element of a call path, which is the number of the initiator's call, counted from 1. For
+// example, it returns 2 for "2.1.". It returns 0 if the path does not start with a number.
 func CallNumber(path string) uint64 {
 	first, _, _ := strings.Cut(path, ".")
 	number, _ := strconv.ParseUint(first, 36, 64)
 	return number
 }
 
-// Of returns the name of the initiator's call with which a path begins, or "".
+// Of returns the name of the initiator's call at the start of path, or "" if the name is unknown.
 func (n CallNames) Of(path string) string {
 	number := CallNumber(path)
 	words := strings.Split(string(n), " ")

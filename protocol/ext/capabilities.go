@@ -7,40 +7,45 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Capabilities is a set of what a peer supports. That of Seata's peers is empty.
+// Capabilities is the set of protocol extensions that a peer supports. Peers exchange their sets when a client
+// registers, as a comma-separated list of names. The set of a plain Seata peer is empty.
 type Capabilities uint32
 
-// The capabilities, in the order of capabilityNames.
+// The capabilities, in the order of capabilityNames. The trailing comments are copied into protocol/EXTENSIONS.md, so
+// they must stay on the line of their constant.
 const (
 	CanReserve     Capabilities = 1 << iota // The node serves Reserve and Release.
 	ReserveFirst                            // The node's registrations bypass the queue, as on a shared store, so a writer should always reserve first.
 	CanCheckTables                          // The node serves CheckTables.
 	CanShare                                // The node serves AskSharing.
 	CanClaim                                // The node serves Claim.
-	CanHTTP                                 // The node serves transactions over HTTP. Only other nodes are told.
+	CanHTTP                                 // The node serves transactions over HTTP. This is announced only to other nodes.
 	CanInquire                              // The client answers an Inquiry.
 	CanReport                               // The node serves ReportHazard.
 	CanKeepAlive                            // The client sends KeepAlive, and is disconnected after 4 seconds of silence. A node that opens a Link relays it.
 
 	// Extended means that the peer reads head maps.
 	Extended
-	// Listed means that the peer has sent a list. Otherwise the rest of the set is what an older release may support.
+	// Listed means that the peer has sent a list of capabilities. If Listed is not set, the peer runs an older release,
+	// and the other bits are assumptions about that release.
 	Listed
 
-	CanWarn             // The node tells the kinds of ReportHazard that are only warnings from the others. No other node is sent them.
+	CanWarn             // The node knows which kinds of ReportHazard are only warnings. Send those kinds to no other node.
 	CanWaitLong         // The node honours the `qiao-timeout` of a Begin.
 	CanRevoke           // The node honours revocations, and the `qiao-xa-failure` of a Commit.
-	SeataUndo           // The client writes and undoes Seata's records, not those of the Go SDK. The node tells the two kinds of client apart.
+	SeataUndo           // The client uses Seata's undo records, not the Go SDK's. The node distinguishes such clients.
 	CanTrackReads       // The node knows CheckRead and CheckWrites. Whether it serves them depends on its store and its cluster.
-	CanShowCalls        // The node knows the kind `unverified-call` of ReportHazard. No other node is sent it.
+	CanShowCalls        // The node knows the ReportHazard kind `unverified-call`. Send that kind to no other node.
 	CanIdentify         // The node serves Identify.
-	CanShowHiddenErrors // The node knows the kind `hidden-error` of ReportHazard. No other node is sent it.
+	CanShowHiddenErrors // The node knows the ReportHazard kind `hidden-error`. Send that kind to no other node.
 )
 
-// capabilityNames has the name of each bit. Extended and Listed have none.
+// capabilityNames holds the wire name of each bit. Extended and Listed have no name, because they are not part of the
+// list.
 var capabilityNames = []string{"reserve", "reserve-first", "tables", "sharing", "claim", "http", "inquiry", "hazards", "keep-alive", "", "", "warnings", "long-timeouts", "revocations", "seata-undo", "reads", "unverified-calls", "identify", "hidden-errors"}
 
-// What this release supports.
+// The base capabilities of a coordinator node and of a client in this release. Callers add further capabilities to
+// them.
 const (
 	Node   = Extended | Listed | CanReserve | CanCheckTables | CanShare | CanClaim
 	Client = Extended | Listed | CanInquire
@@ -49,13 +54,15 @@ const (
 // Has reports whether c includes all of want.
 func (c Capabilities) Has(want Capabilities) bool { return c&want == want }
 
-// GoSDK reports whether a client writes and undoes the records of the Go SDK. Its releases say that by `qiao` alone.
+// GoSDK reports whether a client writes and undoes the Go SDK's undo records. The Go SDK identifies itself only by
+// sending the key `qiao` without the capability `seata-undo`.
 func (c Capabilities) GoSDK() bool { return c.Has(Extended) && !c.Has(SeataUndo) }
 
-// SpeaksExtensions reports whether a client reads a Welcome.
+// SpeaksExtensions reports whether a client understands extensions, and therefore reads the Welcome in the response to
+// its registration.
 func (c Capabilities) SpeaksExtensions() bool { return c.Has(Extended) || c.Has(SeataUndo) }
 
-// String returns the list as it is sent.
+// String returns the comma-separated list of names that is sent on the wire.
 func (c Capabilities) String() string {
 	var names []string
 	for i, name := range capabilityNames {
@@ -76,7 +83,8 @@ func (c Capabilities) head() (h Head) {
 	return h
 }
 
-// parseCapabilities reads the list, or assumes unlisted if there is none.
+// parseCapabilities decodes the capabilities in h, and ignores unknown names. If h has no list, the peer is assumed to
+// have the capabilities in unlisted.
 func parseCapabilities(h Head, unlisted Capabilities) Capabilities {
 	c := Extended.If(has(h, protocol.HeadLevel))
 	list, ok := h[protocol.HeadCapabilities]
@@ -99,25 +107,30 @@ func (c Capabilities) If(condition bool) Capabilities {
 	return 0
 }
 
-// Hello is on RegisterTM and RegisterRM.
+// Hello is sent with RegisterTM and RegisterRM. It describes the client to the coordinator.
 type Hello struct {
-	// `qiao` is 1, and turns the extensions on. A client adds its list to each RegisterRM if the node has sent one.
-	// Without a list, the node assumes `inquiry`. A client with `seata-undo` sends the list on both, and leaves `qiao` out.
+	// `qiao` is 1, and enables the extensions. If the node has sent its list of capabilities, the client adds its own
+	// list to each RegisterRM. If the client sends no list, the node assumes `inquiry`. A client with `seata-undo`
+	// sends its list with both RegisterTM and RegisterRM, and omits `qiao`.
 	Capabilities Capabilities `head:"qiao,qiao-capabilities"`
-	// The secret of the application, on RegisterTM.
+	// The application's secret. Sent with RegisterTM.
 	Token string `head:"qiao-token"`
-	// On RegisterRM, a text for each resource, in their order and separated by commas. Only resources on the same
-	// database have the same text; it is empty if that is unknown. Row locks conflict across the names of one database, and the node warns of them.
+	// Sent with RegisterRM: a comma-separated list with one database identity for each resource, in the order of the
+	// resources. Two resources have the same identity only if they are on the same database. An unknown identity is
+	// empty. If one database is registered under several resource ids, row locks conflict across those ids, and the
+	// node reports a warning.
 	Databases string `head:"qiao-databases"`
-	// On RegisterRM, a list like that of `server@age@reported`: a text that changes when another server takes over the database,
-	// how many milliseconds ago it was read, and 1 if the client has reported the change itself.
-	// `@files` may follow: while that text stays the same, a new `server` is a restart.
-	// `@cluster@catalog` may follow that. `cluster` is the same for one database at all nodes of a Galera cluster or a replication group, where
-	// `server` is empty. `catalog` is the same for all schemas of one PostgreSQL database.
-	// A client registers a resource again when one of these texts changes, and after an inquiry without an XID.
+	// Sent with RegisterRM: a comma-separated list with one element for each resource, of the form
+	// `server@age@reported`. `server` is an identity that changes when another server takes over the database. `age` is
+	// the number of milliseconds since the client read that identity. `reported` is 1 if the client has already
+	// reported the change. `@files` may follow: if `server` changes but `files` does not, the server has only
+	// restarted. `@cluster@catalog` may follow after that. `cluster` identifies one database across all nodes of a
+	// Galera cluster or a replication group; `server` is empty there. `catalog` is the same for all schemas of one
+	// PostgreSQL database. The client registers a resource again when one of these identities changes, and after an
+	// inquiry without an XID.
 	Servers string `head:"qiao-servers"`
-	// On a RegisterRM that has the list of capabilities, the number of the Go SDK's preset, or `none`.
-	// Other clients and releases up to 0.5.0 leave it out, so their preset is unknown.
+	// The number of the Go SDK's preset, or `none`. Sent with a RegisterRM that has the list of capabilities. Other
+	// clients and releases up to 0.5.0 omit the key, so their preset is unknown.
 	Preset string `head:"qiao-preset"`
 }
 
@@ -136,12 +149,13 @@ func ParseHello(h Head) Hello {
 	return Hello{can, h[protocol.HeadToken], h[protocol.HeadDatabases], h[protocol.HeadServers], h[protocol.HeadPreset]}
 }
 
-// Welcome is on the answer to a Hello that has `qiao` or `seata-undo`. The answer to RegisterRM has the list only for the latter.
+// Welcome is sent with the response to a Hello that has `qiao` or `seata-undo`. It describes the node to the client.
+// The response to RegisterRM includes the list of capabilities only for a client with `seata-undo`.
 type Welcome struct {
-	// `qiao` is 1. Without a list, assume `tables`, `sharing` and `claim`, and read `qiao-reserve`: 1 stands for
-	// `reserve`, and `first` for `reserve,reserve-first`. Nodes with a list send that key too.
+	// `qiao` is 1. If there is no list, assume `tables`, `sharing` and `claim`, and read `qiao-reserve`: the value 1
+	// means `reserve`, and `first` means `reserve,reserve-first`. Nodes that send a list also send `qiao-reserve`.
 	Capabilities Capabilities `head:"qiao,qiao-capabilities,qiao-reserve"`
-	// Why the registration was refused. The body has no room for it in most versions.
+	// The reason why the registration was refused. In most protocol versions, the body has no field for it.
 	Reason string `head:"qiao-reason"`
 }
 

@@ -128,7 +128,7 @@ func TestDocumentHasEveryName(t *testing.T) {
 		{"internal/rowdiff protocol/outline.go datasource/xa/origin.go datasource/undo/shape.go server/callback/branch.go", `json:"([\w:-]+)`},
 		{"datasource/undo", "Extension = \"(.*)\"|raw\\(`,\"(\\w+)\":"},
 		{"datasource/internal/rollback/origin.go datasource/internal/dialect/dialect.go", `json:"([\w-]+)`},
-		{"saga/machine", `= "(\w+)" +// ours`},
+		{"saga/machine", `= "(\w+)" +// Qiao's`},
 		{"saga/code", `(?:key|code)[A-Z]\w* += "(\w+)"`},
 		{"storage", `Label[A-Z]\w* = "(.*)"`},
 		{"storage/redis", `"(qiao_\w+)"|prefix \+ "(QIAO_\w+)"`},

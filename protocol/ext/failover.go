@@ -8,24 +8,30 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Missing is the message of a BranchCommitResult whose branch succeeded in phase one and is not in the database. Only
-// a failed result has room for a message. Its status is PhaseTwo_Committed, and coordinators act on that alone.
+// Missing is the message of a BranchCommitResult for a branch that succeeded in phase one but can no longer be found in
+// the database, for example after a failover. The result code is Failed, because only a failed result can carry a
+// message. The status is nevertheless PhaseTwo_Committed, and coordinators act only on the status.
 const Missing = "qiao::missing"
 
-// Sighting says which server was a database's primary, and when. The zero value means that it is unknown.
+// Sighting records which server was a database's primary at a given time. Clients send their sightings to the
+// coordinator in Hello.Servers. Both sides compare successive sightings to detect a database failover, which may lose
+// committed work. The zero value means that the primary is unknown.
 type Sighting struct {
-	// Server has no comma and no @. A promotion changes it, and a restart does not.
+	// Server identifies the primary. It changes when a replica is promoted, but normally not on a restart (see Files).
+	// It contains no comma and no @.
 	Server string
-	At     time.Time
-	// Reported: the client has seen the change to this server, and has reported it.
+	// At is the time of the observation.
+	At time.Time
+	// Reported is true if the client has seen the failover to this server and has already reported it.
 	Reported bool
-	// Files is optional, and has no comma and no @. It is a second sign for servers that a restart may give another
-	// identity: a promotion changes it too.
+	// Files is an optional second identity, for servers whose Server value may also change on a restart. Files changes
+	// on a promotion, but not on a restart. It contains no comma and no @.
 	Files string
-	// Cluster is set by a node that takes writes in a Galera cluster or a replication group, where Server is empty. It is the
-	// same for one database at all nodes.
+	// Cluster identifies one database across all nodes of a Galera cluster or a replication group. It is set if the
+	// database node accepts writes. Server is empty in such a cluster.
 	Cluster string
-	// Catalog is set by a primary of PostgreSQL. It is the same for all schemas of one database, until the server restarts.
+	// Catalog identifies a PostgreSQL database, and is set only on a primary. It is the same for all schemas of the
+	// database, until the server restarts.
 	Catalog string
 }
 
@@ -35,7 +41,8 @@ func (s Sighting) Replaces(before Sighting) bool {
 	return before.Server != "" && before.Server != s.Server && !sameFiles
 }
 
-// Text encodes an element of Hello.Servers. It has an age, so that clocks need not agree.
+// Text encodes s as an element of Hello.Servers. It sends the sighting's age instead of its time, so that the clocks of
+// client and coordinator need not agree.
 func (s Sighting) Text(now time.Time) string {
 	if s.Server+s.Cluster+s.Catalog == "" {
 		return ""
@@ -44,14 +51,14 @@ func (s Sighting) Text(now time.Time) string {
 	return text + strings.TrimRight("@"+s.Files+"@"+s.Cluster+"@"+s.Catalog, "@")
 }
 
-// ParseSighting decodes an element of Hello.Servers.
+// ParseSighting decodes an element of Hello.Servers. It returns the zero value if the element is invalid.
 func ParseSighting(text string, now time.Time) Sighting {
 	server, age, _ := strings.Cut(text, "@")
 	age, reported, _ := strings.Cut(age, "@")
 	reported, files, _ := strings.Cut(reported, "@")
 	files, cluster, _ := strings.Cut(files, "@")
 	cluster, catalog, _ := strings.Cut(cluster, "@")
-	catalog, _, _ = strings.Cut(catalog, "@") // the rest is for later releases
+	catalog, _, _ = strings.Cut(catalog, "@") // ignore fields that later releases may add
 	millis, ok := parseNumber(age, 40)
 	if !ok || millis < 0 || server+cluster+catalog == "" || max(len(server), len(files), len(cluster), len(catalog)) > 64 {
 		return Sighting{}
@@ -59,21 +66,24 @@ func ParseSighting(text string, now time.Time) Sighting {
 	return Sighting{server, now.Add(-time.Duration(millis) * time.Millisecond), reported == "1", files, cluster, catalog}
 }
 
-// Sighter is implemented by resources that follow their database's server.
+// Sighter is implemented by resources that watch their database for failovers.
 type Sighter interface {
-	// Sighting returns the latest one.
+	// Sighting returns the most recent observation of the database's primary.
 	Sighting() Sighting
-	// AnnounceBy sets the function that reports hazards and registers the resource again. That must not block.
+	// AnnounceBy sets a callback that reports the given hazards and registers the resource with the coordinator again.
+	// The callback must not block.
 	AnnounceBy(func(...Hazard))
 }
 
-// Margins of the list of suspects: for the lag of a replica, and for the difference between clocks.
+// These margins widen the time range of the transactions that a failover may have affected. They allow for the
+// replica's lag and for clock skew.
 const (
 	assumedLag  = 5 * time.Minute
 	assumedSkew = 10 * time.Second
 )
 
-// FailoverHazard reports that a database has changed its server between two times.
+// FailoverHazard returns the hazard for a database failover that happened between from and to. Its text includes a
+// command that lists the transactions whose work may be lost.
 func FailoverHazard(resourceID string, from, to time.Time) Hazard {
 	return Hazard{Kind: HazardFailover, Cause: fmt.Sprintf("another server has taken over a database, and may lack the work of these transactions: "+
 		"`qiao tx history --resource '%s' --since %s --began-before %s --limit 1000000`",

@@ -7,22 +7,24 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Failure is on any answer whose result code is Failed.
+// Failure may be sent with any response whose result code is Failed. It gives the reason in a form that programs can
+// act on.
 type Failure struct {
-	// Why the transaction refused a registration or a decision: `max-branches` if it takes no further branch, or
-	// `refused` if Seata's exception code is all there is to say. Treat other codes as `refused`. Older nodes send no
-	// code; their message for the first contains "as many as max-branches allows".
+	// The reason why the transaction refused a registration or a decision. `max-branches` means that it accepts no more
+	// branches. `refused` means that there is no detail beyond Seata's exception code. Treat unknown codes as
+	// `refused`. Older nodes send no code; instead of `max-branches`, their message contains "as many as max-branches
+	// allows".
 	Code Code `head:"qiao-code"`
-	// The store has failed. After `unwritten` nothing was done. After `unknown`, or any other value, the request may have
-	// been carried out: repeat a registration only with its `qiao-request`.
+	// The store has failed. `unwritten` means that the request had no effect. `unknown`, or any other value, means that
+	// the request may have been carried out. In that case, retry a registration only with its original `qiao-request`.
 	Store string `head:"qiao-store"`
-	// The node is overloaded, and nothing was done. Wait at least so long before you ask again.
+	// The node is overloaded, and the request had no effect. Wait at least this long before you retry.
 	Busy Millis `head:"qiao-busy"`
-	// The node is shutting down. Begin transactions elsewhere, or after it has returned.
+	// The node is shutting down. Begin new transactions on another node, or wait until this node is back.
 	Leaving bool `head:"qiao-leaving"`
-	// Between nodes: another one may lead now. The values are those of `qiao-store`.
+	// Used only between nodes: another node may be the leader now. The values are the same as for `qiao-store`.
 	Again string `head:"qiao-again"`
-	// Between nodes: a repetition of this request over HTTP would be refused too.
+	// Used only between nodes: the refusal of this HTTP request is permanent, so a retry would also be refused.
 	Final bool `head:"qiao-refused"`
 }
 
@@ -40,10 +42,10 @@ func ParseFailure(h Head) Failure {
 	}
 }
 
-// Code tells apart refusals that share one of Seata's exception codes.
+// Code distinguishes refusals that have the same Seata exception code.
 type Code string
 
-// The codes.
+// The values of Code. See Failure.Code for their meaning.
 const (
 	CodeRefused     Code = "refused"
 	CodeMaxBranches Code = "max-branches"
@@ -56,7 +58,7 @@ type codedError struct {
 
 func (e codedError) Unwrap() error { return e.error }
 
-// Wrap returns err with the code, for CodeOf.
+// Wrap attaches the code to err, so that CodeOf can retrieve it.
 func (c Code) Wrap(err error) error {
 	if c == "" {
 		return err
@@ -64,7 +66,8 @@ func (c Code) Wrap(err error) error {
 	return codedError{err, c}
 }
 
-// CodeOf returns the code of a request's error, if any. Without one it goes by the words of older nodes.
+// CodeOf returns the code attached to a request's error, or "" if there is none. Older nodes send no code, so it also
+// recognizes CodeMaxBranches by the wording of their message.
 func CodeOf(err error) Code {
 	if e, ok := errors.AsType[codedError](err); ok {
 		return e.code

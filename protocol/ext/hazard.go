@@ -5,23 +5,24 @@ import (
 	"slices"
 )
 
-// Hazard is a sign that a transaction may not be atomic.
+// Hazard describes a sign that a transaction may not be atomic, such as a write after the commit. Both the SDK and the
+// coordinator detect hazards, and report them in logs and metrics. docs/errors.md explains each kind.
 type Hazard struct {
 	Kind HazardKind
 	// XID is empty if the hazard concerns no single transaction.
 	XID string
-	// Cause says what was seen.
+	// Cause describes the observed problem, for people to read.
 	Cause string
 
-	// The other fields are set where they are known.
+	// The remaining fields are optional.
 
-	// BusinessKey is that of the transaction.
+	// BusinessKey is the application's name for the transaction, such as an order number.
 	BusinessKey string
-	// Service has done the work in question, or has seen the hazard.
+	// Service is the service that did the affected work, or that detected the hazard.
 	Service string
-	// Call names the call that has led to it.
+	// Call is the name of the call that caused the hazard.
 	Call string
-	// Table has commas between several names.
+	// Table is the name of the affected table, or several names separated by commas.
 	Table  string
 	Branch int64
 }
@@ -46,19 +47,23 @@ const (
 	HazardRunningCall    HazardKind = "running-call"
 	HazardStoredReply    HazardKind = "stored-reply"
 	HazardFailedXA       HazardKind = "failed-xa-branch"
-	// HazardTwoCoordinators is a transaction of a client whose addresses belong to independent coordinators.
+	// HazardTwoCoordinators means that the transaction's client is configured with the addresses of independent
+	// coordinators.
 	HazardTwoCoordinators HazardKind = "two-coordinators"
-	// HazardSharedTable is a table that pools with different search paths use, and at least one of them changes.
+	// HazardSharedTable means that connection pools with different search paths use the same table, and that at least
+	// one pool writes to it.
 	HazardSharedTable HazardKind = "shared-table"
-	// HazardUnverifiedCall is a call that has succeeded without a receipt. That is normal for calls to Java, so the
-	// coordinator only counts it and shows it in the transaction's timeline.
+	// HazardUnverifiedCall means that a call has succeeded without a receipt. That is normal for calls to Java, so the
+	// coordinator only counts the call and shows it in the transaction's timeline.
 	HazardUnverifiedCall HazardKind = "unverified-call"
-	// HazardHiddenError is a transaction that has committed although a handler threw an exception behind a success status.
+	// HazardHiddenError means that a transaction has committed although a handler threw an exception, which the
+	// handler's reply hid behind a success status.
 	HazardHiddenError HazardKind = "hidden-error"
-	// HazardOther stands for the kinds of later releases.
+	// HazardOther replaces any kind that this release does not know.
 	HazardOther HazardKind = "other"
 )
 
+// remedies holds the advice for each kind, worded for the Go SDK. Its keys also define the list of all kinds.
 var remedies = map[HazardKind]string{
 	HazardOrphan:         "a call was repeated, or failed after it had written: if the transaction committed, correct its data, and set tm.Config.Checked so that such transactions roll back",
 	HazardRefused:        "the transaction rolls back, so there is nothing to repair; if this is frequent, find the calls that are repeated or that fail after they have written",
@@ -87,29 +92,30 @@ var remedies = map[HazardKind]string{
 // HazardKinds lists all kinds.
 func HazardKinds() []HazardKind { return slices.Sorted(maps.Keys(remedies)) }
 
-// WhenRefused returns the kind under which a mismatch of kind k is reported if it has prevented the commit.
+// WhenRefused returns the kind to report for a receipt mismatch of kind k that has prevented the commit. A prevented
+// orphan does no damage, so it is reported as HazardRefused.
 func (k HazardKind) WhenRefused() HazardKind {
-	if k == HazardOrphan { // a store that loses branches needs attention either way
+	if k == HazardOrphan { // a lost branch keeps its kind: the store needs attention in any case
 		return HazardRefused
 	}
 	return k
 }
 
-// Advisory reports whether correct programs with intact data can cause hazards of this kind.
-// They do not fail qiao doctor.
+// Advisory reports whether hazards of this kind can also occur in a correct program with intact data. Advisory hazards
+// do not make `qiao doctor` fail.
 func (k HazardKind) Advisory() bool {
 	return k == HazardRefused || k == HazardEarlyReply || k == HazardFailedXA || k.Warning()
 }
 
-// Harmless reports whether hazards of this kind certainly leave nothing to repair.
+// Harmless reports whether hazards of this kind never leave data to repair.
 func (k HazardKind) Harmless() bool { return k == HazardRefused }
 
-// Warning reports whether hazards of this kind are advisory and fire no alert either. They have a metric of their own,
-// because deployed copies of the alert QiaoHazard fire for every kind that they do not know.
+// Warning reports whether this kind is only a warning: it is advisory, and also fires no alert. Warnings are counted in
+// a separate metric, because deployed copies of the alert rule QiaoHazard fire for every kind that they do not know.
 func (k HazardKind) Warning() bool {
 	return k == HazardUndecided || k == HazardRunningCall || k == HazardStoredReply || k == HazardUnverifiedCall ||
 		k == HazardTwoCoordinators || k == HazardSharedTable || k == HazardHiddenError
 }
 
-// Remedy says what to do about hazards of this kind.
+// Remedy returns advice on how to handle hazards of this kind, worded for the Go SDK.
 func (k HazardKind) Remedy() string { return remedies[k] }

@@ -1,8 +1,14 @@
-// Package ext encodes and decodes Qiao's extensions of Seata's protocol. No other package uses the keys of a head map.
+// Package ext encodes and decodes Qiao's extensions of Seata's protocol. Both the SDK and the coordinator use it.
 //
-// Each extension is a type X, with a method Head that encodes it and a function ParseX that decodes it. The tag of a
-// field names its key. protocol/EXTENSIONS.md is generated from the comments of these types, so they are written for the
-// author of a client in any language.
+// Most extensions are entries in a frame's head map, a set of string pairs that Seata ignores. No other package uses
+// the keys of the head map directly. Each such extension is a type X, with a method Head that encodes it and a function
+// ParseX that decodes it. A field's struct tag names its key. For an example, start with [Begin] in transactions.go.
+// Other extensions are stored in a branch's application data (branchdata.go), or travel with the calls between services
+// (receipt.go).
+//
+// Parts of protocol/EXTENSIONS.md are generated from the comments of these types and their fields. Those comments are
+// therefore written for the author of a client in any language, and refer to keys instead of Go field names. Run `make
+// docs` after you change them.
 package ext
 
 import (
@@ -13,13 +19,14 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Head is the head map of a frame.
+// Head is the head map of a frame: the key-value pairs that precede the body.
 type Head = map[string]string
 
-// IsSecret reports whether the value of a key must not be shown.
+// IsSecret reports whether the value of a head map key is a credential that must not be displayed.
 func IsSecret(key string) bool { return key == protocol.HeadToken }
 
-// put adds pairs of a key and a value to h, which may be nil. It leaves out empty values.
+// put adds alternating keys and values to h, and returns the map. It skips pairs whose value is empty. If h is nil, a
+// map is allocated when the first pair is added.
 func put(h Head, pairs ...string) Head {
 	for ; len(pairs) > 0; pairs = pairs[2:] {
 		if pairs[1] == "" {
@@ -45,6 +52,7 @@ func flagText(set bool) string {
 	return ""
 }
 
+// number formats n in decimal. If set is false, it returns "", so that put omits the key.
 func number(n int64, set bool) string {
 	if set {
 		return strconv.FormatInt(n, 10)
@@ -69,7 +77,8 @@ type Millis struct {
 	Valid bool
 }
 
-// MillisOf rounds d down, to at most the 32 bits that a peer reads: it would take a larger number for a missing key.
+// MillisOf converts d to milliseconds, rounding down. It caps the result at the largest 32-bit value, because a peer
+// would treat a larger number as a missing key.
 func MillisOf(d time.Duration) Millis { return Millis{min(d.Milliseconds(), math.MaxInt32), true} }
 
 func (m Millis) text() string { return number(m.N, m.Valid) }

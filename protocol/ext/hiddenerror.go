@@ -9,9 +9,9 @@ import (
 // maxNoteArgument is the number of characters to which each argument of a note is cut, before it is escaped.
 const maxNoteArgument = 100
 
-// HiddenError describes an exception that a handler threw although its reply has a success status. A Spring exception
-// advice that answers 200 causes that. It travels as a note after the receipt, in the header Qiao-Receipt.
-// The zero value means that there is no such error.
+// HiddenError describes an exception that a handler threw although its reply has a success status. This happens, for
+// example, when a Spring exception advice responds with status 200. The description is sent as a note after the
+// receipt, in the header Qiao-Receipt. The zero value means that there is no hidden error.
 type HiddenError struct {
 	// Exception is the name of the exception's class.
 	Exception string
@@ -47,7 +47,8 @@ func ParseHiddenError(text string, transaction int64) (HiddenError, bool) {
 	return e, true
 }
 
-// parseNoteArgument keeps a wrongly escaped argument as it is, because the error matters more than its name.
+// parseNoteArgument unescapes and truncates an argument of a note. It accepts a wrongly escaped argument as it is,
+// because reporting the error matters more than its exact name.
 func parseNoteArgument(word string) string {
 	if text, err := url.QueryUnescape(word); err == nil {
 		word = text

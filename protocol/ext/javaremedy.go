@@ -2,8 +2,8 @@ package ext
 
 import "strings"
 
-// ClientKind says which client library a service uses. It is empty if that is unknown, or if the service has both Go
-// and Java processes.
+// ClientKind identifies the client library that a service uses, so that advice can name the right settings. It is empty
+// if the library is unknown, or if the service has both Go and Java processes.
 type ClientKind string
 
 // The kinds of client.
@@ -15,12 +15,12 @@ const (
 	ClientSeata ClientKind = "seata"
 )
 
-// With returns the kind whose advice suits clients of both kinds.
+// With returns the kind to use for a service that has clients of both kinds, c and other.
 func (c ClientKind) With(other ClientKind) ClientKind {
 	switch {
 	case c == other:
 		return c
-	case c.isJava() && other.isJava(): // some still lack the starter
+	case c.isJava() && other.isJava(): // some processes still lack the starter
 		return ClientSeata
 	}
 	return ""
@@ -28,7 +28,8 @@ func (c ClientKind) With(other ClientKind) ClientKind {
 
 func (c ClientKind) isJava() bool { return c == ClientStarter || c == ClientSeata }
 
-// javaWording replaces the part of a remedy that names the Go SDK.
+// javaWording translates a remedy for Java users. The phrase inGo, which refers to the Go SDK, is replaced by inJava.
+// needsStarter is true if the Java advice works only with Qiao's Spring Boot starter.
 type javaWording struct {
 	inGo, inJava string
 	needsStarter bool
@@ -63,7 +64,8 @@ var javaWordings = map[HazardKind]javaWording{
 	},
 }
 
-// RemedyFor is Remedy in the terms of a kind of client. For an unknown kind it has the wordings of both Go and Java.
+// RemedyFor returns the advice of Remedy, worded for the given kind of client. If the kind is unknown, the result
+// includes both the Go and the Java wording.
 func (k HazardKind) RemedyFor(client ClientKind) string {
 	remedy := k.Remedy()
 	w, differs := javaWordings[k]

@@ -11,10 +11,12 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Op is an operation of GlobalLockQuery. Its value is the key that selects it.
+// Op identifies an operation that is sent as a GlobalLockQuery. Qiao reuses this Seata message for several requests of
+// its own, and selects the operation by a key in the head map. The value of an Op is that key. Here, a "lockable"
+// response is one whose field Lockable is true.
 type Op string
 
-// The operations. Each has a type of the same name.
+// The operations. Each is documented on the type of the same name, such as Reserve for OpReserve.
 const (
 	OpAskSharing   Op = protocol.HeadSharing
 	OpClaim        Op = protocol.HeadDelivery
@@ -40,30 +42,33 @@ func OpOf(h Head) Op {
 	return OpCheckRows
 }
 
-// Confirm adds to an answer that op was carried out. An older leader behind a newer node would have checked rows.
+// Confirm adds a flag to a response's head map to show that op was carried out. Clients need the flag because a newer
+// node may forward the request to an older leader, which would treat it as a plain CheckRows.
 func (op Op) Confirm(answer Head) Head { return put(answer, string(op), "1") }
 
-// Confirmed reports whether an answer confirms op.
+// Confirmed reports whether a response's head map has the flag that Confirm adds for op.
 func (op Op) Confirmed(answer Head) bool { return answer[string(op)] != "" }
 
-// AskSharing has the flag `qiao-sharing`, and no XID, resource or rows. The answer has the same flag if the coordinator
-// grants shared locks. That changes when a cluster's last node is upgraded, so cache it for seconds only.
+// AskSharing asks whether the coordinator grants shared locks. The request has the flag `qiao-sharing`, and no XID,
+// resource or rows. The response has the same flag if shared locks are granted. The result changes when the last node
+// of a cluster is upgraded, so cache it for a few seconds only.
 type AskSharing struct{}
 
 // Head encodes the request.
 func (AskSharing) Head() Head { return Head{protocol.HeadSharing: "1"} }
 
-// Identify asks a node which coordinator it belongs to. It has the flag `qiao-coordinator`, and no XID, resource or rows.
-// The node answers by itself, with Identified or with a failure if it cannot tell now.
+// Identify asks a node which coordinator it belongs to. The request has the flag `qiao-coordinator`, and no XID,
+// resource or rows. The node does not forward the request. It responds with Identified, or with a failure if it cannot
+// determine that at the moment.
 type Identify struct{}
 
 // Head encodes the request.
 func (Identify) Head() Head { return Head{protocol.HeadCoordinator: "1"} }
 
-// Identified is on the answer to Identify. Compare only answers that were given at about the same time, because the
-// names change with restarts.
+// Identified is sent with the response to Identify. Compare only responses that were given at about the same time,
+// because the names change when nodes restart.
 type Identified struct {
-	// Comma-separated texts. Two nodes share their row locks if they have one in common.
+	// A comma-separated list of names. Two nodes share their row locks if their lists have a name in common.
 	Names string `head:"qiao-coordinator"`
 }
 
@@ -73,15 +78,16 @@ func (e Identified) Head() Head { return put(nil, protocol.HeadCoordinator, e.Na
 // ParseIdentified decodes h.
 func ParseIdentified(h Head) Identified { return Identified{h[protocol.HeadCoordinator]} }
 
-// SameAs reports whether two nodes belong to one coordinator.
+// SameAs reports whether two nodes belong to the same coordinator.
 func (e Identified) SameAs(other Identified) bool {
 	theirs := strings.Split(other.Names, ",")
 	return slices.ContainsFunc(strings.Split(e.Names, ","), func(name string) bool { return slices.Contains(theirs, name) })
 }
 
-// Claim lets only one delivery of a message run within a global transaction. The resource is the called service, and
-// there are no rows. The answer counts only if it has the flag `qiao-delivery`; lockable then means that this delivery
-// is the first. A Claim may be repeated. In a saga, whose steps are idempotent, each is granted.
+// Claim ensures that only one delivery of a message runs within a global transaction. The request's resource is the
+// called service, and it has no rows. The response is valid only if it has the flag `qiao-delivery`. A lockable
+// response then means that this delivery is the first. A Claim is safe to retry. In a saga, every Claim is granted,
+// because saga steps are idempotent.
 type Claim struct {
 	// A unique name of this delivery.
 	Delivery string `head:"qiao-delivery"`
@@ -97,12 +103,15 @@ func (e Claim) Head() Head {
 // ParseClaim decodes h.
 func ParseClaim(h Head) Claim { return Claim{h[protocol.HeadDelivery], h[protocol.HeadRequest]} }
 
-// Release ends reservations. It has their XID, and no rows. The answer may be ignored.
+// Release ends reservations that were made with Reserve. The request has the XID of their transaction, and no rows. The
+// response may be ignored.
 type Release struct {
-	// Clients send `holder`. Nodes also send `connection`, for all reservations of a client that is gone, and
-	// `transaction`, for those of a transaction that is decided or has released locks.
+	// Selects the reservations to end. Clients send `holder`. Nodes may also send `connection`, for all reservations of
+	// a client that has disconnected, or `transaction`, for all reservations of a transaction that is decided or has
+	// released locks.
 	Scope string `head:"qiao-release"`
-	// The holder, as in Reserve. Do not use it again: the release could overtake a later reservation.
+	// The holder's name, as in Reserve. Do not reuse the name afterwards, because the release could be delayed and end
+	// a later reservation.
 	Holder string `head:"qiao-reserve"`
 }
 
@@ -114,33 +123,38 @@ func (e Release) Head() Head {
 // ParseRelease decodes h.
 func ParseRelease(h Head) Release { return Release{h[protocol.HeadRelease], h[protocol.HeadReserve]} }
 
-// ReadHolderPrefix begins the Reserve.Holder of a query.
+// ReadHolderPrefix is the prefix of Reserve.Holder when a query, rather than a write, reserves rows.
 const ReadHolderPrefix = "read:"
 
-// Reserve queues for the rows of the lock key, before the database locks them. The answer is lockable when it is the
-// holder's turn, and otherwise has a Conflict. The turn lasts until the holder registers its branch or sends Release,
-// until its transaction or connection ends, and for 10 seconds at most. A reservation only orders writers: it is not
-// stored and may be lost, so safety rests on the registration alone.
+// Reserve queues for the rows of the lock key, before the client locks them in the database. The response is lockable
+// when it is the holder's turn. Otherwise it has a Conflict.
+//
+// The turn lasts at most 10 seconds. It ends earlier when the holder registers its branch or sends Release, or when the
+// holder's transaction or connection ends. A reservation only orders the writers. It is not stored and may be lost, so
+// safety depends on the branch registration alone.
 type Reserve struct {
-	// A name of the local transaction: the `qiao-request` of the Register that follows. A query's name begins with `read:`.
-	// Its turn also ends if it would cause a deadlock.
+	// The holder: a name for the local transaction, equal to the `qiao-request` of the Register that follows. If a
+	// query reserves the rows, the name begins with `read:`, and the turn also ends if it would cause a deadlock.
 	Holder string `head:"qiao-reserve"`
-	// How long the node may keep the request. Use at most 25 seconds, and ask again.
+	// How long the node may hold the request before it responds. Use at most 25 seconds, and then ask again.
 	Wait Millis `head:"qiao-wait"`
 	// As in Register. Holders that share a row have their turns at the same time.
 	Shared int `head:"qiao-shared"`
 	// As in Register.
 	Groups protocol.LockGroups `head:"qiao-lock-groups"`
-	// Advice for people: the counters whose declaration would let the statement share these rows, as in
-	// `stock.n, stock.sold up`. If the request waits or is refused, a node that can share locks shows it with the hot row
-	// for up to two minutes. It is not stored, and is ignored beyond 256 bytes. Send it only for rows that were contended lately.
+	// A hint for operators: the columns that, if declared as counters, would let the statement share these rows. An
+	// example is `stock.n, stock.sold up`. If the request waits or is refused, a node that can share locks shows the
+	// hint next to the contended row for up to two minutes. The hint is not stored, and is ignored if it is longer than
+	// 256 bytes. Send it only for rows that were recently contended.
 	Counters string `head:"qiao-counters"`
 }
 
-// maxCounters bounds Reserve.Counters. A part of it would be wrong advice.
+// maxCounters is the size limit of Reserve.Counters, in bytes. A longer value is dropped instead of truncated, because
+// a partial list would be wrong advice.
 const maxCounters = 256
 
-// CounterCondition goes with each advice to declare a counter.
+// CounterCondition explains when a counter is safe to use. It accompanies any advice to declare a counter, which is a
+// column that several transactions may change under a shared lock.
 const CounterCondition = "A counter is safe only if no code acts on the value that it reads back, as for order numbers. " +
 	"Plain reads and RETURNING include the pending changes of others, so check limits in the UPDATE's WHERE. " +
 	"To save the whole row, read it FOR UPDATE first. " +
@@ -166,7 +180,7 @@ func ParseReserve(h Head) Reserve {
 	return Reserve{h[protocol.HeadReserve], r.Wait, r.Shared, r.Groups, boundedCounters(h[protocol.HeadCounters])}
 }
 
-// Turn is on the lockable answer to Reserve.
+// Turn is sent with a lockable response to Reserve.
 type Turn struct {
 	// The request had to wait, so its rows are contended.
 	Waited bool `head:"qiao-waited"`
@@ -178,12 +192,13 @@ func (e Turn) Head() Head { return put(nil, protocol.HeadWaited, flagText(e.Wait
 // ParseTurn decodes h.
 func ParseTurn(h Head) Turn { return Turn{h[protocol.HeadWaited] != ""} }
 
-// CheckTables has the flag `qiao-tables`, and a lock key of tables without rows, such as `t1:;t2:;`. The answer counts
-// only if it has the same flag. It is lockable unless another transaction holds any row of the tables, which a
-// Conflict then names.
+// CheckTables asks whether another transaction holds any row of the given tables. The request has the flag
+// `qiao-tables`, and a lock key that lists tables without rows, such as `t1:;t2:;`. The response is valid only if it
+// has the same flag. It is lockable if no other transaction holds a row. Otherwise it has a Conflict that names the
+// row.
 type CheckTables struct{ Tables []string }
 
-// Head encodes the operation, and LockKey its tables.
+// Head encodes the operation. The tables are encoded separately, by LockKey.
 func (CheckTables) Head() Head { return Head{protocol.HeadTables: "1"} }
 
 // LockKey encodes the tables.
@@ -204,15 +219,21 @@ func ParseCheckTables(lockKey string) (e CheckTables) {
 	return e
 }
 
-// CheckDecided asks whether a statement may have seen undecided values in rows that it has not changed. It is answered
-// at once, takes no place in the queue, and is repeated while the caller waits. The answer has a Decided. It is lockable
-// unless another transaction holds one of the rows, which a Conflict then names, with the exception code of a
-// fail-fast conflict if that one rolls back. A deadlock tells the caller to stop waiting, because others wait for it; they
-// never become the victim instead. The request also has a `qiao-wait` of 0, so older nodes take it for a CheckRows.
+// CheckDecided asks whether a statement may have seen undecided values in rows that it has not changed. A value is
+// undecided while the global transaction that wrote it may still roll it back. The node responds immediately and does
+// not queue the request, so a caller that wants to wait must poll.
+//
+// The response has a Decided. It is lockable unless another transaction holds one of the rows. In that case a Conflict
+// names the row, and if the holder is rolling back, the exception code is that of a fail-fast conflict. If the Conflict
+// reports a deadlock, the caller must stop waiting, because other transactions are waiting for the caller. Those
+// transactions are never chosen as the victim instead.
+//
+// The request also has a `qiao-wait` of 0, so that older nodes treat it as a CheckRows.
 type CheckDecided struct {
-	// 0 at first, and then the cursor of the first answer. Transactions that have begun since are no obstacle.
+	// 0 in the first request, and the cursor from the first response in later requests. Transactions that began after
+	// the first response cause no conflict.
 	Cursor int64 `head:"qiao-decided"`
-	// As in Register. Holders that share a row in the same way are no obstacle.
+	// As in Register. Holders that share a row in the same way cause no conflict.
 	Shared int `head:"qiao-shared"`
 	// As in Register.
 	Groups protocol.LockGroups `head:"qiao-lock-groups"`
@@ -230,14 +251,14 @@ func ParseCheckDecided(h Head) CheckDecided {
 	return CheckDecided{cursor, r.Shared, r.Groups}
 }
 
-// Decided is on the answer to CheckDecided. A value is dirty if its transaction has rolled it back, or has replaced it in
-// another branch before the commit.
+// Decided is sent with the response to CheckDecided. Here, a value is called dirty if its transaction has rolled it
+// back, or has replaced it in another branch before the commit.
 type Decided struct {
-	// A positive number of 64 bits, for the repetitions of the request.
+	// The cursor: a positive 64-bit number to send when the request is repeated.
 	Cursor int64 `head:"qiao-decided"`
-	// For at least so many microseconds, in 64 bits, no transaction has released one of the rows after giving it a dirty
-	// value. So if the rows are free, a statement that began within that time has seen none. Nodes on a shared store
-	// cannot know, and leave the key out.
+	// A 64-bit number of microseconds. For at least this long, no transaction has released one of the rows after
+	// writing a dirty value to it. So if the rows are free, a statement that began within this time has seen no dirty
+	// value. Nodes on a shared store cannot know this, and omit the key.
 	CleanFor time.Duration `head:"qiao-clean-for"`
 }
 
@@ -250,26 +271,28 @@ func (e Decided) Head() Head {
 // ParseDecided decodes h.
 func ParseDecided(h Head) Decided {
 	cursor, _ := parseNumber(h[protocol.HeadDecided], 64)
-	micros, _ := parseNumber(h[protocol.HeadCleanFor], 53) // more would overflow a Duration
+	micros, _ := parseNumber(h[protocol.HeadCleanFor], 53) // more bits would overflow a Duration
 	return Decided{cursor, time.Duration(max(micros, 0)) * time.Microsecond}
 }
 
-// ReportHazard tells a node of a sign that the transaction of the XID may not be atomic. The XID may be empty, and there
-// are no resource and rows. The node counts the report itself, and does not forward it.
+// ReportHazard reports a hazard to a node: a sign that the transaction with the request's XID may not be atomic. The
+// XID may be empty. The request has no resource and no rows. The node counts the report itself, and does not forward
+// it.
 type ReportHazard struct {
-	// The kind, as in the metric `qiao_hazards_total`. One that the node does not know counts as `other`.
+	// The kind of hazard, as in the metric `qiao_hazards_total`. A kind that the node does not know is counted as
+	// `other`.
 	Kind HazardKind `head:"qiao-hazard"`
-	// What was seen, for people. The node keeps 1,000 bytes.
+	// A description of the problem, for people to read. The node keeps the first 1,000 bytes.
 	Cause string `head:"qiao-cause"`
-	// How many hazards of the kind this example stands for. The default is 1.
+	// The number of hazards of this kind that the report represents. The default is 1.
 	Count int `head:"qiao-count"`
 	// The transaction's business key, if the sender knows it.
 	BusinessKey string `head:"qiao-key"`
-	// The name of the call in question, if there is one.
+	// The name of the affected call, if any.
 	Call string `head:"qiao-call"`
-	// The table in question, if there is one.
+	// The affected table, if any.
 	Table string `head:"qiao-table"`
-	// The id of the branch in question, in 64 bits, if there is one.
+	// The 64-bit id of the affected branch, if any.
 	Branch int64 `head:"qiao-branch"`
 }
 
@@ -289,12 +312,14 @@ func ParseReportHazard(h Head) ReportHazard {
 	}
 }
 
-// GoneAfter is the length of the lease that a KeepAlive grants.
+// GoneAfter is the duration of the lease that a KeepAlive renews. After this long without a KeepAlive, the initiator is
+// considered dead.
 const GoneAfter = 5 * time.Second
 
-// KeepAlive says that the initiator of transactions still runs. Each may be rolled back once 5 seconds pass without
-// another. The request has no XID, resource or rows, so older nodes take it for an empty CheckRows. Send it twice a second
-// to every connected node of Qiao, and ignore the answer. Nodes on a shared store relay it to each other.
+// KeepAlive reports that the initiator of the listed transactions is still running. Each of these transactions may be
+// rolled back once 5 seconds pass without another KeepAlive. Send it twice a second to every connected Qiao node, and
+// ignore the response. Nodes on a shared store relay it to each other. The request has no XID, resource or rows, so
+// older nodes treat it as an empty CheckRows.
 type KeepAlive struct {
 	// The XIDs, separated by spaces.
 	XIDs string `head:"qiao-keep-alive"`
@@ -306,10 +331,10 @@ func (e KeepAlive) Head() Head { return put(nil, protocol.HeadKeepAlive, e.XIDs)
 // ParseKeepAlive decodes h.
 func ParseKeepAlive(h Head) KeepAlive { return KeepAlive{h[protocol.HeadKeepAlive]} }
 
-// CheckRows is Seata's own lock query. The answer is lockable unless another transaction holds one of the rows, which a
-// Conflict then names.
+// CheckRows is Seata's original lock query. The response is lockable unless another transaction holds one of the rows.
+// In that case a Conflict names the row.
 type CheckRows struct {
-	// As in Register. Waiting callers are answered in the order in which they asked.
+	// As in Register. Waiting callers get their responses in the order of their requests.
 	Wait Millis `head:"qiao-wait"`
 }
 
@@ -319,13 +344,17 @@ func (e CheckRows) Head() Head { return put(nil, protocol.HeadWait, e.Wait.text(
 // ParseCheckRows decodes h.
 func ParseCheckRows(h Head) CheckRows { return CheckRows{parseMillis(h[protocol.HeadWait])} }
 
-// holdsLocks ends the application data of a caller that keeps local locks while it waits: the holder's rollback may
-// need them (org.apache.seata.server.transaction.at.ATCore).
+// holdsLocks is the last JSON member in the application data of a caller that holds database locks while it waits for
+// global locks. The coordinator needs this hint because the rollback of the global lock's holder may need those
+// database locks (see org.apache.seata.server.transaction.at.ATCore).
 const holdsLocks = `"` + protocol.DataAutoCommit + `":false}`
 
-// WithHoldsLocks adds that hint to application data, unless the data is the application's own. Send it only to Qiao. On
-// Seata 1.8.0 with its file store, such a registration that meets a conflict leaves locks behind on the rows listed
-// after that one, until the coordinator is restarted (io.seata.server.storage.file.lock.FileLocker).
+// WithHoldsLocks returns the application data with a hint that the caller holds database locks while it waits. Data
+// that the application itself has supplied is returned unchanged.
+//
+// Send the hint only to a Qiao coordinator, because it triggers a bug in Seata 1.8.0 with the file store. If a
+// registration with the hint meets a conflict there, the rows listed after the conflicting row stay locked until the
+// coordinator restarts (io.seata.server.storage.file.lock.FileLocker).
 func WithHoldsLocks(data string) string {
 	if strings.HasPrefix(data, `{"qiao-`) {
 		return data[:len(data)-1] + "," + holdsLocks
@@ -333,7 +362,8 @@ func WithHoldsLocks(data string) string {
 	return cmp.Or(data, "{"+holdsLocks)
 }
 
-// HoldsLocks reads the hint. It allocates nothing for what WithHoldsLocks writes.
+// HoldsLocks reports whether the application data has the hint that the caller holds database locks. It does not
+// allocate for data that WithHoldsLocks has written.
 func HoldsLocks(applicationData string) bool {
 	if applicationData == "{"+holdsLocks || strings.HasSuffix(applicationData, ","+holdsLocks) {
 		return true

@@ -9,15 +9,17 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Link is on a RegisterTM with which a node connects to another, and on the answer that accepts it.
+// Link is sent with the RegisterTM by which one coordinator node connects to another, and with the response that
+// accepts the connection. Such a connection between nodes is called a link.
 type Link struct {
-	// The advertised address of the sender. The answer repeats the request's `qiao-meant` here.
+	// The sender's advertised address. In the response, this key repeats the request's `qiao-meant`.
 	Node string `head:"qiao-node"`
-	// The address of the node that the link is meant for.
+	// The address of the target node.
 	Meant string `head:"qiao-meant"`
-	// That node's name in a cluster, where it may know itself by another address.
+	// The target node's name in a cluster. It is needed because that node may know itself by another address.
 	Member string `head:"qiao-member"`
-	// The request lists only `keep-alive`, and the answer has the node's list. Without one, the flag `qiao-http` stands for `http`; nodes with a list send it too.
+	// The request lists only `keep-alive`, and the response lists the node's capabilities. If there is no list, the
+	// flag `qiao-http` means `http`. Nodes that send a list also send that flag.
 	Capabilities Capabilities `head:"qiao,qiao-capabilities,qiao-http"`
 }
 
@@ -27,23 +29,26 @@ func (e Link) Head() Head {
 		protocol.HeadHTTP, flagText(e.Capabilities.Has(CanHTTP)))
 }
 
-// ParseLink decodes h, and reports whether it is from a node.
+// ParseLink decodes h, and reports whether the registration comes from a node rather than a client.
 func ParseLink(h Head) (Link, bool) {
 	can := parseCapabilities(h, CanHTTP.If(h[protocol.HeadHTTP] != ""))
 	return Link{h[protocol.HeadNode], h[protocol.HeadMeant], h[protocol.HeadMember], can}, has(h, protocol.HeadNode)
 }
 
-// Channel is on the RegisterRM and UnregisterRM with which a node announces its clients over a link. An UnregisterRM
-// without resources ends the channel. Phase-two requests come back over the link with the number alone.
-// A RegisterRM also has `qiao-databases` and `qiao-servers` of Hello, and is repeated when they change.
+// Channel is sent with the RegisterRM and UnregisterRM by which a node announces its clients to another node over a
+// link. A channel represents one client connection. An UnregisterRM without resources ends the channel. Phase-two
+// requests for the client come back over the link, with only the channel's number in this extension.
+//
+// A RegisterRM also carries the keys `qiao-databases` and `qiao-servers` of Hello, and is sent again when they change.
 type Channel struct {
-	// The number of the client's connection at its node.
+	// The number that identifies the client's connection at its node.
 	Number uint64 `head:"qiao-channel"`
 	// The client's ip:port, if its transport has one.
 	Address netip.AddrPort `head:"qiao-address"`
-	// Present, and empty, if the client may serve resources that it does not name.
+	// Present with an empty value if the client may serve resources that it has not named.
 	Unnamed bool `head:"qiao-unnamed"`
-	// Those of the client. Without a list, assume `inquiry`. Only the Go SDK has `qiao`, by which older nodes know it.
+	// The client's capabilities. If there is no list, assume `inquiry`. `qiao` is sent only for the Go SDK, because
+	// older nodes recognize the Go SDK by that key.
 	Capabilities Capabilities `head:"qiao,qiao-capabilities"`
 }
 
@@ -59,7 +64,8 @@ func (e Channel) Head() Head {
 	return h
 }
 
-// announced returns the capabilities of a client as other nodes are told.
+// announced returns a client's capabilities in the form that is announced to other nodes. It clears Extended for any
+// client but the Go SDK, because older nodes recognize the Go SDK by that bit.
 func announced(c Capabilities) Capabilities { return c &^ Extended.If(!c.GoSDK()) }
 
 // ParseChannel decodes h.
@@ -76,11 +82,12 @@ func ParseChannel(h Head) (e Channel, err error) {
 	return e, nil
 }
 
-// Undelivered is on a node's answer to a phase-two request that its client has not answered. The body means nothing.
+// Undelivered is sent with a node's response to a relayed phase-two request if the node got no response from its
+// client. The body of the node's response must be ignored.
 type Undelivered struct {
-	// The reason. The key counts even if it is empty.
+	// The reason. The key's presence marks the response as undelivered, even if the value is empty.
 	Reason string `head:"qiao-undelivered"`
-	// Present, and empty, if the request was not sent because the client is gone.
+	// Present with an empty value if the request was never sent, because the client has disconnected.
 	Gone bool `head:"qiao-gone"`
 }
 
@@ -93,24 +100,26 @@ func (e Undelivered) Head() Head {
 	return h
 }
 
-// ParseUndelivered decodes h, and reports whether it is such an answer.
+// ParseUndelivered decodes h, and reports whether h marks the response as undelivered.
 func ParseUndelivered(h Head) (Undelivered, bool) {
 	return Undelivered{h[protocol.HeadUndelivered], has(h, protocol.HeadGone)}, has(h, protocol.HeadUndelivered)
 }
 
-// Forwarded is added to a request that a node passes on to the leader or the arbiter. The client's other keys stay.
+// Forwarded is added to a request that a node forwards to the leader, or to the arbiter (the node that keeps the
+// reservations on a shared store). It identifies the original client. The client's other keys are kept.
 type Forwarded struct {
-	// The client's id, application:ip:port. It is present, and empty, on a node's own request.
+	// The client's id, as application:ip:port. It is present with an empty value if the node itself makes the request.
 	ClientID string `head:"qiao-client"`
 	// The client's service group.
 	Group string `head:"qiao-group"`
-	// The client has registered with this key.
+	// The client sent the key `qiao` when it registered.
 	Extended bool `head:"qiao"`
 	// The client may decide only transactions that its application has begun.
 	OwnOnly bool `head:"qiao-own-only"`
 }
 
-// Set encodes e into a request's head map, and replaces whatever the client says of itself there.
+// Set encodes e into a request's head map. It overwrites or deletes any values that the client sent for these keys, so
+// that a client cannot forge them.
 func (e Forwarded) Set(h Head) {
 	delete(h, protocol.HeadLevel)
 	delete(h, protocol.HeadOwnOnly)
@@ -126,11 +135,11 @@ func ParseForwarded(h Head) Forwarded {
 // IsForwarded reports whether a request comes from another node.
 func IsForwarded(h Head) bool { return has(h, protocol.HeadClient) }
 
-// Operate is on a GlobalStatus request that carries an operator's action to the leader, and on its answer. A leader
-// that answers without the key has done nothing.
+// Operate is sent with a GlobalStatus request that forwards an operator's action to the leader, and with the response.
+// If the response lacks the key, the leader has not carried out the action.
 type Operate struct {
-	// The action as in the HTTP API, with a member `from` for the operator's address. In the answer it is empty for
-	// success, or an error of the HTTP API.
+	// In the request: the action in the format of the HTTP API, with an additional member `from` for the operator's
+	// address. In the response: empty on success, or else an error in the format of the HTTP API.
 	JSON string `head:"qiao-operate"`
 }
 
@@ -142,12 +151,15 @@ func ParseOperate(h Head) (Operate, bool) {
 	return Operate{h[protocol.HeadOperate]}, has(h, protocol.HeadOperate)
 }
 
-// Note is on a BranchRegister without an XID that asks the leader to replace a note of the store, and on its answer.
-// The application data is JSON: `Kind`, `Key`, `Value`, and `Old` for the expected value.
+// Note asks the leader to replace a note, which is a small key-value record in the store. It is sent with a
+// BranchRegister that has no XID, and with the response. The request's application data is a JSON object with `Kind`,
+// `Key`, `Value`, and `Old`, which is the expected current value.
 type Note struct {
-	// 1 in the request. In the answer `done`, `moved` if the note has another value, or the text of an error.
+	// 1 in the request. In the response: `done` on success, `moved` if the note does not have the expected value, or
+	// else the text of an error.
 	State string `head:"qiao-note"`
-	// With an error, as in Failure. Older leaders say `unknown` by the words "the outcome of the batch is unknown".
+	// Sent with an error, as in Failure. Older leaders omit the key; their error contains "the outcome of the batch is
+	// unknown" in place of `unknown`.
 	Store string `head:"qiao-store"`
 }
 
@@ -170,14 +182,16 @@ func ParseNote(h Head) Note {
 	return e
 }
 
-// StripRequest removes from a client's request what only nodes may send, for people whose roles they have checked.
+// StripRequest removes the keys that only nodes may send from a client's request. A node sends these keys on behalf of
+// operators whose roles it has checked, so a client could use them to bypass that check.
 func StripRequest(h Head) {
 	delete(h, protocol.HeadOperate)
 	delete(h, protocol.HeadNote)
 }
 
-// StripAnswer removes from the leader's answer what is not for the client. inDoubt means that an earlier leader may
-// have done what this one has forgotten.
+// StripAnswer removes the keys that must not reach the client from the leader's response. inDoubt means that an earlier
+// leader may have carried out the request, although the current leader does not remember the transaction. The claim
+// that the transaction never committed is then removed too.
 func StripAnswer(h Head, inDoubt bool) Head {
 	delete(h, protocol.HeadAgain)
 	if inDoubt {

@@ -9,37 +9,41 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// CheckRead asks whether a query has seen only committed values, and has the coordinator remember them for CheckWrites.
-// It is a CheckDecided with the flag `qiao-read`, and with this JSON object as its application data. Transactions that
-// have locked a row without changing it are no obstacle. The answer has a ReadChecked, and counts only if it has the
-// same flag. A request without an XID only asks for that flag, which a cluster sets once all its nodes are upgraded.
+// CheckRead asks whether a query has seen only committed values, and asks the coordinator to remember those values for
+// CheckWrites. The request is a CheckDecided with the flag `qiao-read`, and with this JSON object as its application
+// data. Transactions that have locked a row without changing it cause no conflict.
+//
+// The response has a ReadChecked, and is valid only if it also has the flag `qiao-read`. A request without an XID only
+// tests for that flag. A cluster sets the flag once all its nodes are upgraded.
 type CheckRead struct {
 	// The text of the query without its values, in at most 500 bytes.
 	Query string `json:"query"`
 	// The rows that the query has read.
 	Tables []TableRead `json:"tables,omitempty"`
-	// How many microseconds ago the query, or the snapshot that it has read from, began.
+	// The number of microseconds since the query began, or since the snapshot that it read from was taken.
 	AgeMicros int64 `json:"ageMicros,omitempty"`
 	// The caller is able to reserve rows and to run the query again.
 	MayQueue bool `json:"mayQueue,omitempty"`
 	// The caller reserved the rows before the query.
 	Queued bool `json:"queued,omitempty"`
-	// The caller goes on if its wait fails, so a conflict is no reason for the transaction's rollback.
+	// The caller continues even if its wait fails, so a conflict must not be recorded as the reason for the
+	// transaction's rollback.
 	Optional bool `json:"optional,omitempty"`
-	// An earlier answer has proved that the values are committed, so they are remembered without a check.
+	// An earlier response has proved that the values are committed, so the coordinator remembers them without a check.
 	Proven bool `json:"proven,omitempty"`
-	// The query has locked its rows, so its columns may be overwritten in spite of earlier reads. Its rows have no values.
+	// The query has locked its rows, so its columns may be overwritten regardless of earlier reads. The rows are sent
+	// without values.
 	Locked bool `json:"locked,omitempty"`
 }
 
 // Head encodes the operation.
 func (CheckRead) Head() Head { return Head{protocol.HeadRead: "1"} }
 
-// MaxQueryText bounds CheckRead.Query.
+// MaxQueryText is the size limit of CheckRead.Query, in bytes.
 const MaxQueryText = 500
 
-// TableRead is the part of a CheckRead about one table. Rows and values are named by fingerprints: hashes of 64 bits,
-// other than 0, which the coordinator only compares.
+// TableRead describes the rows that a CheckRead's query has read from one table. Rows and values are identified by
+// fingerprints. A fingerprint is a non-zero 64-bit hash, which the coordinator only compares for equality.
 type TableRead struct {
 	// The table, as in a lock key.
 	Table string `json:"table"`
@@ -47,16 +51,18 @@ type TableRead struct {
 	Columns []string `json:"columns,omitempty"`
 	// For each row, the fingerprint of its primary key, followed by the fingerprint of each column's value.
 	Rows [][]uint64 `json:"rows,omitempty"`
-	// Pairs of fingerprints: a primary key or unique value that the query has asked for, and the row that has it, or 0.
+	// Pairs of fingerprints. The first is a primary key or unique value that the query has searched for. The second is
+	// the row that was found, or 0 if there was none.
 	Lookups [][2]uint64 `json:"lookups,omitempty"`
 }
 
-// ReadChecked is on the answer to CheckRead, beside a Decided.
+// ReadChecked is sent with the response to CheckRead, together with a Decided.
 type ReadChecked struct {
-	// The values are remembered. If not, and Decided proves them, the caller repeats the request with `proven`.
+	// The coordinator has remembered the values. If it has not, but the Decided proves that they are committed, the
+	// caller repeats the request with `proven`.
 	Remembered bool `head:"qiao-remembered"`
-	// The fingerprints of rows, separated by commas, that this query's callers usually go on to overwrite. The caller
-	// should reserve them, and run the query again.
+	// The comma-separated fingerprints of rows that callers of this query usually overwrite afterwards. The caller
+	// should reserve these rows, and run the query again.
 	QueueFor []uint64 `head:"qiao-queue-for"`
 }
 
@@ -80,10 +86,10 @@ func ParseReadChecked(h Head) ReadChecked {
 	return e
 }
 
-// Registered is on the successful answer to the Register of an AT branch.
+// Registered is sent with the successful response to the Register of an AT branch.
 type Registered struct {
-	// The transaction has read one of the branch's tables, or the coordinator cannot tell. A client that uses CheckRead
-	// must send CheckWrites before its local commit.
+	// The transaction has read one of the branch's tables, or the coordinator cannot rule that out. A client that uses
+	// CheckRead must then send CheckWrites before its local commit.
 	HasReads bool `head:"qiao-has-reads"`
 }
 
@@ -93,11 +99,14 @@ func (e Registered) Head() Head { return put(nil, protocol.HeadHasReads, flagTex
 // ParseRegistered decodes h.
 func ParseRegistered(h Head) Registered { return Registered{h[protocol.HeadHasReads] != ""} }
 
-// CheckWrites asks whether a registered branch overwrites a value that has changed since its transaction read it. It
-// has the flag `qiao-writes`, no lock key, and this JSON object as its application data. The answer counts only if it
-// has the same flag. If it is not lockable, it has a StaleWrite, and the caller must roll its local transaction back.
+// CheckWrites asks whether a registered branch overwrites a value that has changed since its transaction read it. That
+// would be a lost update. The request has the flag `qiao-writes`, no lock key, and this JSON object as its application
+// data.
+//
+// The response is valid only if it has the same flag. If the response is not lockable, it has a StaleWrite, and the
+// caller must roll back its local transaction.
 type CheckWrites struct {
-	// The id of the branch. If that is reported as failed, its writes are forgotten.
+	// The id of the branch. If the branch is later reported as failed, the coordinator forgets its writes.
 	Branch int64 `json:"branch"`
 	// An idempotency key, unique in the transaction.
 	RequestKey string `json:"request"`
@@ -108,7 +117,7 @@ type CheckWrites struct {
 // Head encodes the operation.
 func (CheckWrites) Head() Head { return Head{protocol.HeadWrites: "1"} }
 
-// RowWrite is one statement's change of one row.
+// RowWrite describes how one statement has changed one row.
 type RowWrite struct {
 	// The fingerprint of the row's primary key.
 	Row uint64 `json:"row"`
@@ -116,16 +125,16 @@ type RowWrite struct {
 	LockKey []byte `json:"lockKey"`
 	// The fingerprints of the row's primary key and unique values before the change. An insert has none.
 	KeysBefore []uint64 `json:"keysBefore,omitempty"`
-	// The same after the change. A delete has none.
+	// The fingerprints of the row's primary key and unique values after the change. A delete has none.
 	KeysAfter []uint64 `json:"keysAfter,omitempty"`
 	// The columns that were changed or overwritten.
 	Columns []ColumnWrite `json:"columns,omitempty"`
-	// If set, the element is no change but a Reread of the row, and has no keys or columns.
+	// If set, this element describes a Reread of the row instead of a change, and has no keys or columns.
 	Reread *Reread `json:"reread,omitempty"`
 }
 
-// Reread is a query's read of a row that its own local transaction had changed. It is sent among the writes, and not in a
-// CheckRead, because it must not count for the writes before it.
+// Reread describes a query's read of a row that the same local transaction had already changed. It is sent in order
+// among the writes, not in a CheckRead, because it must not affect the check of the writes that came before it.
 type Reread struct {
 	// As in CheckRead.
 	Query string `json:"query"`
@@ -142,7 +151,7 @@ func (w RowWrite) Overwrites() bool {
 	return slices.ContainsFunc(w.Columns, func(c ColumnWrite) bool { return c.Overwrites })
 }
 
-// ColumnWrite is the change of one column.
+// ColumnWrite describes the change of one column.
 type ColumnWrite struct {
 	// The column, as in TableRead.
 	Name string `json:"name"`
@@ -156,9 +165,10 @@ type ColumnWrite struct {
 	IsVersion bool `json:"isVersion,omitempty"`
 }
 
-// StaleWrite is on an answer that refuses a CheckWrites.
+// StaleWrite is sent with a response that refuses a CheckWrites. It identifies the write that was based on an outdated
+// read.
 type StaleWrite struct {
-	// The position of the first refused row in the request, from 0.
+	// The index of the first refused row in the request, counted from 0.
 	Index int `head:"qiao-stale-row"`
 	// The column whose value has changed. It is absent if the query has found no row.
 	Column string `head:"qiao-stale-column"`
@@ -171,7 +181,8 @@ func (e StaleWrite) Head() Head {
 	return put(nil, protocol.HeadStaleRow, number(int64(e.Index), true), protocol.HeadStaleColumn, e.Column, protocol.HeadStaleQuery, e.Query)
 }
 
-// Describe says why the write was refused, and what to do. rows are those of the request.
+// Describe returns a message that explains why the write was refused and how to fix that. rows must be the rows of the
+// CheckWrites request.
 func (e StaleWrite) Describe(resource string, rows []RowWrite) string {
 	const remedy = "; run the global transaction again, as tm.Options.Retries does, " +
 		"or give the query a context of datasource.AllowDirty if no write depends on it"
@@ -193,6 +204,6 @@ func ParseStaleWrite(h Head) StaleWrite {
 	return StaleWrite{int(max(index, 0)), h[protocol.HeadStaleColumn], h[protocol.HeadStaleQuery]}
 }
 
-// ReadLockAdvice goes with a conflict or a contended row whose lock a query has taken.
+// ReadLockAdvice is added to the report of a conflict or a contended row if the row's lock was taken by a query.
 const ReadLockAdvice = "a read holds this row: if no write depends on that query, run it with datasource.AllowDirty, " +
 	"or use preset 2 with a coordinator on the embedded log"

@@ -6,22 +6,28 @@ import (
 	"time"
 )
 
-// MaxPath is the length of the longest path of a call. Deeper calls have the path of their caller.
+// MaxPath is the maximum length of a call's path, in bytes. A call whose path would be longer uses the path of its
+// caller.
 const MaxPath = 48
 
-// Call is the value of the header Qiao-Call: the XID, and then parameters, each after a semicolon.
+// Call is the value of the header Qiao-Call, which accompanies each call between services in a global transaction. It
+// is encoded as the XID followed by parameters, for example "10.0.0.1:8091:42;path=2.1.;checked=1". See "Receipts" in
+// tm/DESIGN.md.
 type Call struct {
 	XID string
-	// Path is the call's place in the tree of calls: numbers in base 36, each followed by a dot. It is empty if the
-	// initiator takes no receipts.
+	// Path is the call's position in the tree of calls. It consists of numbers in base 36, each followed by a dot. For
+	// example, "2." is the initiator's second call, and "2.1." is a call made by the handler of that call. Path is
+	// empty if the initiator does not use receipts.
 	Path string
-	// Trail takes the place of Path below a caller that takes no receipts. It has a step for each handler's run.
+	// Trail replaces Path below a caller that does not use receipts. It has the same form, with one random element for
+	// each handler run.
 	Trail string
-	// Checked says that the transaction refuses hazards.
+	// Checked is true if the transaction is checked, that is, if it rolls back on a hazard instead of only reporting
+	// it.
 	Checked bool
-	// Retry says that the transaction repeats one that was rolled back.
+	// Retry is true if the transaction is a retry of a rolled-back transaction.
 	Retry bool
-	// BranchType repeats TX_BRANCH_TYPE, unless that is AT.
+	// BranchType repeats the header TX_BRANCH_TYPE. It is empty for AT.
 	BranchType string
 }
 
@@ -66,22 +72,24 @@ func ParseCall(text string) (c Call) {
 	return c
 }
 
-// MaxCallTimeout is the largest value of the parameter timeout. It also stands for a caller that never gives up.
+// MaxCallTimeout is the largest value of the parameter "timeout" in Qiao-Call. This value also means that the caller
+// has no timeout.
 const MaxCallTimeout = 24 * time.Hour
 
-// WithCallTimeout appends the parameter timeout to a value of Qiao-Call. It says how long after the request's arrival
-// the caller gives up. It is meant for the Java starter, so Call has no field for it.
+// WithCallTimeout appends the parameter "timeout" to a value of Qiao-Call. The parameter is the time from the request's
+// arrival until the caller gives up. It is meant for the Java starter, so Call has no field for it.
 func WithCallTimeout(call string, timeout time.Duration) string {
 	return call + ";timeout=" + strconv.FormatInt(max(min(timeout, MaxCallTimeout).Milliseconds(), 1), 10)
 }
 
-// WithQueueLimit appends the parameter wait to a value of Qiao-Call. It says how long a Java service with the starter
-// may queue for rows. It goes before the parameter timeout.
+// WithQueueLimit appends the parameter "wait" to a value of Qiao-Call. The parameter limits how long a Java service
+// with the starter may queue for rows. Call WithQueueLimit before WithCallTimeout, because WithoutCallTimeout removes
+// everything after the timeout.
 func WithQueueLimit(call string, limit time.Duration) string {
 	return call + ";wait=" + strconv.FormatInt(limit.Milliseconds(), 10)
 }
 
-// WithoutCallTimeout reverses WithCallTimeout.
+// WithoutCallTimeout removes the parameter that WithCallTimeout has appended.
 func WithoutCallTimeout(call string) string {
 	call, _, _ = strings.Cut(call, ";timeout=")
 	return call
@@ -91,14 +99,17 @@ func isPath(text string) bool {
 	return len(text) <= MaxPath && strings.HasSuffix(text, ".") && strings.Trim(text, ".0123456789abcdefghijklmnopqrstuvwxyz") == ""
 }
 
-// Mark is the end of a branch's request key. It names the scope that has registered the branch.
+// Mark identifies the scope that has registered a branch. A scope is one execution of code in a transaction: the
+// initiator's function, or one run of a handler. The mark is appended to the branch's request key, as in
+// "k1~q~zz~2.1.". At the commit, the coordinator compares the marks with the initiator's Receipt.
 type Mark struct {
+	// Scope is the scope's random id.
 	Scope uint64
-	// Path is that of the call that the scope serves. The initiator's is empty.
+	// Path is the path of the call that the scope serves. It is empty for the initiator.
 	Path string
 }
 
-// markPrefix is unusual enough not to occur in the request keys that programs choose.
+// markPrefix starts a mark. It is chosen to be unlikely in the request keys that programs choose themselves.
 const markPrefix = "~q~"
 
 // String encodes m.
@@ -118,10 +129,12 @@ func ParseMark(requestKey string) (Mark, bool) {
 	return Mark{id, path}, err == nil
 }
 
-// trailPrefix differs from markPrefix, because every release takes a marked branch that no receipt lists for an orphan.
+// trailPrefix starts a trail mark. It must differ from markPrefix: no receipt lists a branch with a trail, and every
+// release treats an unlisted branch with an ordinary mark as an orphan.
 const trailPrefix = "~t~"
 
-// TrailMark returns the end of the request key for a branch of a handler that has a trail in place of a path.
+// TrailMark returns the suffix for the request key of a branch whose handler has a trail instead of a path. See
+// Call.Trail.
 func TrailMark(trail string) string { return trailPrefix + trail }
 
 // ParseTrailMark returns the trail of a request key, if it has one.
@@ -130,28 +143,35 @@ func ParseTrailMark(requestKey string) (string, bool) {
 	return trail, isPath(trail)
 }
 
-// Receipt lists the work that a scope knows of: its own, and that of the replies that it has accepted.
+// Receipt lists the work that a scope knows about: its own branches, and the receipts in the replies that it has
+// accepted. Replies carry receipts up to the initiator, which sends its receipt with the commit request. A marked
+// branch with work that the receipt does not account for is an orphan.
+//
+// For example, "42 ?3. zz:2" is a receipt of transaction 42 in which the call "3." is unverified and the scope zz has
+// two branches.
 type Receipt struct {
 	// Transaction is the number at the end of the XID.
 	Transaction int64
-	// Scopes has each scope once.
+	// Scopes lists the known scopes with their branch counts. No scope appears twice.
 	Scopes []Work
-	// Folded stands for the scopes for which there was no room.
+	// Folded summarizes the scopes that did not fit into the encoded receipt.
 	Folded Digest
-	// Unverified has the paths of calls that succeeded without a receipt.
+	// Unverified lists the paths of calls that succeeded without a receipt. Branches below these paths are not
+	// compared.
 	Unverified []string
 }
 
-// Work says that a scope has registered at least so many branches.
+// Work states that the scope with the id Scope has registered at least Branches branches.
 type Work struct{ Scope, Branches uint64 }
 
-// Digest identifies a set of scopes by their number and the sum of their ids, modulo 2^64.
+// Digest summarizes a set of scopes by their count and by the sum of their ids, modulo 2^64.
 type Digest struct{ Count, Sum uint64 }
 
 // Add adds a scope to the set.
 func (d *Digest) Add(scope uint64) { d.Count, d.Sum = d.Count+1, d.Sum+scope }
 
-// The room for a receipt in bytes. By default nginx takes 4 KiB of headers in all.
+// The size limits of an encoded receipt in a reply and in a commit request, in bytes. The limit for replies is small
+// because nginx accepts only 4 KiB of headers in total by default.
 const (
 	replyRoom  = 1000
 	commitRoom = 16000
@@ -160,18 +180,21 @@ const (
 // String encodes r for a reply.
 func (r Receipt) String() string { return r.encode(replyRoom) }
 
-// Within is String for a reply that has room for only so many bytes. The first words are kept in any case.
+// Within encodes r like String, for a reply that has only room bytes left. The first few words of the receipt are
+// included even if they exceed room.
 func (r Receipt) Within(room int) string {
 	const (
-		// overrun is what encode may add once the room is nearly full: a scope or a usual path, and the sum.
+		// overrun is the number of bytes that encode may write beyond its limit: one more scope or typical path, and
+		// the digest.
 		overrun = 40
-		// least leaves room for the id, and the path and scope that a provisional receipt needs.
+		// least is enough for the transaction's id, and for the path and scope that a provisional receipt needs.
 		least = 48
 	)
 	return r.encode(min(max(room-overrun, least), replyRoom))
 }
 
-// encode leaves out the unverified paths that do not fit. That can cause a needless mismatch, but cannot hide one.
+// encode encodes r in about room bytes. Scopes that do not fit are folded into the digest. Unverified paths that do not
+// fit are dropped, which can cause a false mismatch, but cannot hide a real mismatch.
 func (r Receipt) encode(room int) string {
 	text := strconv.AppendInt(make([]byte, 0, 64), r.Transaction, 10)
 	for _, path := range r.Unverified {
@@ -182,7 +205,7 @@ func (r Receipt) encode(room int) string {
 	for _, w := range r.Scopes {
 		if len(text) < room {
 			text = appendPair(append(text, ' '), w.Scope, w.Branches)
-		} else if w.Branches > 0 { // the coordinator cannot add up a scope that it has never seen
+		} else if w.Branches > 0 { // the coordinator never sees a scope without branches, so its sum would differ
 			r.Folded.Add(w.Scope)
 		}
 	}

@@ -5,20 +5,23 @@ import (
 	"strings"
 )
 
-// RevocationService is the resource of a Claim that stands for a Revocation.
+// RevocationService is the resource id of a Claim that carries a Revocation.
 const RevocationService = "qiao-revocation"
 
-// Revocation takes back a part of a provisional receipt, since a proxy may drop the final one.
+// Revocation withdraws a part of a provisional receipt, which is a receipt that was sent in a reply's headers while the
+// handler was still running. The final receipt follows in the trailers, but a proxy may drop those. So the handler also
+// sends its corrections directly to the coordinator.
 type Revocation struct {
-	// Scope, unless it is 0, is that of a handler that has failed after its reply began.
+	// Scope is the id of a handler's scope that has failed after its reply began. It is 0 if the revocation concerns
+	// only Path.
 	Scope uint64
-	// Path is that of the call that the failed handler serves. Without a Scope, it is one that the provisional receipt
-	// has left unverified. Work below it is then an orphan, unless Except accounts for it.
+	// Path is the path of the call that the failed handler serves. If Scope is 0, it is instead a path that the
+	// provisional receipt declared unverified. Work below that path is then an orphan, unless Except accounts for it.
 	Path   string
 	Except Receipt
 }
 
-// Claim encodes r.
+// Claim encodes r as a Claim for the resource RevocationService.
 func (r Revocation) Claim() Claim {
 	return Claim{RequestKey: base36(r.Scope) + ":" + r.Path, Delivery: r.Except.String()}
 }

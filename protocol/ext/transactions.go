@@ -7,32 +7,35 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// The longest time-outs.
+// The limits of a transaction's timeout.
 const (
-	// MaxSeataTimeout is the most that GlobalBegin's own field holds, 24.8 days.
+	// MaxSeataTimeout is the longest timeout that fits the 32-bit field of GlobalBegin, about 24.8 days.
 	MaxSeataTimeout = math.MaxInt32 * time.Millisecond
-	// MaxTimeout is the most that Begin holds: ten years, with the most leap days that they can have.
+	// MaxTimeout is the longest timeout that the Begin extension can carry: ten years, including up to three leap days.
 	MaxTimeout = (10*365 + 3) * 24 * time.Hour
 )
 
-// Begin is on GlobalBegin. A begin that is sent twice starts two transactions, whatever its business key.
+// Begin is sent with GlobalBegin. A request that is sent twice starts two transactions, even if it has a business key.
 type Begin struct {
-	// The application's name for the transaction, such as an order number. It is cut at 256 bytes.
+	// The business key: the application's name for the transaction, such as an order number. It is truncated to 256
+	// bytes.
 	BusinessKey string `head:"qiao-key"`
-	// The record of an idempotency key. It counts only if a node sends it for a caller over HTTP. If the key is taken,
-	// the answer has the earlier record here, and its XID in the body.
+	// The record of an idempotency key. It is honoured only if a node sends it on behalf of an HTTP caller. If the key
+	// is already in use, the response has the earlier record under this key, and the earlier XID in its body.
 	Idempotency string `head:"qiao-claim"`
-	// The transaction will be committed as a checked one. Go on only if the answer has a Verdict.
+	// The transaction is checked: its commit will be refused if the branches do not match the receipt. Continue only if
+	// the response has a Verdict.
 	Checked bool `head:"qiao-checked"`
 	// The begin counts as the transaction's first KeepAlive.
 	KeepAlive bool `head:"qiao-keep-alive"`
-	// A time-out that does not fit 32 bits. It counts only if the body has the largest that does, 2147483647. One of more
-	// than 3,653 days counts as that. The answer says whether it applies: see Begun.
+	// A timeout that does not fit into 32 bits. It is honoured only if the body has the largest 32-bit timeout,
+	// 2147483647. A longer timeout than 3,653 days is reduced to that. The response shows whether the timeout applies:
+	// see Begun.
 	Timeout Millis `head:"qiao-timeout"`
-	// The XID of the rolled-back transaction that this one repeats, for operators.
+	// The XID of the rolled-back transaction that this transaction retries. It is shown to operators.
 	RetryOf string `head:"qiao-retry-of"`
-	// The XID of a transaction that is suspended until this one ends. CheckDecided and CheckRead answer with a deadlock if
-	// that transaction holds a row.
+	// The XID of an outer transaction that is suspended until this transaction ends. CheckDecided and CheckRead report
+	// a deadlock if the outer transaction holds one of their rows.
 	Inside string `head:"qiao-inside"`
 }
 
@@ -53,8 +56,9 @@ func ParseBegin(h Head) Begin {
 	}
 }
 
-// SplitTimeout returns a time-out as GlobalBegin and Begin carry it. It rounds up, so that the coordinator does not give up
-// before the caller.
+// SplitTimeout converts a timeout to the values for GlobalBegin's body and for Begin.Timeout. The second value is set
+// only if the timeout does not fit the body. SplitTimeout rounds up to whole milliseconds, so that the coordinator does
+// not time out before the caller.
 func SplitTimeout(timeout time.Duration) (body int32, long Millis) {
 	millis := (min(timeout, MaxTimeout) + time.Millisecond - 1).Milliseconds()
 	if millis > math.MaxInt32 {
@@ -63,7 +67,8 @@ func SplitTimeout(timeout time.Duration) (body int32, long Millis) {
 	return int32(max(millis, math.MinInt32)), Millis{}
 }
 
-// LongTimeout returns the time-out that replaces the one in the body of the request, if any does.
+// LongTimeout returns the timeout that overrides body, the timeout in the request's body. The result's field Valid is
+// false if body applies.
 func (e Begin) LongTimeout(body int32) Millis {
 	if body != math.MaxInt32 || e.Timeout.N <= math.MaxInt32 {
 		return Millis{}
@@ -71,9 +76,9 @@ func (e Begin) LongTimeout(body int32) Millis {
 	return Millis{min(e.Timeout.N, MaxTimeout.Milliseconds()), true}
 }
 
-// Begun is on the successful answer to GlobalBegin. That to a checked Begin also has a Verdict.
+// Begun is sent with the successful response to GlobalBegin. The response to a checked Begin also has a Verdict.
 type Begun struct {
-	// The time-out that applies instead of the one in the body of the request.
+	// The timeout that applies instead of the timeout in the request's body.
 	Timeout Millis `head:"qiao-timeout"`
 	Verdict
 }
@@ -84,23 +89,25 @@ func (e Begun) Head() Head { return put(e.Verdict.Head(), protocol.HeadTimeout, 
 // ParseBegun decodes h.
 func ParseBegun(h Head) Begun { return Begun{ParseBegin(h).Timeout, ParseVerdict(h)} }
 
-// Commit is on GlobalCommit.
+// Commit is sent with GlobalCommit.
 type Commit struct {
-	// The initiator's receipt, which the coordinator compares with the branches as it decides. One that is invalid, or
-	// of another transaction, is a mismatch.
+	// The initiator's receipt. The coordinator compares it with the registered branches in the step that decides the
+	// transaction. A receipt that is invalid or belongs to another transaction counts as a mismatch.
 	Receipt *Receipt `head:"qiao-receipt"`
-	// A mismatch rolls the transaction back. Without the flag it is only reported.
+	// A mismatch rolls the transaction back. Without this flag, a mismatch is only reported.
 	Checked bool `head:"qiao-checked"`
-	// The names of the initiator's calls in the order of their numbers, so that a mismatch can name one. Each is
-	// query-escaped, and they are separated by spaces. The last ones may be left out.
+	// The names of the initiator's calls in the order of their numbers, so that the report of a mismatch can name the
+	// call. The names are query-escaped and separated by spaces. The last names may be omitted.
 	Calls CallNames `head:"qiao-calls"`
-	// An XA branch that a Seata client has reported as failed rolls the transaction back, as under the setting
-	// `xa-failure-rolls-back`.
+	// The transaction rolls back if a Seata client has reported an XA branch as failed. This has the same effect as the
+	// setting `xa-failure-rolls-back`.
 	RollbackOnXAFailure bool `head:"qiao-xa-failure"`
-	// A letter for the time before the first [checkpoint](../tm/DESIGN.md#failed-calls), and one for each checkpoint. Work of
-	// Seata's clients is an orphan in a period `f`, and in a period `v` once a handler has said that a call has failed.
+	// One letter for each period: the first for the time before the first [checkpoint](../tm/DESIGN.md#failed-calls),
+	// and another for each checkpoint. A Seata client's work is an orphan if it was registered in a period `f`. In a
+	// period `v`, it is an orphan if a handler has reported a failed call.
 	Periods Periods `head:"qiao-periods"`
-	// With `qiao-checked`, such orphans roll the transaction back, as does work for a caller that has given up. Otherwise they are only reported.
+	// Together with `qiao-checked`: the transaction rolls back if `qiao-periods` reveals an orphan, or if there is work
+	// for a caller that has given up. Otherwise both cases are only reported.
 	RollbackOnFailedCalls bool `head:"qiao-failed-calls"`
 }
 
@@ -114,7 +121,7 @@ func (e Commit) Head() Head {
 	return put(h, protocol.HeadReceipt, e.Receipt.encode(commitRoom), protocol.HeadChecked, flagText(e.Checked), protocol.HeadCalls, string(e.Calls))
 }
 
-// ParseCommit decodes h. An invalid receipt becomes one of transaction 0.
+// ParseCommit decodes h. An invalid receipt is decoded as an empty receipt of transaction 0, which causes a mismatch.
 func ParseCommit(h Head) Commit {
 	onXAFailure := h[protocol.HeadXAFailure] != ""
 	if h[protocol.HeadReceipt] == "" {
@@ -127,15 +134,17 @@ func ParseCommit(h Head) Commit {
 	}
 }
 
-// Verdict is on the successful answer to a checked Begin, and beside the Outcome of a Commit.
+// Verdict reports the result of comparing a receipt with the branches. It is sent together with the Outcome of a
+// Commit. It is also sent with the successful response to a checked Begin, to confirm that the node can compare
+// receipts.
 type Verdict struct {
-	// The node that has served the request compares receipts.
+	// The node that served the request compares receipts.
 	Compared bool `head:"qiao-compared"`
-	// A sentence that says how the branches differ from the receipt.
+	// A sentence that describes how the branches differ from the receipt.
 	Mismatch string `head:"qiao-mismatch"`
-	// The kind of that hazard: `orphan-branch` or `lost-branch`.
+	// The kind of hazard that the mismatch is: `orphan-branch` or `lost-branch`.
 	Kind HazardKind `head:"qiao-hazard"`
-	// The name of the initiator's call that has led to the orphan, from `qiao-calls`.
+	// The name of the initiator's call that led to the orphan, taken from `qiao-calls`.
 	Call string `head:"qiao-call"`
 }
 
@@ -150,11 +159,11 @@ func ParseVerdict(h Head) Verdict {
 	return Verdict{h[protocol.HeadCompared] != "", h[protocol.HeadMismatch], HazardKind(h[protocol.HeadHazard]), h[protocol.HeadCall]}
 }
 
-// Rollback is on GlobalRollback, and on the GlobalReport of a saga that has failed.
+// Rollback is sent with GlobalRollback, and with the GlobalReport of a saga that has failed.
 type Rollback struct {
-	// The application's reason, for operators. It is cut at 1,000 bytes.
+	// The application's reason for the rollback, which is shown to operators. It is truncated to 1,000 bytes.
 	Cause string `head:"qiao-cause"`
-	// The transaction took too long, for its own time-out, its caller or one of its calls.
+	// The rollback was caused by a timeout: that of the transaction itself, of its caller, or of one of its calls.
 	Late bool `head:"qiao-late"`
 }
 
@@ -168,13 +177,16 @@ func ParseRollback(h Head) Rollback {
 	return Rollback{h[protocol.HeadCause], h[protocol.HeadLate] != ""}
 }
 
-// Outcome is on the successful answer to GlobalCommit and GlobalRollback. That to a rollback also has a Conflict if
-// the transaction's last request for a lock was refused, perhaps in another service.
+// Outcome is sent with the successful response to GlobalCommit and GlobalRollback. The response to a rollback also has
+// a Conflict if the transaction's last lock request was refused, even if another service made that request.
 type Outcome struct {
-	// The true global status, as Seata's number. The body has one that makes a Java client do the right thing.
+	// The actual global status, as Seata's number. The status in the body may differ, because it is chosen to make a
+	// Java client react correctly.
 	Status protocol.GlobalStatus `head:"qiao-status"`
-	// With the status Finished: the coordinator forgets only transactions that ended long ago or had done nothing.
-	// So this one is not committed, unless by an earlier request. Without the flag, Finished is an unknown outcome.
+	// Sent with the status Finished, which means that the coordinator does not know the transaction. The flag
+	// guarantees that the coordinator forgets only transactions that ended long ago or had done nothing. So this
+	// transaction is not committed, unless an earlier request committed it. Without the flag, Finished means that the
+	// outcome is unknown.
 	NeverCommitted bool `head:"qiao-never"`
 	Conflict
 }
@@ -184,34 +196,39 @@ func (e Outcome) Head() Head {
 	return put(e.Conflict.Head(), protocol.HeadStatus, number(int64(e.Status), true), protocol.HeadNever, flagText(e.NeverCommitted))
 }
 
-// ParseOutcome decodes h, and reports whether it has a status. An invalid one is UnKnown.
+// ParseOutcome decodes h, and reports whether h has a status. A status that cannot be parsed is decoded as Seata's
+// status UnKnown.
 func ParseOutcome(h Head) (Outcome, bool) {
 	status, _ := parseNumber(h[protocol.HeadStatus], 8)
 	return Outcome{protocol.GlobalStatus(status), h[protocol.HeadNever] != "", ParseConflict(h)}, h[protocol.HeadStatus] != ""
 }
 
-// Register is on BranchRegister. If the rows are locked, the answer is Seata's failure, with a Conflict.
+// Register is sent with BranchRegister. If another transaction holds the rows, the response is Seata's usual failure,
+// with a Conflict added.
 type Register struct {
-	// An idempotency key, unique in the transaction. A repetition gets the id of the first one's branch.
-	// The successful answer to a client with `seata-undo` repeats it. Count a marked branch only then: an older leader may have ignored the key.
+	// An idempotency key, unique in the transaction. A repeated request returns the id of the branch that the first
+	// request registered. For a client with `seata-undo`, the successful response echoes the key. Such a client must
+	// count a marked branch in its receipt only if the key is echoed, because an older leader may have ignored it.
 	RequestKey string `head:"qiao-request"`
-	// How long the node may keep the request until the rows are free. It may refuse sooner, as on a shared store; then
-	// ask again at intervals. Without this key, the node expects such polling.
+	// How long the node may hold the request while it waits for the rows to become free. The node may refuse sooner,
+	// for example on a shared store; the client should then poll. Without this key, the node expects the client to
+	// poll.
 	Wait Millis `head:"qiao-wait"`
 	// The length in bytes of the lock key's prefix whose rows need only a shared lock. The branch's undo must commute
-	// with the changes of the other holders. A coordinator that cannot share locks takes exclusive ones.
+	// with the changes of the other holders. A coordinator that cannot share locks takes exclusive locks instead.
 	Shared int `head:"qiao-shared"`
-	// Rows after that prefix that are shared only within a named group, as `end:name,end:name` in at most 1,024 bytes.
-	// Each end is the offset in the lock key at which the group's rows end. The SDK names a group by the table's counters
-	// that go up: in lower case, query-escaped, sorted, and joined by `&`. A coordinator without groups locks these rows
-	// exclusively.
+	// Describes the rows after the `qiao-shared` prefix that are shared only within a named group. The format is
+	// `end:name,end:name`, in at most 1,024 bytes. Each `end` is the offset in the lock key at which the group's rows
+	// end. The SDK builds a group's name from the table's counters that go up: it converts their names to lower case,
+	// query-escapes and sorts them, and joins them with `&`. A coordinator that does not support groups locks these
+	// rows exclusively.
 	Groups protocol.LockGroups `head:"qiao-lock-groups"`
 }
 
 // Head encodes e.
 func (e Register) Head() Head { return e.AddTo(nil) }
 
-// AddTo is Head for a caller that reuses a map. h may be nil.
+// AddTo encodes e into h and returns the map, so that a caller can reuse a map. h may be nil.
 func (e Register) AddTo(h Head) Head {
 	return put(h, protocol.HeadRequest, e.RequestKey, protocol.HeadWait, e.Wait.text(), protocol.HeadShared, number(int64(e.Shared), e.Shared > 0),
 		protocol.HeadLockGroups, string(e.Groups))
@@ -223,13 +240,14 @@ func ParseRegister(h Head) Register {
 	return Register{h[protocol.HeadRequest], parseMillis(h[protocol.HeadWait]), int(max(shared, 0)), protocol.LockGroups(h[protocol.HeadLockGroups])}
 }
 
-// Conflict is on an answer that refuses rows.
+// Conflict is sent with a response that refuses a request because of row locks.
 type Conflict struct {
-	// The XID that holds or has reserved a row.
+	// The XID of the transaction that holds or has reserved one of the rows.
 	Holder string `head:"qiao-holder"`
-	// A sentence that names the row, on the answer to Reserve or another query of rows, and in an Outcome.
+	// A sentence that names the row. It is sent with the response to Reserve or another lock query, and in an Outcome.
 	Message string `head:"qiao-conflict"`
-	// A sentence that names transactions that wait for each other. The caller is the victim, and must roll back.
+	// A sentence that names the transactions that are waiting for each other. The caller is the deadlock's victim, and
+	// must roll back.
 	Deadlock string `head:"qiao-deadlock"`
 }
 

@@ -12,22 +12,22 @@ const (
 	HeaderLen = 16
 	// MaxLen is the longest frame that Seata accepts.
 	MaxLen = 8 << 20
-	// MaxHeadLen is the longest header with its head map: Seata reads the
-	// length as a signed 16-bit number.
+	// MaxHeadLen is the maximum combined length of the header and the head map. Seata reads that length as a signed
+	// 16-bit number.
 	MaxHeadLen = 1<<15 - 1
 )
 
-// Frame versions. The first frame of a connection decides for both directions.
+// Frame versions. The first frame on a connection sets the version for both directions.
 const (
-	// V0 is spoken by Seata clients before 0.7.
+	// V0 is used by Seata clients before 0.7.
 	V0 byte = 0
-	// V1 is spoken by Seata 0.7 and later.
+	// V1 is used by Seata 0.7 and later.
 	V1 byte = 1
-	// V2 is spoken by Seata from 2.7: a frame as V1; only bodies differ.
+	// V2 is used by Seata 2.7 and later. Its frame layout is the same as in V1; only the bodies differ.
 	V2 byte = 2
 )
 
-// VersionLen is how many bytes of a frame tell its version.
+// VersionLen is the number of bytes at the start of a frame that are needed to determine its version.
 const VersionLen = 3
 
 const magic = 0xdada
@@ -41,38 +41,38 @@ const (
 	HeartbeatResponse byte = 4
 )
 
-// Errors of this package. All are final for the connection the bytes came
-// from: where the next frame begins is no longer known.
+// The errors of this package. A decoding error is fatal for the connection, because the start of the next frame is no
+// longer known.
 var (
-	// ErrMagic: the bytes are of another protocol.
+	// ErrMagic means that the input lacks the magic number, so it belongs to another protocol.
 	ErrMagic = errors.New("not a Seata frame")
-	// ErrVersion: a frame of a version that is not spoken here.
+	// ErrVersion means that the frame's version is not supported.
 	ErrVersion = errors.New("unsupported frame version")
-	// ErrLength: lengths that contradict each other or the bytes.
+	// ErrLength means that the frame's length fields contradict each other or the size of the input.
 	ErrLength = errors.New("wrong frame length")
-	// ErrTooLarge: the frame is longer than allowed.
+	// ErrTooLarge means that the frame exceeds the size limit.
 	ErrTooLarge = errors.New("frame too large")
-	// ErrHead: a head map that cannot be read or written.
+	// ErrHead means that the head map cannot be decoded or encoded.
 	ErrHead = errors.New("malformed head map")
 )
 
-// Frame is one frame taken apart.
+// Frame holds the header fields, the head map and the body of one frame.
 type Frame struct {
-	// Version is V0, V1 or V2. Mind that V0 is its zero value.
+	// Version is V0, V1 or V2. Note that the zero value is V0, not the current version.
 	Version byte
-	// MessageType is Request, Response, ...; an unknown one is not an error here.
+	// MessageType is one of the message types, such as Request or Response. Decode accepts unknown types.
 	MessageType byte
 	Codec       byte
 	Compressor  byte
 	ID          int32
-	// IDHigh is the upper half of the id: 64 bits in V0, whose peers expect
-	// theirs back. Else 0.
+	// IDHigh is the upper half of a V0 request id. V0 ids have 64 bits, and the peer expects all of them in the
+	// response. IDHigh is 0 in other versions.
 	IDHigh int32
-	// TypeCode names the message in a V0 frame of the codec seata, whose body
-	// lacks the code that it begins with in later versions. Else 0.
+	// TypeCode is the type of the message in a V0 frame with the seata codec, and 0 in other frames. Later versions put
+	// the type code at the start of the body instead.
 	TypeCode int16
-	// Head is nil when the frame has no head map. A null value, which the
-	// format tells from an empty one, is read as empty.
+	// Head is the head map, or nil if the frame has none. The format distinguishes null values from empty values, but
+	// both are decoded as "".
 	Head map[string]string
 	Body []byte
 }
@@ -121,8 +121,8 @@ func AppendHeader(dst []byte, f *Frame) ([]byte, error) {
 	return out, nil
 }
 
-// Seal writes the length of b, one whole frame begun by AppendHeader, into its
-// header. The error wraps ErrTooLarge.
+// Seal completes a frame by writing its length into the header. b must be exactly one frame: the output of
+// AppendHeader, followed by the body. The error wraps ErrTooLarge.
 func Seal(b []byte) error {
 	if len(b) > MaxLen {
 		return fmt.Errorf("%w: %d bytes, at most %d are allowed; split the work into smaller branches", ErrTooLarge, len(b), MaxLen)
@@ -134,8 +134,8 @@ func Seal(b []byte) error {
 	return nil
 }
 
-// VersionOf tells the version of the frame that begins with b. The error wraps
-// ErrMagic, ErrVersion, or ErrLength when b is shorter than VersionLen.
+// VersionOf returns the version of the frame that begins with b. The error wraps ErrMagic or ErrVersion, or ErrLength
+// if b is shorter than VersionLen.
 func VersionOf(b []byte) (byte, error) {
 	if len(b) < VersionLen {
 		return 0, fmt.Errorf("%w: %d bytes, the version is in the first %d", ErrLength, len(b), VersionLen)
@@ -149,10 +149,9 @@ func VersionOf(b []byte) (byte, error) {
 	return b[2], nil
 }
 
-// Length checks the first HeaderLen bytes of a frame of version 1 or 2 and
-// returns the length of the whole frame, which is at most max. Call it before
-// making room for the frame. The error wraps ErrMagic, ErrVersion, ErrLength or
-// ErrTooLarge. For version 0 see Header0.
+// Length validates the first HeaderLen bytes of a frame of version 1 or 2, and returns the length of the whole frame,
+// which is at most max. Call it before you allocate a buffer for the frame. The error wraps ErrMagic, ErrVersion,
+// ErrLength or ErrTooLarge. For version 0, use Header0.
 func Length(header []byte, max int) (int, error) {
 	if len(header) < HeaderLen {
 		return 0, fmt.Errorf("%w: %d bytes, a header has %d", ErrLength, len(header), HeaderLen)
@@ -175,8 +174,8 @@ func Length(header []byte, max int) (int, error) {
 	return int(full), nil
 }
 
-// Decode takes apart b, exactly one frame. Body is a part of b, not a copy.
-// The error wraps one of the sentinels of this package.
+// Decode parses b, which must hold exactly one frame. The result's Body aliases b. The error wraps one of this
+// package's sentinel errors.
 func Decode(b []byte) (Frame, error) {
 	if len(b) >= VersionLen && b[2] == V0 {
 		return decode0(b)

@@ -6,13 +6,12 @@ import (
 	"slices"
 )
 
-// null is the length that stands for a null text.
+// null is the length value that encodes a null string.
 const null = -1
 
-// appendHead writes the pairs in the order of their keys, so that equal frames
-// are equal bytes.
+// appendHead appends the encoded head map to dst. It sorts the keys, so that equal frames are encoded as equal bytes.
 func appendHead(dst []byte, head map[string]string) ([]byte, error) {
-	var few [8]string // enough for most, on the stack
+	var few [8]string // avoids a heap allocation for most maps
 	keys := few[:0]
 	for k := range head {
 		keys = append(keys, k)
@@ -38,13 +37,13 @@ func appendText(dst []byte, s string) ([]byte, error) {
 	return append(dst, s...), nil
 }
 
-// decodeHead reads all of b. Of equal keys the last one counts.
+// decodeHead decodes all of b as a head map. If a key occurs twice, the last value wins.
 func decodeHead(b []byte) (map[string]string, error) {
 	if len(b) == 0 {
 		return nil, nil
 	}
 	head := make(map[string]string)
-	for rest := string(b); len(rest) > 0; { // one string, of which all texts are parts
+	for rest := string(b); len(rest) > 0; { // allocate once; keys and values are substrings
 		var key, value string
 		var isNull bool
 		var err error

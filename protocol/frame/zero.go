@@ -9,8 +9,8 @@ import (
 // HeaderLen0 is the length of the header of version 0.
 const HeaderLen0 = 14
 
-// Unmeasured is what Header0 returns for a body whose length only its content
-// tells.
+// Unmeasured is the body length that Header0 returns if the header has no length. The end of such a body can be found
+// only by decoding it.
 const Unmeasured = -1
 
 // Flags of the header of version 0.
@@ -22,16 +22,15 @@ const (
 	flagsKnown     = flagSeataCodec | flagHeartbeat | flagOneWay | flagRequest
 )
 
-// Codecs that version 0 tells apart.
+// The ids of the only two codecs that version 0 supports.
 const (
 	codecSeata   = 1
 	codecHessian = 22
 )
 
-// Header0 reads the first HeaderLen0 bytes of a frame of version 0 and returns
-// how long the body after them is, or Unmeasured: a body of the codec seata
-// does not tell. The Frame has no Body. The error wraps ErrMagic, ErrVersion or
-// ErrLength.
+// Header0 parses the first HeaderLen0 bytes of a version 0 frame. It returns the frame without a Body, and the length
+// of the body that follows. The length is Unmeasured for the seata codec, because the header does not include it. The
+// error wraps ErrMagic, ErrVersion or ErrLength.
 func Header0(header []byte) (Frame, int, error) {
 	if len(header) < HeaderLen0 {
 		return Frame{}, 0, fmt.Errorf("%w: %d bytes, a header of version 0 has %d", ErrLength, len(header), HeaderLen0)
@@ -68,8 +67,8 @@ func Header0(header []byte) (Frame, int, error) {
 	return f, int(number), nil
 }
 
-// messageType0 is the later versions' name for the flags. Of an answer they say
-// nothing else: whether it is one-way, which some set, has no meaning.
+// messageType0 converts version 0 flags to the message type of later versions. Some peers set the one-way flag on
+// responses, where it has no meaning and is ignored.
 func messageType0(flags byte) byte {
 	request := flags&flagRequest != 0
 	switch {
@@ -85,8 +84,8 @@ func messageType0(flags byte) byte {
 	return Response
 }
 
-// decode0 is Decode for version 0. That a body of the codec seata ends where b
-// does is for whoever decodes it to check.
+// decode0 implements Decode for version 0. With the seata codec it cannot verify the body's length, so the body's
+// decoder must check that the body ends where b ends.
 func decode0(b []byte) (Frame, error) {
 	f, n, err := Header0(b)
 	if err != nil {
@@ -102,8 +101,8 @@ func decode0(b []byte) (Frame, error) {
 	return f, nil
 }
 
-// appendHeader0 is AppendHeader for version 0. Flags are set as Seata's own
-// writers of that version do: those of a heartbeat name no codec.
+// appendHeader0 implements AppendHeader for version 0. It sets the flags as Seata's encoders for that version do, so a
+// heartbeat has no codec flag.
 func appendHeader0(dst []byte, f *Frame) ([]byte, error) {
 	if len(f.Head) > 0 {
 		return dst, fmt.Errorf("%w: version 0 has none", ErrHead)
@@ -132,7 +131,7 @@ func appendHeader0(dst []byte, f *Frame) ([]byte, error) {
 	case f.Codec == codecSeata:
 		flags |= flagSeataCodec
 	case f.Codec == codecHessian:
-		number = 0 // the length, see seal0
+		number = 0 // seal0 fills in the length
 	default:
 		return dst, fmt.Errorf("%w 0 with codec %d: it knows seata (1) and hessian (22)", ErrVersion, f.Codec)
 	}
@@ -143,8 +142,7 @@ func appendHeader0(dst []byte, f *Frame) ([]byte, error) {
 	return binary.BigEndian.AppendUint32(out, uint32(f.ID)), nil
 }
 
-// seal0 is Seal for version 0, which has a length only where the codec is
-// hessian.
+// seal0 implements Seal for version 0, whose header has a length only with the hessian codec.
 func seal0(b []byte) error {
 	if b[3]&(flagSeataCodec|flagHeartbeat) != 0 {
 		return nil

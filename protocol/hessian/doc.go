@@ -1,19 +1,18 @@
-// Package hessian is Seata's hessian serializer, codec 22 on the wire.
+// Package hessian implements Seata's Hessian serializer, which is codec 22 on the wire. [Append] and [Decode] convert
+// the messages of package protocol, using the subset of Hessian 2 that Java's HessianSerializer needs for them. The
+// fields of each message are listed in layout.go.
 //
-// It encodes and decodes every message of package protocol in the subset of Hessian 2 that Java's HessianSerializer
-// uses for them.
+// Hessian allows a body to name any class and to nest without limit. This package accepts only the protocol's own
+// classes, under either of Seata's two Java package names, and refuses any other body. It supports lists, numbers and
+// strings only as far as the fields of those classes need them.
 //
-// Hessian lets a body name any class and nest at will. Here a class is one of
-// the protocol's own, under one of Java's two package names, or the body is
-// refused; lists, numbers and texts are what the fields of those classes need.
+// Qiao does not use github.com/apache/dubbo-go-hessian2 (evaluated at v1.13.2), because that library is unsafe for
+// untrusted input:
+//   - It allocates as many field names as the body declares, so eight bytes of input can request 32 GiB and crash the
+//     process.
+//   - It does not limit the nesting depth.
+//   - It looks up classes in a process-wide registry, to which a service that uses Dubbo adds its own classes.
 //
-// The code is ours and not github.com/apache/dubbo-go-hessian2 (tried at v1.13.2)
-// because of what that library does with a body that nobody vouches for: it makes
-// a slice of as many field names as the body announces, so that eight bytes ask for
-// 32 GiB and end the process; it nests without a limit; and it knows classes by a
-// registry of the process, which a service that speaks Dubbo fills too.
-//
-// A text that is absent (null) and one that is empty are the same here, and are
-// written as absent. Bodies equal Java's byte for byte, also in the two fields
-// that never have a value.
+// A null string is decoded as an empty string, and an empty string is encoded as null. Encoded bodies match Java's byte
+// for byte, including the two fields that are always null ("handler" and "ctx").
 package hessian

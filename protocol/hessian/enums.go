@@ -2,19 +2,21 @@ package hessian
 
 import "github.com/qiao-tx/qiao/protocol"
 
-// enum is a value of an enumeration of Java's: a class with a name in it.
+// enum gives access to a message field whose type is a Java enumeration. Hessian encodes such a value as an object of
+// the enumeration's class, with one field that holds the constant's name.
 type enum struct {
-	// class lacks the Java package and ".core.".
+	// class is the Java class name, without the Java package and ".core.".
 	class string
-	// nameOf is Java's name of a value, or "".
+	// nameOf returns the Java name of a value.
 	nameOf func(v int) string
-	// highest is the highest value.
+	// highest is the highest valid value.
 	highest int
-	get     func() int
-	set     func(v int)
+	// get and set read and write the message's field.
+	get func() int
+	set func(v int)
 }
 
-// enumOf returns the enumeration to which value points, if it is one.
+// enumOf returns an enum for the field that value points to, and reports whether that field is an enumeration.
 func enumOf(value any) (enum, bool) {
 	switch v := value.(type) {
 	case *protocol.GlobalStatus:
@@ -38,7 +40,7 @@ func enumFor[T ~int8 | ~uint8](v *T, class string, highest int, nameOf func(int)
 	return enum{class, nameOf, highest, func() int { return int(*v) }, func(n int) { *v = T(n) }}
 }
 
-// valueOf is the value of the name, or -1.
+// valueOf returns the value that has the given Java name, or -1.
 func (e enum) valueOf(name string) int {
 	for v := 0; v <= e.highest; v++ {
 		if e.nameOf(v) == name {
@@ -48,7 +50,8 @@ func (e enum) valueOf(name string) int {
 	return -1
 }
 
-// branchStatusName is Java's name, which has underscores.
+// branchStatusName returns the Java name of a branch status. Unlike the Go name, it contains underscores, as in
+// PhaseOne_Done.
 func branchStatusName(v int) string {
 	switch s := protocol.BranchStatus(v); s {
 	case protocol.BranchUnknown, protocol.BranchRegistered:

@@ -9,10 +9,11 @@ import (
 	"github.com/qiao-tx/qiao/protocol/codec"
 )
 
-// Append appends the body of m to dst, with the class names of a peer's Java
-// package. It only reads m. The error is a *codec.Error, because of
-// ErrUnknownType (a Heartbeat too: it has no body), ErrNested, ErrTooLong or
-// ErrInvalid; dst is then unchanged.
+// Append encodes m and appends the body to dst. names selects the Java package for the class names. Append does not
+// modify m.
+//
+// On failure it returns dst unchanged and a *codec.Error, which wraps ErrUnknownType, ErrNested, ErrTooLong or
+// ErrInvalid. A Heartbeat has no body, and so fails with ErrUnknownType.
 func Append(dst []byte, m protocol.Message, names codec.Names) ([]byte, error) {
 	w := writer{b: dst, names: names}
 	w.message(m)
@@ -22,9 +23,8 @@ func Append(dst []byte, m protocol.Message, names codec.Names) ([]byte, error) {
 	return w.b, nil
 }
 
-// Decode reads the message of body, of which the result keeps nothing, and the
-// Java package of its class. The error is a *codec.Error, because of
-// ErrTruncated, ErrUnknownType, ErrNested, ErrTooLong or ErrInvalid.
+// Decode decodes body, and returns the message and the Java package of its class. The message does not alias body. An
+// error is a *codec.Error that wraps ErrTruncated, ErrUnknownType, ErrNested, ErrTooLong or ErrInvalid.
 func Decode(body []byte) (protocol.Message, codec.Names, error) {
 	r := reader{b: body}
 	if bytes.Contains(body[:min(len(body), namesWithin)], []byte(codec.IO.String()+".core.")) {
@@ -44,21 +44,21 @@ func Decode(body []byte) (protocol.Message, codec.Names, error) {
 	return m, r.names, nil
 }
 
-// namesWithin is where a body shows its Java package: after the tag and the
-// length of the first class name.
+// namesWithin is the number of leading bytes in which Decode looks for the Java package. The package follows the tag
+// and the length of the first class name.
 const namesWithin = 20
 
-// MaxMerged is the highest number of messages within one, as in the seata codec.
+// MaxMerged is the maximum number of messages in a merged message. The seata codec has the same limit.
 const MaxMerged = 1<<15 - 1
 
-// class is a class of messages.
+// class maps a message type to its Java class.
 type class struct {
 	code protocol.TypeCode
-	// name lacks the Java package and ".core.protocol.".
+	// name is the class name, without the Java package and ".core.protocol.".
 	name string
 }
 
-// classes are all of them. Nobody writes to them.
+// classes lists all message classes. It is read-only.
 var classes = [...]class{
 	{protocol.TypeGlobalBegin, "transaction.GlobalBeginRequest"},
 	{protocol.TypeGlobalBeginResult, "transaction.GlobalBeginResponse"},
@@ -103,7 +103,7 @@ func classNameOf(code protocol.TypeCode, names codec.Names) string {
 	return ""
 }
 
-// newMessage returns an empty message of the class, or nil.
+// newMessage returns an empty message for the Java class, or nil if the class is unknown.
 func newMessage(className string, names codec.Names) protocol.Message {
 	name, ok := strings.CutPrefix(className, classPrefix(names))
 	if !ok {
@@ -117,14 +117,15 @@ func newMessage(className string, names codec.Names) protocol.Message {
 	return nil
 }
 
-// field is one field of a class. Its value is a pointer to the message's own, or
-// nil for one that is always null.
+// field describes one field of a Java class. Its value points to the corresponding field of the Go message, and is nil
+// if the Java field is always null.
 type field struct {
 	name  string
 	value any
 }
 
-// messageList is a list of messages; array says that Java has it as an array.
+// messageList is the field value for the messages inside a merged message. array is true if Java declares the field as
+// an array instead of a List.
 type messageList struct {
 	messages *[]protocol.Message
 	array    bool

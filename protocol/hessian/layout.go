@@ -2,9 +2,9 @@ package hessian
 
 import "github.com/qiao-tx/qiao/protocol"
 
-// layout is the fields of a message in the order in which Java writes them: the
-// texts and numbers of a class and its ancestors, and then what has a class.
-// A message without a layout has none.
+// layout returns the fields of m in the order in which Java writes them. First come the strings and numbers of the
+// class and its superclasses, and then the fields that hold objects, such as enumerations. The reader and the writer
+// both use this list. layout returns nil for an unsupported message.
 func layout(m protocol.Message) []field {
 	switch m := m.(type) {
 	case *protocol.GlobalBegin:
@@ -54,7 +54,7 @@ func layout(m protocol.Message) []field {
 	return envelope(m)
 }
 
-// envelope is layout for registrations and messages that hold others.
+// envelope returns the layout of registrations, and of messages that contain other messages.
 func envelope(m protocol.Message) []field {
 	switch m := m.(type) {
 	case *protocol.RegisterTM:
@@ -79,12 +79,13 @@ func envelope(m protocol.Message) []field {
 	return nil
 }
 
+// request returns the layout of a request: the given fields, followed by two inherited fields that are always null.
 func request(fields ...field) []field {
 	return append(fields, field{"handler", nil}, field{"ctx", nil})
 }
 
-// txResult is an answer with the fields before those of its ancestors, and a
-// status, or nil, among what has a class.
+// txResult returns the layout of a response. The given fields come before the inherited fields. status, if it is not
+// nil, is the first of the fields that hold objects.
 func txResult(r *protocol.TxResult, status *field, fields ...field) []field {
 	fields = append(fields, field{"msg", &r.Message})
 	if status != nil {

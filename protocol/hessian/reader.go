@@ -12,22 +12,24 @@ import (
 )
 
 const (
-	// maxFields is how many fields a class may have; Seata's have up to eight.
+	// maxFields is the maximum number of fields in a class. Seata's classes have at most eight. It also limits the
+	// number of class definitions in a body.
 	maxFields = 64
-	// maxDepth is how deep the values of unknown fields may nest.
+	// maxDepth is the maximum nesting depth of a value in an unknown field.
 	maxDepth = 8
-	// maxRefs is how many objects and lists a body may have: the merged messages
-	// and some more.
+	// maxRefs is the maximum number of objects and lists in a body. It allows for a full merged message, plus a margin.
 	maxRefs = MaxMerged + 1<<10
 )
 
-// definition is a class as the body defines it.
+// definition is a class definition read from the body. Hessian sends the name and the field names of a class once, and
+// each object then refers to that definition by its index.
 type definition struct {
 	class  string
 	fields []string
 }
 
-// reader takes values off b. After the first error it does nothing.
+// reader decodes Hessian values from b. It records the first error in err, and all later reads do nothing, so callers
+// need not check for an error after every read.
 type reader struct {
 	b         []byte
 	pos       int
@@ -38,8 +40,9 @@ type reader struct {
 
 	classes []definition
 	types   []string
-	// refs are what the body can refer to: the class and name of a value of an
-	// enumeration, and nothing for an object or a list.
+	// refs has an entry for each object and list read so far, because Hessian's back-references are indexes into that
+	// sequence. The entry for an enumeration value holds its class, and the constant's name as the only field. All
+	// other entries are empty.
 	refs []definition
 }
 
@@ -49,7 +52,7 @@ func (r *reader) fail(sentinel error, format string, args ...any) {
 	}
 }
 
-// take returns the next n bytes, or nil with the error set.
+// take consumes and returns the next n bytes. If too few remain, it sets r.err and returns nil.
 func (r *reader) take(n int) []byte {
 	if r.err != nil {
 		return nil
@@ -63,7 +66,7 @@ func (r *reader) take(n int) []byte {
 	return p
 }
 
-// next returns the next tag, which is the tag of null after an error.
+// next consumes and returns the next tag. After an error it returns tagNull.
 func (r *reader) next() byte {
 	if p := r.take(1); p != nil {
 		return p[0]
@@ -71,7 +74,7 @@ func (r *reader) next() byte {
 	return tagNull
 }
 
-// peek is next without taking it.
+// peek returns the next tag without consuming it.
 func (r *reader) peek() byte {
 	tag := r.next()
 	if r.err == nil {
@@ -80,7 +83,7 @@ func (r *reader) peek() byte {
 	return tag
 }
 
-// message reads an object of a message's class; nil for null.
+// message reads an object of a message class. It returns nil if the value is null.
 func (r *reader) message() protocol.Message {
 	d, ok := r.object()
 	if !ok {
@@ -118,8 +121,8 @@ func (r *reader) message() protocol.Message {
 	return m
 }
 
-// complete derives what a body may leave out: the result code of an answer to a
-// registration, which Java's servers before 2.0 do not set.
+// complete validates a decoded message, and fills in the parts that a body may omit. In particular, it derives the
+// result code of a registration response, which Java servers before 2.0 do not set.
 func (r *reader) complete(m protocol.Message, codeGiven bool) {
 	switch m := m.(type) {
 	case *protocol.RegisterTMResult:
@@ -171,7 +174,8 @@ func (r *reader) unknownClass(class string) {
 	r.fail(codec.ErrUnknownType, "class %.120q is not one of the protocol's", class)
 }
 
-// object reads the head of an object and returns its class; false for null.
+// object reads the start of an object, including any class definitions before it, and returns the object's class. It
+// returns false if the value is null, or on an error.
 func (r *reader) object() (definition, bool) {
 	for {
 		tag := r.next()
@@ -199,7 +203,7 @@ func (r *reader) object() (definition, bool) {
 	}
 }
 
-// define reads a class, which must be one of the protocol's.
+// define reads a class definition. It fails unless the class belongs to the protocol.
 func (r *reader) define() {
 	d := definition{class: r.text(r.next())}
 	if r.err == nil && !r.known(d.class) {
@@ -218,7 +222,7 @@ func (r *reader) define() {
 	r.classes = append(r.classes, d)
 }
 
-// known reports whether a class is a message's or an enumeration's.
+// known reports whether class is one of the protocol's message classes or enumerations.
 func (r *reader) known(class string) bool {
 	if newMessage(class, r.names) != nil {
 		return true
@@ -235,7 +239,7 @@ func (r *reader) known(class string) bool {
 	return false
 }
 
-// value reads the value of a field. Null is the empty value.
+// value reads the value of the field f. A null leaves the field at its zero value.
 func (r *reader) value(f field) {
 	if e, ok := enumOf(f.value); ok {
 		r.enum(f.name, e)
@@ -270,8 +274,8 @@ func (r *reader) value(f field) {
 	}
 }
 
-// enum reads a value, or a reference to one that came before. An absent global
-// status is one of its own.
+// enum reads an enumeration value, or a back-reference to an earlier value. A null global status is decoded as
+// protocol.StatusNone.
 func (r *reader) enum(name string, e enum) {
 	var d definition
 	switch tag := r.peek(); {
@@ -304,8 +308,8 @@ func (r *reader) enum(name string, e enum) {
 	e.set(v)
 }
 
-// enumObject reads a value of an enumeration: its class and, as the only field,
-// its name.
+// enumObject reads an enumeration value, which is an object with the single field "name". It returns the value in the
+// form that r.refs uses.
 func (r *reader) enumObject() definition {
 	d, ok := r.object()
 	if !ok {
@@ -321,7 +325,7 @@ func (r *reader) enumObject() definition {
 	return value
 }
 
-// addRef notes what a later reference may refer to.
+// addRef records an object or a list as a possible target of back-references.
 func (r *reader) addRef(d definition) {
 	if len(r.refs) == maxRefs {
 		r.fail(codec.ErrTooLong, "more than %d objects and lists", maxRefs)
@@ -330,8 +334,8 @@ func (r *reader) addRef(d definition) {
 	r.refs = append(r.refs, d)
 }
 
-// ref reads what a reference refers to, which must be a value of an enumeration:
-// nothing else comes twice.
+// ref reads a back-reference and returns its target. The target must be an enumeration value, because no other object
+// occurs twice in a valid body.
 func (r *reader) ref() definition {
 	n := r.int(r.next())
 	if r.err == nil && (n < 0 || int(n) >= len(r.refs) || r.refs[n].class == "") {
@@ -343,8 +347,8 @@ func (r *reader) ref() definition {
 	return r.refs[n]
 }
 
-// list reads the head of a list and returns how many elements follow. An element
-// takes at least a byte.
+// list reads the header of a list and returns the number of elements. Each element takes at least one byte, so a count
+// above the number of remaining bytes is refused.
 func (r *reader) list(tag byte) int {
 	var n int32
 	switch {
@@ -371,8 +375,8 @@ func (r *reader) list(tag byte) int {
 	return int(n)
 }
 
-// listType reads the class of a list: one of java.util's, or an array of the
-// protocol's messages. It makes no difference.
+// listType reads the type of a list, which must be a class in java.util or an array of the protocol's messages. The
+// type does not affect how the elements are decoded.
 func (r *reader) listType() {
 	tag := r.peek()
 	if isInt(tag) {
@@ -420,8 +424,7 @@ func (r *reader) messages(tag byte) []protocol.Message {
 	return all
 }
 
-// skip reads the value of a field that this version does not know, or that is
-// null in every message.
+// skip reads and discards the value of a field that this version does not know, or that is always null.
 func (r *reader) skip(depth int) {
 	if depth > maxDepth {
 		r.fail(codec.ErrInvalid, "values nest deeper than %d", maxDepth)
@@ -513,7 +516,8 @@ func isText(tag byte) bool {
 	return tag <= maxShortString || tag >= 0x30 && tag <= 0x33 || tag == tagString || tag == tagChunk
 }
 
-// text reads a text: chunks and a last part, or that alone.
+// text reads a string. A long string is split into chunks, which are followed by a final part. A short string has only
+// the final part.
 func (r *reader) text(tag byte) string {
 	if tag != tagChunk {
 		return r.part(tag)
@@ -526,7 +530,7 @@ func (r *reader) text(tag byte) string {
 	return b.String()
 }
 
-// part reads one part of a text.
+// part reads one chunk of a string, or its final part.
 func (r *reader) part(tag byte) string {
 	n := 0
 	switch {
@@ -567,7 +571,7 @@ func isASCII(b []byte) bool {
 	return true
 }
 
-// units reads units of UTF-16, each in UTF-8 by itself.
+// units reads n UTF-16 code units, each encoded separately in UTF-8, and writes the characters to b.
 func (r *reader) units(b *strings.Builder, n int) {
 	for n > 0 && r.err == nil {
 		c := r.unit()
@@ -587,7 +591,7 @@ func (r *reader) units(b *strings.Builder, n int) {
 	}
 }
 
-// unit reads one unit: a character up to 0xffff or half of one beyond.
+// unit reads one UTF-16 code unit: a character up to U+FFFF, or half of a surrogate pair.
 func (r *reader) unit() rune {
 	first := r.next()
 	switch {

@@ -11,8 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/codec"
 )
 
-// Tags of Hessian 2 (http://hessian.caucho.com/doc/hessian-serialization.html),
-// and the bounds of its short forms.
+// The tags of Hessian 2 (http://hessian.caucho.com/doc/hessian-serialization.html), and the limits of its compact
+// encodings.
 const (
 	tagNull      = 'N'
 	tagTrue      = 'T'
@@ -28,29 +28,30 @@ const (
 	tagTyped     = 'V'
 	tagUntyped   = 0x58
 
-	shortObject  = 0x60 // and 15 more
-	shortTyped   = 0x70 // and 7 more
-	shortUntyped = 0x78 // and 7 more
+	shortObject  = 0x60 // plus a class index from 0 to 15
+	shortTyped   = 0x70 // plus a list length from 0 to 7
+	shortUntyped = 0x78 // plus a list length from 0 to 7
 
-	maxShortString = 0x1f  // units after a tag that is their number
-	maxMidString   = 0x3ff // units after a tag 0x30 to 0x33 and a byte
+	maxShortString = 0x1f  // the longest string whose tag is its length
+	maxMidString   = 0x3ff // the longest string with a two-byte header (tags 0x30 to 0x33)
 	maxChunk       = 0x8000
 )
 
-// writer appends values to b.
+// writer appends Hessian values to b. It records the first error in err.
 type writer struct {
 	b        []byte
 	names    codec.Names
 	inMerged bool
 	err      error
-	// classes are those defined so far, and refs the values that Java can refer
-	// to: each object and list counts, and an enumeration's is written once.
+	// classes lists the classes whose definitions have been written, in the order of their indexes.
 	classes []string
-	refs    int
-	enums   []enumRef
+	// refs counts the objects and lists written so far. Java numbers all of them for back-references.
+	refs int
+	// enums lists the enumeration values written so far. Each is written once, and then referred to.
+	enums []enumRef
 }
 
-// enumRef is where a value of an enumeration was written.
+// enumRef records the back-reference number of an enumeration value that has been written.
 type enumRef struct {
 	class string
 	value int
@@ -84,14 +85,14 @@ func (w *writer) message(m protocol.Message) {
 	}
 }
 
-// checkIDs compares the numbers of ids and messages.
+// checkIDs fails unless a merged message has one request id for each message.
 func (w *writer) checkIDs(m protocol.Message) {
 	ids, messages := 0, 0
 	switch m := m.(type) {
 	case *protocol.Merged:
 		ids, messages = len(m.IDs), len(m.Messages)
 		if ids == 0 {
-			return // as from clients before 1.5.0
+			return // clients before 1.5.0 send no ids
 		}
 	case *protocol.BatchResult:
 		ids, messages = len(m.IDs), len(m.Messages)
@@ -101,7 +102,7 @@ func (w *writer) checkIDs(m protocol.Message) {
 	}
 }
 
-// object begins an object, with the definition of its class the first time.
+// object writes the start of an object. On the first use of a class, it writes the class definition first.
 func (w *writer) object(class string, fields []field) {
 	index := -1
 	for i, c := range w.classes {
@@ -158,8 +159,9 @@ func (w *writer) value(f field) {
 	}
 }
 
-// stringField writes a text, or null for an empty one. A failure's message only
-// explains: a part that is not UTF-8 must not cost the answer.
+// stringField writes a string, or null if the string is empty. Invalid UTF-8 is an error, except in a failure's
+// message. That message is only informational, so invalid bytes in it are replaced instead of failing the whole
+// response.
 func (w *writer) stringField(name, s string) {
 	if name == "msg" {
 		s = strings.ToValidUTF8(s, "\ufffd")
@@ -174,9 +176,9 @@ func (w *writer) stringField(name, s string) {
 	}
 }
 
-// text writes a text. Java counts it in units of UTF-16 and writes each of them in
-// UTF-8 by itself, also the two halves of a character beyond 0xffff. A chunk does
-// not end between those.
+// text writes a string, in several chunks if it is long. Java counts the length in UTF-16 code units, and encodes each
+// unit separately in UTF-8, including both halves of a surrogate pair. A chunk never ends in the middle of a surrogate
+// pair.
 func (w *writer) text(s string) {
 	units := utf16Len(s)
 	for units > maxChunk {
@@ -216,7 +218,7 @@ func (w *writer) units(s string) {
 	}
 }
 
-// unit appends half of a character, in three bytes.
+// unit appends one half of a surrogate pair, encoded in three bytes.
 func (w *writer) unit(r rune) {
 	w.b = append(w.b, 0xe0|byte(r>>12), 0x80|byte(r>>6)&0x3f, 0x80|byte(r)&0x3f)
 }
@@ -257,8 +259,8 @@ func (w *writer) long(v int64) {
 	}
 }
 
-// enum writes a value; the same one a second time as a reference to the first.
-// An absent global status is null.
+// enum writes an enumeration value, or a back-reference if the same value was written before. The global status
+// protocol.StatusNone is written as null.
 func (w *writer) enum(name string, e enum) {
 	v := e.get()
 	if name == "globalStatus" && v == int(protocol.StatusNone) {
@@ -322,7 +324,8 @@ func (w *writer) list(l messageList) {
 	}
 }
 
-// arrayHead begins the array of a MergeResultMessage, the only one of a body.
+// arrayHead writes the header of the array in a MergeResultMessage. A body has at most one array, so the array's type
+// is always written in full.
 func (w *writer) arrayHead(n int) {
 	w.refs++
 	class := "[" + classPrefix(w.names) + "AbstractResultMessage"

@@ -8,24 +8,25 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// sharedMax is the longest body, in bytes, that is copied once and whole for
-// all its texts. Texts of a longer one are copied one by one, so that a short
-// text that lives long does not keep much else in memory.
+// sharedMax is the size limit, in bytes, up to which all strings decoded from a body share one copy of that body. This
+// saves allocations. The strings of a longer body are copied individually, so that a short but long-lived string does
+// not keep a large body in memory.
 const sharedMax = 2048
 
-// coder goes through the fields of a message in one direction: it appends them
-// to b, or reads them from b at pos. After the first error it does nothing.
-// When encoding, fields are only read: a message may be sent by several
-// goroutines at once.
+// coder either encodes or decodes the fields of a message. Its methods take a pointer to a field. When encoding, they
+// append the field to b. When decoding, they read the field from b at pos. So each message's layout is written only
+// once (see layout.go). The first error is recorded in err, and later reads do nothing.
+//
+// Encoding never writes through the pointers, because several goroutines may send the same message concurrently.
 type coder struct {
 	encoding bool
 	b        []byte
-	pos      int    // decoding
-	text     string // decoding: b as a string, once a text of a short b is read
+	pos      int    // the read position, when decoding
+	text     string // the shared copy of b (see sharedMax), made when first needed
 	inMerged bool
-	v2       bool // results of registrations begin with a result code
-	stream   bool // decoding: more of b may follow later
-	missing  int  // decoding a stream: how many more bytes are needed at least
+	v2       bool // frame version 2: registration responses begin with a result code
+	stream   bool // b may hold only the start of the message (see Next)
+	missing  int  // in a stream, the minimum number of further bytes needed
 	err      error
 }
 
@@ -37,7 +38,7 @@ func (c *coder) fail(sentinel error, format string, args ...any) {
 
 func (c *coder) remaining() int { return len(c.b) - c.pos }
 
-// take returns the next n bytes, or nil with the error set.
+// take consumes and returns the next n bytes. If too few remain, it sets c.err and returns nil.
 func (c *coder) take(n int) []byte {
 	if c.err != nil {
 		return nil
@@ -51,9 +52,9 @@ func (c *coder) take(n int) []byte {
 	return p
 }
 
-// short fails because n bytes are wanted and fewer remain. A merged message of a
-// stream is there as a whole before its parts are read: what they lack will not
-// come.
+// short records the error that fewer than n bytes remain. In a stream, it also records how many bytes are missing, so
+// that the caller can wait for them. Inside a merged message it does not: a merged message has arrived completely
+// before its parts are read, so the missing bytes will never come.
 func (c *coder) short(n int) {
 	if c.stream && !c.inMerged {
 		c.missing = n - c.remaining()
@@ -61,8 +62,8 @@ func (c *coder) short(n int) {
 	c.fail(ErrTruncated, "%d bytes wanted, %d remain", n, c.remaining())
 }
 
-// ended tells, when decoding, whether the body ends here, between two fields. A
-// stream does not: nobody leaves out fields there.
+// ended reports whether a body that is being decoded ends here, between two fields. It is always false for a stream,
+// because peers that use version 0 never omit fields.
 func (c *coder) ended() bool { return !c.encoding && !c.stream && c.remaining() == 0 }
 
 func (c *coder) int16(v *int16) {
@@ -89,8 +90,8 @@ func (c *coder) int64(v *int64) {
 	}
 }
 
-// octet codes an enumeration of one byte. Values that Seata 2.5.0 does not
-// know pass: later versions add some.
+// octet encodes or decodes a one-byte enumeration. It accepts values that Seata 2.5.0 does not know, because later
+// versions add values.
 func octet[T ~int8 | ~uint8](c *coder, v *T) {
 	if c.encoding {
 		c.b = append(c.b, byte(*v))
@@ -99,7 +100,7 @@ func octet[T ~int8 | ~uint8](c *coder, v *T) {
 	}
 }
 
-// flag codes a truth value in one byte; only 1 is true.
+// flag encodes or decodes a boolean in one byte. Only the value 1 is true.
 func (c *coder) flag(v *bool) {
 	var n uint8
 	if *v {
@@ -111,7 +112,7 @@ func (c *coder) flag(v *bool) {
 	}
 }
 
-// flag16 is flag in two bytes.
+// flag16 encodes or decodes a boolean in two bytes.
 func (c *coder) flag16(v *bool) {
 	var n int16
 	if *v {
@@ -123,7 +124,7 @@ func (c *coder) flag16(v *bool) {
 	}
 }
 
-// str16 codes a text with a length of 2 bytes.
+// str16 encodes or decodes a string with a 2-byte length.
 func (c *coder) str16(s *string) {
 	if c.encoding && len(*s) > MaxText {
 		c.fail(ErrTooLong, "a text of %d bytes, at most %d fit", len(*s), MaxText)
@@ -134,7 +135,7 @@ func (c *coder) str16(s *string) {
 	c.bytes(s, int(n))
 }
 
-// cut16 is str16 that shortens a text that is too long instead of failing.
+// cut16 is like str16, but truncates a string that is too long instead of failing.
 func (c *coder) cut16(s *string) {
 	t := *s
 	if c.encoding {
@@ -146,15 +147,15 @@ func (c *coder) cut16(s *string) {
 	}
 }
 
-// str32 codes a text with a length of 4 bytes. They cannot overflow: a body of
-// that length fits no frame.
+// str32 encodes or decodes a string with a 4-byte length. The length needs no overflow check, because a body of that
+// size would exceed the frame limit.
 func (c *coder) str32(s *string) {
 	n := int32(len(*s))
 	c.int32(&n)
 	c.bytes(s, int(n))
 }
 
-// bytes codes the n bytes of a text after its length.
+// bytes encodes or decodes the n bytes of a string that follow its length.
 func (c *coder) bytes(s *string, n int) {
 	switch {
 	case c.err != nil:
@@ -179,7 +180,7 @@ func (c *coder) bytes(s *string, n int) {
 	}
 }
 
-// typed appends m with its type code.
+// typed appends the type code of m, and then its fields.
 func (c *coder) typed(m protocol.Message) {
 	code := int16(m.TypeCode())
 	c.int16(&code)
@@ -196,7 +197,7 @@ func (c *coder) next() protocol.Message {
 	return c.message(protocol.TypeCode(code))
 }
 
-// message reads the message of the type.
+// message reads the fields of a message with the given type code.
 func (c *coder) message(code protocol.TypeCode) protocol.Message {
 	m := protocol.New(code)
 	if m == nil {

@@ -2,7 +2,7 @@ package native
 
 import "github.com/qiao-tx/qiao/protocol"
 
-// fields is the layout of every message: its fields in wire order.
+// fields encodes or decodes the fields of m in wire order. It defines the layout of every message.
 func (c *coder) fields(m protocol.Message) {
 	switch m := m.(type) {
 	case *protocol.GlobalBegin:
@@ -58,7 +58,7 @@ func (c *coder) fields(m protocol.Message) {
 	}
 }
 
-// envelope is fields for registrations and messages that hold others.
+// envelope continues fields for registrations, and for messages that contain other messages.
 func (c *coder) envelope(m protocol.Message) {
 	switch m := m.(type) {
 	case *protocol.RegisterTM:
@@ -169,9 +169,8 @@ func (c *coder) resources(i *protocol.Identity, ids *string) {
 	}
 }
 
-// identified codes the result of a registration. Frame versions 0 and 1 have no
-// result code: a refusal reaches the client as identified = false alone. The
-// decoded code says the same.
+// identified encodes or decodes the response to a registration. In frame versions 0 and 1 the response has no result
+// code, so a client sees a refusal only as identified = false. The decoder then derives the result code from that flag.
 func (c *coder) identified(r *protocol.Result, ok *bool, version *string) {
 	if c.v2 {
 		c.result(r)

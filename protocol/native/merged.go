@@ -6,11 +6,11 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// minInner is the length in bytes of the shortest message within another: its
-// type code. A list announced as n messages needs n times that.
+// minInner is the minimum size in bytes of a message inside a merged message: the size of its type code. It lets the
+// decoder reject an impossible count before allocating memory.
 const minInner = 2
 
-// idRule says whether a message that holds others ends with their ids.
+// idRule specifies whether a merged message ends with the request ids of its parts.
 type idRule uint8
 
 const (
@@ -19,8 +19,9 @@ const (
 	idsRequired
 )
 
-// merged codes a list of messages: the length in bytes of what follows, the
-// count, the messages with their type codes, and their ids by the rule.
+// merged encodes or decodes a merged message, which bundles several messages in one body. The layout is: the length in
+// bytes of the rest, the number of messages, each message with its type code, and then the request ids if rule allows
+// them.
 func (c *coder) merged(messages *[]protocol.Message, ids *[]int32, rule idRule) {
 	if c.inMerged {
 		c.fail(ErrNested, "at most one level is allowed")

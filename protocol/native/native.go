@@ -9,15 +9,15 @@ import (
 
 // Limits of the format.
 const (
-	// MaxText is the longest text, in bytes, of a field with a 2-byte length;
-	// Seata reads that length as a signed number.
+	// MaxText is the maximum size in bytes of a string with a 2-byte length. Seata reads that length as a signed
+	// number.
 	MaxText = 1<<15 - 1
-	// MaxMerged is the highest number of messages within one; Seata reads that
-	// count as a signed 16-bit number.
+	// MaxMerged is the maximum number of messages in a merged message. Seata reads that count as a signed 16-bit
+	// number.
 	MaxMerged = 1<<15 - 1
 )
 
-// Errors of this package, always inside an *Error.
+// The errors of this package, which are the same as in package codec. They are always wrapped in an *Error.
 var (
 	ErrTruncated   = codec.ErrTruncated
 	ErrUnknownType = codec.ErrUnknownType
@@ -26,19 +26,20 @@ var (
 	ErrInvalid     = codec.ErrInvalid
 )
 
-// Error says which message could not be encoded or decoded, and where.
+// Error describes a failure to encode or decode a message. See [codec.Error].
 type Error = codec.Error
 
-// Append appends the body of m to dst. It only reads m. The error is an
-// *Error, because of ErrUnknownType (a Heartbeat too: it has no body), ErrNested,
-// ErrTooLong or ErrInvalid; dst is then unchanged.
+// Append encodes m and appends the body to dst. It does not modify m.
+//
+// On failure it returns dst unchanged and an *Error, which wraps ErrUnknownType, ErrNested, ErrTooLong or ErrInvalid. A
+// Heartbeat has no body, and so fails with ErrUnknownType.
 func Append(dst []byte, m protocol.Message) ([]byte, error) {
 	c := coder{encoding: true, b: dst}
 	c.typed(m)
 	return c.encoded(dst, m)
 }
 
-// encoded returns what c has appended to dst for m.
+// encoded returns the result of encoding m: the extended buffer, or dst and an *Error.
 func (c *coder) encoded(dst []byte, m protocol.Message) ([]byte, error) {
 	if c.err != nil {
 		return dst, &Error{Op: "encode", Type: m.TypeCode(), Offset: len(c.b) - len(dst), Err: c.err}
@@ -46,15 +47,14 @@ func (c *coder) encoded(dst []byte, m protocol.Message) ([]byte, error) {
 	return c.b, nil
 }
 
-// Decode reads the message of body, of which the result keeps nothing. The
-// error is an *Error, because of ErrTruncated, ErrUnknownType, ErrNested,
-// ErrTooLong or ErrInvalid.
+// Decode decodes the message in body. The message does not alias body. An error is an *Error that wraps ErrTruncated,
+// ErrUnknownType, ErrNested, ErrTooLong or ErrInvalid.
 func Decode(body []byte) (protocol.Message, error) {
 	c := coder{b: body}
 	return c.decoded()
 }
 
-// decoded reads the message of c's body.
+// decoded decodes the message in c.b, and wraps a failure in an *Error.
 func (c *coder) decoded() (protocol.Message, error) {
 	body := c.b
 	m := c.next()

@@ -4,18 +4,19 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// AppendFields is Append without the type code that begins a body: frames of
-// version 0 carry it in their header.
+// AppendFields is like Append, but omits the type code at the start of the body. It is used for version 0 frames, which
+// carry the type code in their header.
 func AppendFields(dst []byte, m protocol.Message) ([]byte, error) {
 	c := coder{encoding: true, b: dst}
 	c.fields(m)
 	return c.encoded(dst, m)
 }
 
-// Next reads the message of the type at the start of b, a stream of bytes in
-// frames of version 0, and returns it with the n bytes that it took. When b ends
-// within the message, m and err are nil and at least n more bytes are needed to
-// tell more. The error is an *Error as Decode's.
+// Next decodes a message with the given type code from the start of b. It is used for version 0 frames, which do not
+// transmit the length of the body, so b may hold more or less than one message.
+//
+// If b holds the whole message, Next returns the message and its length n. If b ends inside the message, m and err are
+// nil, and the caller must read at least n more bytes before it tries again. Errors are as in Decode.
 func Next(code protocol.TypeCode, b []byte) (m protocol.Message, n int, err error) {
 	c := coder{b: b, stream: true}
 	m = c.message(code)
@@ -25,20 +26,20 @@ func Next(code protocol.TypeCode, b []byte) (m protocol.Message, n int, err erro
 	case c.err != nil:
 		return nil, 0, &Error{Op: "decode", Type: code, Offset: c.pos, Err: c.err}
 	case c.inMerged:
-		return m, len(c.b), nil // b was cut to the length that the message told
+		return m, len(c.b), nil // readMerged has truncated c.b to the declared length
 	}
 	return m, c.pos, nil
 }
 
-// AppendV2 is Append for frames of version 2, whose results of registrations
-// begin with a result code, and its message when they failed.
+// AppendV2 is like Append, for version 2 frames. In that version, a registration response begins with a result code,
+// followed by a message if the registration failed.
 func AppendV2(dst []byte, m protocol.Message) ([]byte, error) {
 	c := coder{encoding: true, b: dst, v2: true}
 	c.typed(m)
 	return c.encoded(dst, m)
 }
 
-// DecodeV2 is Decode for frames of version 2; see AppendV2.
+// DecodeV2 is like Decode, for version 2 frames. See AppendV2.
 func DecodeV2(body []byte) (protocol.Message, error) {
 	c := coder{b: body, v2: true}
 	return c.decoded()

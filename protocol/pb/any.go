@@ -5,8 +5,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/codec"
 )
 
-// AppendAny is Append in codec 40, Java's GrpcSerializer: the message in a
-// google.protobuf.Any, which is all the difference.
+// AppendAny is like Append, but for codec 40, Java's GrpcSerializer. The only difference is that the message is wrapped
+// in a google.protobuf.Any.
 func AppendAny(dst []byte, m protocol.Message, names codec.Names) ([]byte, error) {
 	c := coder{encoding: true, b: dst, names: names}
 	if name := nameOf(m.TypeCode()); name != "" {
@@ -20,7 +20,7 @@ func AppendAny(dst []byte, m protocol.Message, names codec.Names) ([]byte, error
 	return c.b, nil
 }
 
-// DecodeAny is Decode in codec 40; see AppendAny.
+// DecodeAny is like Decode, but for codec 40. See AppendAny.
 func DecodeAny(body []byte) (protocol.Message, codec.Names, error) {
 	c := coder{b: body}
 	m := c.readAny(field{end: len(body)})

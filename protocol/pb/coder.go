@@ -13,20 +13,21 @@ import (
 )
 
 const (
-	// maxField is the highest number of a field in any message of the format.
+	// maxField is the highest field number in any message of the format.
 	maxField = 7
-	// maxDepth is how deep messages lie in each other, the lists of merged ones
-	// left aside.
+	// maxDepth is the maximum nesting depth of Protobuf messages, not counting the list of a merged message.
 	maxDepth = 5
-	// sharedMax is the longest body, in bytes, that is copied once and whole for
-	// all its texts; texts of a longer one are copied one by one.
+	// sharedMax is the size limit, in bytes, up to which all strings decoded from a body share one copy of that body.
+	// The strings of a longer body are copied individually.
 	sharedMax = 2048
 )
 
-// coder goes through the fields of a message in one direction: it appends them
-// to b, or takes them from scope. After the first error it does nothing. When
-// encoding, fields are only read: a message may be sent by several goroutines at
-// once.
+// coder either encodes or decodes the fields of a message. Its methods take a field number and a pointer to a field.
+// When encoding, they append the field to b. When decoding, they look the field up in the current scope. So each
+// message's layout is written only once (see layout.go). Only the first error is kept, in err, and it stops further
+// parsing.
+//
+// Encoding never writes through the pointers, because several goroutines may send the same message concurrently.
 type coder struct {
 	encoding bool
 	b        []byte
@@ -34,17 +35,18 @@ type coder struct {
 	inMerged bool
 	err      error
 
-	// Decoding:
-	pos    int // where an error is
+	// The remaining fields are used only for decoding.
+	pos    int // the parse position, which errors report
 	text   string
-	scopes [maxDepth]scope // of the open messages, outermost first
+	scopes [maxDepth]scope // the fields of the open messages, outermost first
 	depth  int
 }
 
-// scope is the fields of one protobuf message, by number.
+// scope holds the parsed fields of one Protobuf message, indexed by field number.
 type scope [maxField + 1]field
 
-// field is one field as it arrived: a number, or a range of the body.
+// field is a parsed Protobuf field. The value of a varint is in number. The value of a length-delimited field is the
+// range from start to end in the body.
 type field struct {
 	wire       protowire.Type
 	present    bool
@@ -58,7 +60,7 @@ func (c *coder) fail(sentinel error, format string, args ...any) {
 	}
 }
 
-// message codes m, whose protobuf form takes b[start:end] when decoding.
+// message encodes or decodes m. When decoding, the encoded message is b[start:end].
 func (c *coder) message(m protocol.Message, start, end int) {
 	if list, ok := listOf(m); ok {
 		if c.encoding {
@@ -75,9 +77,9 @@ func (c *coder) message(m protocol.Message, start, end int) {
 	c.fields(m)
 }
 
-// parse takes the fields of a protobuf message apart. Fields that this version
-// does not know are skipped. A field that comes twice is refused: no peer sends
-// one, and what protobuf makes of it differs by kind.
+// parse splits the Protobuf message in b[start:end] into its fields, and stores them in s. It skips unknown fields. It
+// refuses a field that occurs twice, because no peer sends that, and because Protobuf's rules for merging duplicates
+// depend on the field's type.
 func (c *coder) parse(s *scope, start, end int) {
 	for c.pos = start; c.pos < end && c.err == nil; {
 		number, f := c.nextField(end)
@@ -92,7 +94,7 @@ func (c *coder) parse(s *scope, start, end int) {
 	}
 }
 
-// nextField reads the field at pos.
+// nextField reads the field at c.pos, and advances c.pos past it.
 func (c *coder) nextField(end int) (protowire.Number, field) {
 	number, wire, n := protowire.ConsumeTag(c.b[c.pos:end])
 	if n < 0 {
@@ -124,7 +126,7 @@ func (c *coder) nextField(end int) (protowire.Number, field) {
 	return number, f
 }
 
-// failWire reports an error of protowire.
+// failWire records the error for n, a negative result of a protowire function.
 func (c *coder) failWire(n int) {
 	err := protowire.ParseError(n)
 	if strings.Contains(err.Error(), "EOF") {
@@ -134,8 +136,8 @@ func (c *coder) failWire(n int) {
 	c.fail(codec.ErrInvalid, "%v", err)
 }
 
-// take returns the field with the number, which must be of the wire type, or of
-// none when it is absent.
+// take returns the field with the given number from the current scope. An absent field has the zero value. A field that
+// is present must have the given wire type.
 func (c *coder) take(number protowire.Number, wire protowire.Type) field {
 	f := c.scopes[c.depth][number]
 	if f.present && f.wire != wire && c.err == nil {
@@ -145,7 +147,7 @@ func (c *coder) take(number protowire.Number, wire protowire.Type) field {
 	return f
 }
 
-// open begins the message in the field with the number; close ends it.
+// open starts the nested message in the field with the given number. The caller must pass the returned mark to close.
 func (c *coder) open(number protowire.Number) (mark int) {
 	if c.encoding {
 		c.b = protowire.AppendTag(c.b, number, protowire.BytesType)
@@ -162,7 +164,8 @@ func (c *coder) open(number protowire.Number) (mark int) {
 	return 0
 }
 
-// close writes the length of the message where open has left one byte for it.
+// close ends a nested message. When encoding, it writes the message's length into the byte that open has reserved, and
+// moves the message if the length needs more bytes.
 func (c *coder) close(mark int) {
 	if !c.encoding {
 		c.depth--
@@ -184,7 +187,7 @@ func (c *coder) int64(number protowire.Number, v *int64) {
 	*v = int64(c.take(number, protowire.VarintType).number)
 }
 
-// appendNumber leaves zero out, as every writer does.
+// appendNumber appends a varint field. It omits a zero value, as all Protobuf encoders do.
 func (c *coder) appendNumber(number protowire.Number, n uint64) {
 	if n != 0 {
 		c.b = protowire.AppendTag(c.b, number, protowire.VarintType)
@@ -192,12 +195,12 @@ func (c *coder) appendNumber(number protowire.Number, n uint64) {
 	}
 }
 
-// integer codes an integer or an enumeration, which has to lie between low and
-// high.
+// integer encodes or decodes an integer or an enumeration, and fails unless the value is between low and high,
+// inclusive.
 func integer[T ~int8 | ~uint8 | ~int16 | ~int32](c *coder, number protowire.Number, v *T, low, high int64) {
 	n := int64(*v)
 	if !c.encoding {
-		// Protobuf cuts an int32 to its lower half.
+		// Protobuf decodes an int32 from the lower 32 bits of the varint.
 		n = int64(int32(c.take(number, protowire.VarintType).number))
 	}
 	if n < low || n > high {
@@ -223,7 +226,7 @@ func (c *coder) flag(number protowire.Number, v *bool) {
 	*v = protowire.DecodeBool(c.take(number, protowire.VarintType).number)
 }
 
-// str codes a text. Protobuf demands UTF-8, and Java drops a message without.
+// str encodes or decodes a string. Invalid UTF-8 is an error: Protobuf forbids it, and Java would drop the message.
 func (c *coder) str(number protowire.Number, s *string) {
 	if c.encoding {
 		if !utf8.ValidString(*s) {

@@ -10,8 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/codec"
 )
 
-// fields is the layout of every message: its fields by number, in that order.
-// seata.proto has their names.
+// fields encodes or decodes the fields of m in the order of their numbers. It defines the layout of every message
+// except the merged messages. The names of the fields are in seata.proto.
 func (c *coder) fields(m protocol.Message) {
 	code := m.TypeCode()
 	switch m := m.(type) {
@@ -71,7 +71,7 @@ func (c *coder) fields(m protocol.Message) {
 	}
 }
 
-// envelope is fields for registrations and messages that hold others.
+// envelope continues fields for registrations and their responses.
 func (c *coder) envelope(m protocol.Message) {
 	code := m.TypeCode()
 	switch m := m.(type) {
@@ -94,8 +94,8 @@ func (c *coder) envelope(m protocol.Message) {
 	}
 }
 
-// head is AbstractMessageProto in field 1. Like Java, a reader goes by the
-// message's name and not by the code here.
+// head encodes or decodes AbstractMessageProto in field 1. Like Java, the decoder ignores the type code in it, and
+// identifies the message by its name.
 func (c *coder) head(code protocol.TypeCode) {
 	mark := c.open(1)
 	if c.encoding {
@@ -104,15 +104,15 @@ func (c *coder) head(code protocol.TypeCode) {
 	c.close(mark)
 }
 
-// request is AbstractTransactionRequestProto in field 1.
+// request encodes or decodes AbstractTransactionRequestProto in field 1.
 func (c *coder) request(code protocol.TypeCode) {
 	mark := c.open(1)
 	c.head(code)
 	c.close(mark)
 }
 
-// result is AbstractResultMessageProto in field 1. Its message only explains: a
-// part that is not UTF-8 must not cost the answer.
+// result encodes or decodes AbstractResultMessageProto in field 1. Its message is only informational, so the encoder
+// replaces invalid UTF-8 in it instead of failing the whole response.
 func (c *coder) result(code protocol.TypeCode, r *protocol.Result) {
 	mark := c.open(1)
 	c.head(code)
@@ -126,7 +126,7 @@ func (c *coder) result(code protocol.TypeCode, r *protocol.Result) {
 	c.close(mark)
 }
 
-// txResult is AbstractTransactionResponseProto in field 1.
+// txResult encodes or decodes AbstractTransactionResponseProto in field 1.
 func (c *coder) txResult(code protocol.TypeCode, r *protocol.TxResult) {
 	mark := c.open(1)
 	c.result(code, &r.Result)
@@ -134,7 +134,7 @@ func (c *coder) txResult(code protocol.TypeCode, r *protocol.TxResult) {
 	c.close(mark)
 }
 
-// global is AbstractGlobalEndRequestProto in field 1.
+// global encodes or decodes AbstractGlobalEndRequestProto in field 1.
 func (c *coder) global(code protocol.TypeCode, g *protocol.Global) {
 	mark := c.open(1)
 	c.request(code)
@@ -143,7 +143,7 @@ func (c *coder) global(code protocol.TypeCode, g *protocol.Global) {
 	c.close(mark)
 }
 
-// globalResult is AbstractGlobalEndResponseProto in field 1.
+// globalResult encodes or decodes AbstractGlobalEndResponseProto in field 1.
 func (c *coder) globalResult(code protocol.TypeCode, r *protocol.TxResult, s *protocol.GlobalStatus) {
 	mark := c.open(1)
 	c.txResult(code, r)
@@ -151,7 +151,7 @@ func (c *coder) globalResult(code protocol.TypeCode, r *protocol.TxResult, s *pr
 	c.close(mark)
 }
 
-// branch is BranchRegisterRequestProto.
+// branch encodes or decodes the fields of BranchRegisterRequestProto.
 func (c *coder) branch(code protocol.TypeCode, x *string, t *protocol.BranchType, resource, locks, data *string) {
 	c.request(code)
 	c.str(2, x)
@@ -171,7 +171,7 @@ func (c *coder) report(m *protocol.BranchReport) {
 	c.branchType(7, &m.Type)
 }
 
-// order is AbstractBranchEndRequestProto in field 1.
+// order encodes or decodes AbstractBranchEndRequestProto, a phase-two request, in field 1.
 func (c *coder) order(code protocol.TypeCode, o *protocol.BranchOrder) {
 	mark := c.open(1)
 	c.request(code)
@@ -183,7 +183,7 @@ func (c *coder) order(code protocol.TypeCode, o *protocol.BranchOrder) {
 	c.close(mark)
 }
 
-// outcome is AbstractBranchEndResponseProto in field 1.
+// outcome encodes or decodes AbstractBranchEndResponseProto, the response to a phase-two request, in field 1.
 func (c *coder) outcome(code protocol.TypeCode, o *protocol.BranchOutcome) {
 	mark := c.open(1)
 	c.txResult(code, &o.TxResult)
@@ -200,7 +200,7 @@ func (c *coder) undoLogDelete(m *protocol.UndoLogDelete) {
 	c.branchType(4, &m.Type)
 }
 
-// identity is AbstractIdentifyRequestProto in field 1.
+// identity encodes or decodes AbstractIdentifyRequestProto in field 1.
 func (c *coder) identity(code protocol.TypeCode, i *protocol.Identity) {
 	mark := c.open(1)
 	c.head(code)
@@ -211,8 +211,8 @@ func (c *coder) identity(code protocol.TypeCode, i *protocol.Identity) {
 	c.close(mark)
 }
 
-// identified is AbstractIdentifyResponseProto in field 1. Its field 3 has no use
-// in any version of Seata.
+// identified encodes or decodes AbstractIdentifyResponseProto in field 1. It skips that message's field 3, which no
+// version of Seata uses.
 func (c *coder) identified(code protocol.TypeCode, r *protocol.Result, ok *bool, version *string) {
 	mark := c.open(1)
 	c.result(code, r)
@@ -221,11 +221,11 @@ func (c *coder) identified(code protocol.TypeCode, r *protocol.Result, ok *bool,
 	c.close(mark)
 }
 
-// list is a message that holds others.
+// list points to the contents of a merged message: the bundled messages and their request ids.
 type list struct {
 	messages *[]protocol.Message
-	ids      *[]int32 // nil when it has none
-	// idsOptional: the ids may be absent.
+	ids      *[]int32 // nil if the message type has no ids
+	// idsOptional is true if the sender may omit the ids.
 	idsOptional bool
 }
 
@@ -241,7 +241,7 @@ func listOf(m protocol.Message) (list, bool) {
 	return list{}, false
 }
 
-// Fields of a list and of google.protobuf.Any.
+// The field numbers of a merged message and of google.protobuf.Any, and the prefix of an Any's type URL.
 const (
 	listMessages protowire.Number = 2
 	listIDs      protowire.Number = 3
@@ -250,7 +250,7 @@ const (
 	anyHost                       = "type.googleapis.com/"
 )
 
-// checkIDs compares the numbers of ids and messages.
+// checkIDs fails unless l has one request id for each message, or is allowed to have none.
 func (c *coder) checkIDs(l list) {
 	if l.ids == nil || len(*l.ids) == len(*l.messages) || l.idsOptional && len(*l.ids) == 0 {
 		return
@@ -297,7 +297,7 @@ func (c *coder) appendAny(m protocol.Message) {
 	c.close(mark)
 }
 
-// named appends the fields of the Any that holds m.
+// named appends the fields of a google.protobuf.Any that wraps m: the type URL and the encoded message.
 func (c *coder) named(m protocol.Message, name string) {
 	url := c.open(anyURL)
 	c.b = append(append(append(c.b, anyHost...), prefixOf(c.names)...), name...)
@@ -344,7 +344,7 @@ func (c *coder) readAny(f field) protocol.Message {
 		c.fail(codec.ErrInvalid, "a message without a name")
 		return nil
 	}
-	// Java goes by what is behind the last slash.
+	// Like Java, use only the part of the type URL after the last slash.
 	name := c.b[url.start:url.end]
 	m, names := newMessage(name[lastSlash(name)+1:])
 	if m == nil {
@@ -365,7 +365,7 @@ func lastSlash(name []byte) int {
 	return -1
 }
 
-// readIDs reads ids that are packed, as every writer does it, or one by one.
+// readIDs reads request ids. All peers send them packed, but the unpacked encoding is accepted too.
 func (c *coder) readIDs(ids *[]int32, f field) {
 	if f.wire == protowire.VarintType {
 		*ids = append(*ids, int32(f.number))

@@ -7,12 +7,12 @@ import (
 	"github.com/qiao-tx/qiao/protocol/codec"
 )
 
-// nameLenBytes is the width of the length before the message's name.
+// nameLenBytes is the size of the length prefix before the message's name.
 const nameLenBytes = 4
 
-// Append appends the body of m to dst, with the message names of a peer's Java
-// package. It only reads m. The error is a *codec.Error, because of
-// ErrUnknownType, ErrNested or ErrInvalid; dst is then unchanged.
+// Append encodes m and appends the body to dst. names selects the Java package for the message names. Append does not
+// modify m. On failure it returns dst unchanged and a *codec.Error, which wraps ErrUnknownType, ErrNested or
+// ErrInvalid.
 func Append(dst []byte, m protocol.Message, names codec.Names) ([]byte, error) {
 	c := coder{encoding: true, b: dst, names: names}
 	c.typed(m)
@@ -22,9 +22,8 @@ func Append(dst []byte, m protocol.Message, names codec.Names) ([]byte, error) {
 	return c.b, nil
 }
 
-// Decode reads the message of body, of which the result keeps nothing, and the
-// Java package of its name. The error is a *codec.Error, because of ErrTruncated,
-// ErrUnknownType, ErrNested or ErrInvalid.
+// Decode decodes body, and returns the message and the Java package of its name. The message does not alias body. An
+// error is a *codec.Error that wraps ErrTruncated, ErrUnknownType, ErrNested or ErrInvalid.
 func Decode(body []byte) (protocol.Message, codec.Names, error) {
 	c := coder{b: body}
 	m := c.next()
@@ -51,8 +50,8 @@ func (c *coder) typed(m protocol.Message) {
 	c.message(m, 0, 0)
 }
 
-// next reads a name and the message that it names, which is not nil once the
-// name is read.
+// next reads a message's name, and then the message. If the name is known, it returns a message even after an error, so
+// that the error can report the message's type.
 func (c *coder) next() protocol.Message {
 	if len(c.b) < nameLenBytes {
 		c.fail(codec.ErrTruncated, "%d bytes where the length of a name has %d", len(c.b), nameLenBytes)
@@ -79,7 +78,7 @@ func (c *coder) unknownName(name []byte) {
 	c.fail(codec.ErrUnknownType, "%q; is the peer newer than Seata %s?", name[:min(len(name), maxName)], protocol.SeataVersion)
 }
 
-// maxName is how much of an unknown name an error shows.
+// maxName limits how many bytes of an unknown name appear in an error.
 const maxName = 120
 
 const (
@@ -94,8 +93,8 @@ func prefixOf(n codec.Names) string {
 	return apachePrefix
 }
 
-// newMessage returns an empty message of the full name, or nil. Conversions to
-// string that are only compared copy nothing.
+// newMessage returns an empty message for a full Protobuf name, and the name's Java package. The message is nil if the
+// name is unknown. The conversions to string do not allocate, because their results are only compared.
 func newMessage(fullName []byte) (protocol.Message, codec.Names) {
 	for _, names := range [...]codec.Names{codec.Apache, codec.IO} {
 		prefix := prefixOf(names)
@@ -120,13 +119,14 @@ func nameOf(code protocol.TypeCode) string {
 	return ""
 }
 
-// kind is a message that the format has.
+// kind maps a message type to its Protobuf name.
 type kind struct {
 	code protocol.TypeCode
 	name string
 }
 
-// kinds are all of them, the most frequent first. Nobody writes to them.
+// kinds lists all messages of the format. The most frequent come first, because the list is searched linearly. It is
+// read-only.
 var kinds = [...]kind{
 	{protocol.TypeMerged, "MergedWarpMessageProto"},
 	{protocol.TypeBranchRegister, "BranchRegisterRequestProto"},

@@ -10,8 +10,8 @@ import (
 // lastException is the highest number of TransactionExceptionCodeProto.
 const lastException = 17
 
-// exception codes why a request failed. The format has the codes of an early
-// Seata: those from LockKeyConflict to FailedStore, one lower than today's.
+// exception encodes or decodes an exception code. The format has only the codes of an early Seata release, from
+// LockKeyConflict to FailedStore. Their numbers are one lower than in current Seata.
 func (c *coder) exception(number protowire.Number, v *protocol.ExceptionCode) {
 	n := int32(0)
 	if c.encoding {
@@ -27,13 +27,13 @@ func (c *coder) exception(number protowire.Number, v *protocol.ExceptionCode) {
 	}
 }
 
-// exceptionNumber is the format's number for a code, or for the nearest one on
-// which a client acts alike. Of FailedLockGlobalTransaction the format spells the
-// name wrong, so that Java neither writes nor reads it.
+// exceptionNumber returns the format's number for an exception code. A code that the format lacks is replaced by the
+// closest code to which a client reacts in the same way. FailedLockGlobalTransaction is replaced too: the format
+// misspells its name, so Java can neither write nor read it.
 func exceptionNumber(v protocol.ExceptionCode) int32 {
 	switch v {
 	case protocol.ExceptionLockKeyConflictFailFast:
-		// Its caller repeats for the usual while, and ends as it would have.
+		// The client then retries for the usual time instead of failing at once, with the same final result.
 		v = protocol.ExceptionLockKeyConflict
 	case protocol.ExceptionTransactionTimeout:
 		v = protocol.ExceptionGlobalTransactionNotActive
@@ -43,12 +43,12 @@ func exceptionNumber(v protocol.ExceptionCode) int32 {
 	if v >= protocol.ExceptionLockKeyConflict && v <= protocol.ExceptionFailedStore {
 		return int32(v) - 1
 	}
-	return 0 // Unknown: the message says more
+	return 0 // Unknown; the failure's message has the details
 }
 
-// globalStatus codes a status. The format ends with Finished, and Java drops an
-// answer with a higher number; the statuses that came later are read all the
-// same, for a later format would have them.
+// globalStatus encodes or decodes a global status. The format's last status is Finished, and Java drops a response with
+// a higher number, so the encoder replaces newer statuses. The decoder accepts them, because a later version of the
+// format would include them.
 func (c *coder) globalStatus(number protowire.Number, v *protocol.GlobalStatus) {
 	if !c.encoding {
 		integer(c, number, v, 0, int64(protocol.StatusStopRollbackOrRollbackRetry))
@@ -70,14 +70,14 @@ func (c *coder) globalStatus(number protowire.Number, v *protocol.GlobalStatus) 
 	integer(c, number, &s, 0, int64(protocol.StatusFinished))
 }
 
-// branchStatus codes a status by its number, as Java does, which reads those
-// that its enumeration lacks.
+// branchStatus encodes or decodes a branch status by its number. Java does the same, so it can also read statuses that
+// its Protobuf enumeration lacks.
 func (c *coder) branchStatus(number protowire.Number, v *protocol.BranchStatus) {
 	integer(c, number, v, 0, int64(protocol.BranchPhaseOnePrepareFailed))
 }
 
-// branchType codes a mode by its number. Java's enumeration ends with SAGA: XA in
-// this codec is between our own ends.
+// branchType encodes or decodes a branch type by its number. Java's Protobuf enumeration ends with SAGA, so XA works in
+// this codec only if both ends are Qiao.
 func (c *coder) branchType(number protowire.Number, v *protocol.BranchType) {
 	integer(c, number, v, 0, int64(protocol.TypeSagaAnnotation))
 }

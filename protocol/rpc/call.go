@@ -9,27 +9,28 @@ import (
 	"github.com/qiao-tx/qiao/protocol/frame"
 )
 
-// call is a request that waits for its answer. It belongs to whoever removed
-// it from Conn.pending.
+// call holds the state of a request that is waiting for its response. The goroutine that removes a call from
+// Conn.pending owns the call, and no other goroutine may complete it.
 type call struct {
 	kind protocol.TypeCode
-	// start is the position of its first byte in all bytes ever queued.
+	// start is the position of the request's first byte among all bytes ever queued on the connection. After a failure,
+	// it shows whether the request may have been sent.
 	start uint64
 
-	// Of an asynchronous call, one of done and respond:
+	// An asynchronous call has a deadline and exactly one callback: done (set by Go) or respond (set by Ask).
 	done     func(protocol.Message, error)
 	respond  func(Response, error)
 	timeout  time.Duration
 	deadline time.Time
 
-	// Of a synchronous call: result and err are set before answered has a value.
+	// A synchronous call waits on answered. result and err are set before that channel is signalled.
 	answered chan struct{}
 	result   Response
 	err      error
 }
 
-// Call sends a request and waits for its answer or for the end of ctx. head is the frame's head map, or nil. The error
-// is an *Error; its field Sent reports whether the request may be repeated.
+// Call sends a request and waits until the response arrives or ctx is done. head is the frame's head map, and may be
+// nil. An error is an *Error. If its field Sent is false, the request is safe to retry.
 func (c *Conn) Call(ctx context.Context, m protocol.Message, head map[string]string) (Response, error) {
 	if err := ctx.Err(); err != nil {
 		return Response{}, &Error{Op: "call", Type: m.TypeCode(), Err: err}
@@ -48,14 +49,13 @@ func (c *Conn) Call(ctx context.Context, m protocol.Message, head map[string]str
 	if c.remove(id) != nil {
 		return Response{}, &Error{Op: "call", Type: m.TypeCode(), Sent: true, Err: ctx.Err()}
 	}
-	<-p.answered // the answer is on its way to this call
+	<-p.answered // another goroutine has removed the call, and is about to complete it
 	return p.result, p.err
 }
 
-// Go sends a request; done is called exactly once with its answer or an *Error,
-// at the latest about 200 ms after timeout. It is called on a goroutine of the
-// connection, or by Go itself when the request cannot be sent; it must not
-// block.
+// Go sends a request asynchronously. It calls done exactly once, with the response or an *Error, at the latest about
+// 200 ms after the timeout. done must not block. It runs on one of the connection's goroutines, or on the caller's
+// goroutine if the request cannot be queued.
 func (c *Conn) Go(m protocol.Message, timeout time.Duration, done func(protocol.Message, error)) {
 	p := c.calls.Get().(*call)
 	p.done, p.timeout, p.deadline = done, timeout, time.Now().Add(timeout)
@@ -65,8 +65,8 @@ func (c *Conn) Go(m protocol.Message, timeout time.Duration, done func(protocol.
 	}
 }
 
-// Ask is Go for a request with a head map, which is not changed and may be nil,
-// whose answer's head map matters too.
+// Ask is like Go, but also sends a head map, and passes the response's head map to the callback. head may be nil, and
+// is not modified.
 func (c *Conn) Ask(m protocol.Message, head map[string]string, timeout time.Duration, respond func(Response, error)) {
 	p := c.calls.Get().(*call)
 	p.respond, p.timeout, p.deadline = respond, timeout, time.Now().Add(timeout)
@@ -76,7 +76,7 @@ func (c *Conn) Ask(m protocol.Message, head map[string]string, timeout time.Dura
 	}
 }
 
-// begin queues the request m and makes p wait for its answer.
+// begin queues the request m, registers p as its pending call, and returns the request id.
 func (c *Conn) begin(p *call, m protocol.Message, head map[string]string) (int32, error) {
 	p.kind = m.TypeCode()
 	own := c.own.Load()
@@ -95,7 +95,7 @@ func (c *Conn) begin(p *call, m protocol.Message, head map[string]string) (int32
 	return f.ID, nil
 }
 
-// nextID returns a positive id that no pending call has. The caller holds mu.
+// nextID returns a positive request id that no pending call uses. The caller must hold c.mu.
 func (c *Conn) nextID() int32 {
 	for {
 		if c.lastID++; c.lastID <= 0 {
@@ -107,8 +107,7 @@ func (c *Conn) nextID() int32 {
 	}
 }
 
-// remove ends the waiting of the call with the id and returns the call, or nil
-// when there is none.
+// remove deletes the call with the given id from c.pending, and returns it. It returns nil if there is no such call.
 func (c *Conn) remove(id int32) *call {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -119,15 +118,16 @@ func (c *Conn) remove(id int32) *call {
 	return p
 }
 
-// resolve gives an answer to the call with the id, or to Options.Stray.
+// resolve delivers a response to the call with the given id. If no such call is pending, it passes the response to
+// Options.Stray.
 func (c *Conn) resolve(id int32, r Response) {
 	if !c.Resolve(id, r) && c.o.Stray != nil {
 		c.o.Stray(id, r)
 	}
 }
 
-// Resolve gives an answer, which may have come by another connection, to the call
-// with the id. It returns false when none waits for it.
+// Resolve delivers a response to the pending call with the given id, and reports whether that call existed. It can be
+// used for a response that arrived on another connection (see Options.Stray).
 func (c *Conn) Resolve(id int32, r Response) bool {
 	p := c.remove(id)
 	if p != nil {
@@ -136,7 +136,7 @@ func (c *Conn) Resolve(id int32, r Response) bool {
 	return p != nil
 }
 
-// deliver ends p, which is no longer pending.
+// deliver completes p with a response or an error. The caller must have removed p from c.pending.
 func (c *Conn) deliver(p *call, r Response, err error) {
 	switch done, respond := p.done, p.respond; {
 	case done != nil:
@@ -157,7 +157,7 @@ func (c *Conn) recycle(p *call) {
 	c.calls.Put(p)
 }
 
-// failPending ends all calls after the connection was closed.
+// failPending fails all pending calls after the connection has been closed.
 func (c *Conn) failPending() {
 	c.mu.Lock()
 	pending, taken, err := c.pending, c.queue.taken, c.err
@@ -168,7 +168,7 @@ func (c *Conn) failPending() {
 	}
 }
 
-// failOverdue ends the asynchronous calls whose time is over, and reports whether others wait.
+// failOverdue fails the asynchronous calls whose deadline has passed, and reports whether any calls are still pending.
 func (c *Conn) failOverdue(now time.Time) (others bool) {
 	var overdue []*call
 	c.mu.Lock()

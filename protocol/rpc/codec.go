@@ -16,26 +16,26 @@ import (
 	"github.com/qiao-tx/qiao/protocol/pb"
 )
 
-// Ids of the codecs that are spoken (org.apache.seata.core.serializer.SerializerType).
+// The ids of the supported codecs, as in org.apache.seata.core.serializer.SerializerType.
 const (
 	CodecSeata    byte = 1
 	CodecProtobuf byte = 2
 	CodecHessian  byte = 22
-	// CodecGRPC is what Java's clients from 2.3 use over gRPC.
+	// CodecGRPC is used over gRPC by Java clients since Seata 2.3.
 	CodecGRPC byte = 40
 )
 
-// coding turns messages into bodies and back. appendBody appends to dst and
-// leaves it unchanged on an error; decode keeps nothing of body. Codecs whose
-// bodies name Java's classes read and write those of a Java package.
+// coding holds the functions of one codec. appendBody appends the encoded message to dst, and leaves dst unchanged on
+// an error. decode returns a message that does not alias body. The codec.Names value matters only to codecs whose
+// bodies contain Java class names.
 type coding struct {
 	appendBody func(dst []byte, m protocol.Message, names codec.Names) ([]byte, error)
 	decode     func(body []byte) (protocol.Message, codec.Names, error)
 }
 
-// codingOf returns the codec with the id for frames of the version. Its error
-// wraps ErrCodec. Of CodecSeata in version 0 it only encodes: bodyReader.decode
-// needs more than the body to decode that.
+// codingOf returns the codec with the given id for a frame version, or an error that wraps ErrCodec. For CodecSeata in
+// version 0, the result has no decode function: the message's type is in the frame header there, so bodyReader.decode
+// handles that case itself.
 func codingOf(version, id byte) (coding, error) {
 	switch id {
 	case CodecSeata:
@@ -79,8 +79,7 @@ func decodeNative2(body []byte) (protocol.Message, codec.Names, error) {
 	return m, codec.Apache, err
 }
 
-// CodecNames are the names of the codecs that are spoken, as Seata's setting
-// transport.serialization has them.
+// CodecNames returns the names of the supported codecs, as they are spelled in Seata's setting transport.serialization.
 func CodecNames() []string { return []string{"seata", "protobuf", "hessian"} }
 
 // CodecByName returns the id of the codec with the name, in any letter case.
@@ -98,10 +97,11 @@ func CodecByName(name string) (byte, error) {
 	return 0, fmt.Errorf("%w: %q; valid are %s", ErrCodec, name, strings.Join(CodecNames(), ", "))
 }
 
-// unsupportedCodecReason explains why a codec of Seata's is not spoken: in the body of each the
-// sender names the classes that the receiver builds, and what it may name is
-// known to a Java process only. Such bodies have a history of running code of
-// the sender's choice, and no layout that could be checked.
+// unsupportedCodecReason returns the phrase with which an error message explains why a codec is refused.
+//
+// In the refused codecs, such as Kryo, the sender names the Java classes that the receiver must instantiate, and only a
+// Java process knows which classes are possible. These formats have a history of remote code execution, and have no
+// fixed layout that could be validated.
 func unsupportedCodecReason(id byte) string {
 	switch codecName(id) {
 	case "unknown":
@@ -138,24 +138,23 @@ func codecName(id byte) string {
 	return "unknown"
 }
 
-// encoding is how the messages of one side are written.
+// encoding specifies how a message is encoded: its codec, its compressor, and the Java package of its class names.
 type encoding struct {
 	codec, compressor byte
 	names             codec.Names
 }
 
-// keepExpanded is the largest decompressed body whose memory a connection keeps.
+// keepExpanded is the size of the largest decompression buffer that a connection keeps for reuse.
 const keepExpanded = 16 << 10
 
-// bodyReader takes messages out of frames. It belongs to the reader goroutine.
+// bodyReader decompresses and decodes the bodies of frames. Only the reader goroutine may use it.
 type bodyReader struct {
 	compressors *compress.Pool
-	limit       int    // of a decompressed body, in bytes
-	expanded    []byte // the memory of the last decompressed body
+	limit       int    // the maximum size of a decompressed body, in bytes
+	expanded    []byte // the decompression buffer, reused between frames
 }
 
-// message decodes f's body, of which the result keeps nothing. The error is a
-// *BodyError.
+// message decodes the body of f. The message does not alias the body. An error is a *BodyError.
 func (r *bodyReader) message(f *frame.Frame) (protocol.Message, codec.Names, error) {
 	m, names, err := r.decode(f)
 	if err == nil {
@@ -206,7 +205,7 @@ func decode0(f *frame.Frame) (protocol.Message, error) {
 	return m, nil
 }
 
-// pack returns the body of m in the encoding, for a frame of the version.
+// pack encodes and compresses m, and returns the body for a frame of the given version.
 func pack(compressors *compress.Pool, version byte, e encoding, m protocol.Message) ([]byte, error) {
 	c, err := codingOf(version, e.codec)
 	if err != nil {
@@ -220,7 +219,8 @@ func pack(compressors *compress.Pool, version byte, e encoding, m protocol.Messa
 	return packed, asCodecError(err)
 }
 
-// asCodecError makes an unsupported compressor an ErrCodec too.
+// asCodecError wraps the error for an unsupported compressor so that it also matches ErrCodec. Other errors are
+// returned unchanged.
 func asCodecError(err error) error {
 	if errors.Is(err, compress.ErrUnsupported) {
 		return fmt.Errorf("%w: %w", ErrCodec, err)

@@ -18,75 +18,74 @@ const defaultQueueBytes = 64 << 20
 
 // Options are the settings of a Conn.
 type Options struct {
-	// Handler is called for every incoming request and one-way message, in the
-	// order of arrival. It runs on the goroutine that also resolves answers: it
-	// must not block and must not wait for a Call. Nil drops requests.
+	// Handler is called for every incoming request and one-way message, in the order of arrival. It runs on the reader
+	// goroutine, which also delivers responses, so it must not block or wait for a Call. If Handler is nil, requests
+	// are dropped.
 	Handler func(c *Conn, r Request)
-	// WriteIdle: send a heartbeat after this long without a write or without a byte
-	// received. 0 is never.
-	// Seata's clients use 5 s.
+	// WriteIdle is the heartbeat interval. A heartbeat is sent when nothing has been written for this long, or when
+	// nothing has been received for this long. Zero disables these heartbeats. Seata's clients use 5 s.
 	WriteIdle time.Duration
-	// ReadIdle: close the connection with ErrIdle after this long without a
-	// byte received; time in which this process did not run is not counted. 0 is never.
-	// Seata's server uses 15 s.
+	// ReadIdle closes the connection with ErrIdle when nothing has been received for this long. Time during which this
+	// process was stalled does not count. Zero disables the timeout. Seata's server uses 15 s.
 	ReadIdle time.Duration
-	// AnswerIdle: Conn.Silent tells when calls have waited for this long and not a byte was
-	// received, not even the answers to heartbeats, which are sent meanwhile. 0 is never.
+	// AnswerIdle is the time after which an unresponsive peer is reported through Conn.Silent. The time runs while
+	// calls are pending and nothing at all is received. Heartbeats are sent meanwhile, so that a peer that is only slow
+	// to process a request can show that it is alive. Zero disables the check.
 	AnswerIdle time.Duration
-	// MaxFrame is the longest frame accepted, in bytes, and the longest body
-	// after decompression. Default and highest value: frame.MaxLen, 8 MiB.
+	// MaxFrame is the size limit, in bytes, of an incoming frame and of its body after decompression. The default and
+	// the maximum is frame.MaxLen, 8 MiB.
 	MaxFrame int
-	// Compressors is the working memory for peers that compress, best shared by
-	// all connections of a process. Default: one for this connection.
+	// Compressors provides the working memory for compression. All connections of a process should share one pool. By
+	// default, the connection creates a pool for itself.
 	Compressors *compress.Pool
-	// Codec and Compressor are what this side's own requests are in; Reply
-	// answers in kind, whatever they say. Defaults: CodecSeata and compress.None.
-	// SpeakAs changes them. A request fails with ErrCodec when they are not
-	// spoken here.
+	// Codec and Compressor select the encoding of outgoing requests, until SpeakAs changes it. They do not affect
+	// Reply, which uses the encoding of the incoming request. The defaults are CodecSeata and compress.None. If either
+	// is unsupported, requests fail with ErrCodec.
 	Codec, Compressor byte
-	// Version is the frame version of what is sent before anything was received;
-	// after that the peer's first frame decides. Default: frame.V1.
+	// Version is the frame version to send until the first frame is received. From then on, the version of that frame
+	// is used. The default is frame.V1.
 	Version byte
-	// IDsAfter is the number after which the ids of this side's own requests begin. A client of seata-go that answers a
-	// phase-two request loses its own request of the same id.
+	// IDsAfter makes the ids of outgoing requests start at IDsAfter+1. This keeps them apart from the peer's ids, which
+	// seata-go clients need: when such a client responds to a phase-two request, it loses its own pending request with
+	// the same id.
 	IDsAfter int32
-	// Stray, when not nil, gets the answers that no call of this connection waits for.
+	// Stray, if not nil, is called with each response that matches no pending call of this connection.
 	Stray func(id int32, r Response)
-	// QueueBytes is how many bytes may wait to be written; beyond it sending
-	// fails with ErrOverloaded. Default: 64 MiB.
+	// QueueBytes limits the number of bytes that are waiting to be written. Beyond the limit, sending fails with
+	// ErrOverloaded. The default is 64 MiB.
 	QueueBytes int
 }
 
-// Request is an incoming message that is no answer.
+// Request holds an incoming request or one-way message, with the details that Reply needs.
 type Request struct {
 	ID int32
 	// idHigh is the upper half of the id in frames of version 0.
 	idHigh int32
-	// OneWay: the peer does not wait for an answer to this id. A merged request
-	// is one-way and yet its parts are answered.
+	// OneWay is true if the peer expects no response for this id. A merged request is one-way, but each of its parts
+	// still gets a response.
 	OneWay bool
-	// Codec and Compressor are the peer's choice, and Names is the Java package
-	// of its classes; Reply answers in kind.
+	// Codec, Compressor and Names describe how the peer encoded the request. Names is the Java package of its class
+	// names. Reply uses the same encoding.
 	Codec, Compressor byte
 	Names             codec.Names
-	// Head is the frame's head map, nil when it has none.
+	// Head is the frame's head map, or nil if it has none.
 	Head    map[string]string
 	Message protocol.Message
 }
 
-// Response is an answer.
+// Response holds the response to a request.
 type Response struct {
 	Message protocol.Message
-	// Head is the frame's head map, nil when it has none.
+	// Head is the frame's head map, or nil if it has none.
 	Head map[string]string
 }
 
-// Conn is one connection. Its methods may be called by any goroutine.
+// Conn is a connection to a Seata peer, over which both sides can send requests. It is safe for concurrent use.
 type Conn struct {
 	nc   net.Conn
 	o    Options
 	done chan struct{}
-	wake chan struct{} // capacity 1: the queue has bytes
+	wake chan struct{} // signals the writer that the queue has data; capacity 1
 	wg   sync.WaitGroup
 
 	bodies bodyReader
@@ -94,25 +93,25 @@ type Conn struct {
 	bytesRead    atomic.Uint64
 	bytesWritten atomic.Uint64
 
-	calls   sync.Pool // of *call
+	calls   sync.Pool // a pool of *call
 	silence atomic.Pointer[silence]
 
-	own     atomic.Pointer[encoding] // of this side's own requests
-	version atomic.Uint32            // of frames sent
+	own     atomic.Pointer[encoding] // the encoding of outgoing requests
+	version atomic.Uint32            // the version of outgoing frames
 
+	// mu guards err, lastID, pending and queue.
 	mu      sync.Mutex
-	err     error // why the connection is closed; nil while it is open
+	err     error // the reason for closing; nil while the connection is open
 	lastID  int32
 	pending map[int32]*call
 	queue   queue
 
-	// unheard and readIdle are the durations of Unheard and LimitReadIdle.
+	// unheard holds the result of Unheard, and readIdle the limit set by LimitReadIdle, both as time.Duration values.
 	unheard, readIdle atomic.Int64
 }
 
-// New takes over nc and starts the connection's goroutines. Whoever calls New
-// must call Close. If nc has the method CloseCause(error) error, that is called
-// instead of its Close.
+// New takes ownership of nc, and starts the connection's goroutines. The caller must eventually call Close. If nc has a
+// method CloseCause(error) error, the Conn calls that method instead of nc.Close.
 func New(nc net.Conn, o Options) *Conn {
 	if o.MaxFrame <= 0 || o.MaxFrame > frame.MaxLen {
 		o.MaxFrame = frame.MaxLen
@@ -148,9 +147,9 @@ func New(nc net.Conn, o Options) *Conn {
 	return c
 }
 
-// Close closes the connection and fails its pending calls with ErrClosed. The
-// first cause counts; nil means that this side ended it on purpose. Bytes that
-// still wait are dropped: see Flush. Close waits for nothing.
+// Close closes the connection, and fails its pending calls with ErrClosed. cause is the reason, or nil for a deliberate
+// close. Only the cause of the first Close is kept. Queued bytes that have not been written are dropped; call Flush
+// first to avoid that. Close does not wait for the goroutines to end.
 func (c *Conn) Close(cause error) {
 	err := ErrClosed
 	if cause != nil {
@@ -164,7 +163,7 @@ func (c *Conn) Close(cause error) {
 	c.mu.Unlock()
 	if first {
 		close(c.done)
-		// The error of closing a socket that is given up tells nothing.
+		// The connection is being discarded, so an error from closing it is of no use.
 		if t, ok := c.nc.(causeCloser); ok {
 			_ = t.CloseCause(cause)
 		} else {
@@ -173,43 +172,41 @@ func (c *Conn) Close(cause error) {
 	}
 }
 
-// causeCloser is a transport that can tell the peer why it is closed.
+// causeCloser is implemented by transports, such as gRPC streams, that can send the reason for closing to the peer.
 type causeCloser interface {
-	// CloseCause is Close. A nil cause means that this side ended it on purpose.
+	// CloseCause closes the transport and sends the cause. A nil cause means a deliberate close.
 	CloseCause(cause error) error
 }
 
-// Wait waits until the connection is closed and its goroutines have ended,
-// which means that the handler and every callback have returned. Do not call
-// it from one of those.
+// Wait blocks until the connection is closed and its goroutines have ended. By then, the handler and all callbacks have
+// returned. Do not call Wait from the handler or from a callback.
 func (c *Conn) Wait() { c.wg.Wait() }
 
-// Done is closed when the connection is.
+// Done returns a channel that is closed when the connection is closed.
 func (c *Conn) Done() <-chan struct{} { return c.done }
 
-// Err is nil while the connection is open; then it wraps ErrClosed and the
-// cause: io.EOF when the peer closed it, ErrIdle, a *BodyError, an error of
-// package frame or net, or what Close was given.
+// Err returns nil while the connection is open. Afterwards it returns an error that wraps ErrClosed and the cause. The
+// cause is io.EOF if the peer closed the connection, ErrIdle, a *BodyError, an error from package frame or net, or the
+// error passed to Close.
 func (c *Conn) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.err
 }
 
-// RemoteAddr is the peer's address.
+// RemoteAddr returns the peer's address.
 func (c *Conn) RemoteAddr() net.Addr { return c.nc.RemoteAddr() }
 
-// LocalAddr is this side's address.
+// LocalAddr returns the local address.
 func (c *Conn) LocalAddr() net.Addr { return c.nc.LocalAddr() }
 
-// SpeakAs puts this side's later requests into the codec, the compressor and the
-// Java package of r, which are therefore understood at the other end.
+// SpeakAs makes later outgoing requests use the codec, the compressor and the Java package of the incoming request r.
+// The peer has used that encoding itself, so it can decode it.
 func (c *Conn) SpeakAs(r Request) {
 	c.own.Store(&encoding{r.Codec, r.Compressor, r.Names})
 }
 
-// Send sends a one-way request. The error is an *Error; nil says only that the
-// message is queued.
+// Send sends a one-way request. A nil error means only that the message was queued. Any other error is an *Error.
 func (c *Conn) Send(m protocol.Message) error {
 	own := c.own.Load()
 	f, rest, err := c.frameOf(frame.OneWay, *own, m)
@@ -225,9 +222,9 @@ func (c *Conn) Send(m protocol.Message) error {
 	return nil
 }
 
-// Reply answers r with m, in r's codec, compressor and Java package and with r's
-// id. To answer a part of a merged request, give r that part's id. The error is
-// an *Error; nil says only that the answer is queued.
+// Reply sends m as the response to r, with r's id, codec, compressor and Java package. To respond to one part of a
+// merged request, set r.ID to the id of that part. A nil error means only that the response was queued. Any other error
+// is an *Error.
 func (c *Conn) Reply(r Request, m protocol.Message, head map[string]string) error {
 	f, rest, err := c.frameOf(frame.Response, encoding{r.Codec, r.Compressor, r.Names}, m)
 	if err != nil {

@@ -7,36 +7,34 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Errors of a connection. Those of sending arrive inside an *Error.
+// The errors of a connection. The methods that send messages return them wrapped in an *Error.
 var (
-	// ErrClosed: the connection is closed. Conn.Err has the cause.
+	// ErrClosed means that the connection is closed. Conn.Err returns the cause.
 	ErrClosed = errors.New("the connection is closed")
-	// ErrTimeout: no answer came in time.
+	// ErrTimeout means that the response did not arrive in time.
 	ErrTimeout = errors.New("no answer in time")
-	// ErrOverloaded: the peer reads too slowly; the queue of bytes to write is
-	// full. Try again later, or close the connection.
+	// ErrOverloaded means that the write queue is full, because the peer reads too slowly. Try again later, or close
+	// the connection.
 	ErrOverloaded = errors.New("too many bytes wait to be written")
-	// ErrIdle closes a connection on which nothing arrived for too long.
+	// ErrIdle is the cause for closing a connection on which nothing was received for too long.
 	ErrIdle = errors.New("nothing was received for too long")
-	// ErrCodec closes a connection on which a body arrived in a codec or with a
-	// compressor that is not spoken here.
+	// ErrCodec means that a codec or compressor is not supported. Receiving a body in an unsupported encoding closes
+	// the connection.
 	ErrCodec = errors.New("unsupported codec or compressor")
-	// ErrMessageType closes a connection on which a frame of unknown message
-	// type arrived.
+	// ErrMessageType is the cause for closing a connection that has received a frame with an unknown message type.
 	ErrMessageType = errors.New("unknown frame message type")
 )
 
-// Error is why a message was not sent, or a request not answered.
+// Error describes why a message was not sent, or why a request got no response.
 type Error struct {
 	// Op is "call", "send" or "reply".
 	Op string
 	// Type is the message's type.
 	Type protocol.TypeCode
-	// Sent: the message may have left, so the peer may have acted on it. When
-	// false it certainly has not, and the request may be repeated elsewhere.
+	// Sent is true if the message may have been sent, so the peer may have acted on it. If Sent is false, the peer has
+	// certainly not received the message, and the request may be retried on another connection.
 	Sent bool
-	// Err wraps ErrClosed, ErrTimeout, ErrOverloaded, the context's error, or
-	// says why the message could not be encoded.
+	// Err wraps ErrClosed, ErrTimeout, ErrOverloaded, the context's error, or the error from encoding the message.
 	Err error
 }
 
@@ -50,14 +48,14 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error { return e.Err }
 
-// SafeToRetry reports whether err says that the message certainly did not leave.
+// SafeToRetry reports whether err guarantees that the message was not sent.
 func SafeToRetry(err error) bool {
 	var e *Error
 	return errors.As(err, &e) && !e.Sent
 }
 
-// BodyError closes a connection on which a frame arrived whose body cannot be
-// read: the peer is broken, or speaks something else.
+// BodyError is the cause for closing a connection that has received a frame whose body cannot be decoded. The peer is
+// either broken or uses a different protocol.
 type BodyError struct {
 	// Type is the message type code at the head of the body, if it has one.
 	Type       protocol.TypeCode

@@ -10,27 +10,26 @@ import (
 	"github.com/qiao-tx/qiao/protocol/frame"
 )
 
-// Header is what a frame says besides its message.
+// Header holds all the information in a frame other than its message.
 type Header struct {
 	Version     byte
 	MessageType byte
 	Codec       byte
 	Compressor  byte
-	// Names is the Java package of the names in the body, where the codec has any.
+	// Names is the Java package of the class names in the body, if the codec sends such names.
 	Names codec.Names
-	// ID has 32 bits, but for frames of version 0.
+	// ID is the request id. It has 64 bits in version 0 frames, and 32 bits otherwise.
 	ID int64
 	// Head is the head map, nil when there is none.
 	Head map[string]string
 }
 
-// FrameError says where the bytes of a frame cannot be read.
+// FrameError describes a frame that cannot be decoded, and the position of the problem.
 type FrameError struct {
-	// Offset counts bytes from the start of the frame. Within a compressed body
-	// it is that of the body.
+	// Offset is the position in bytes from the start of the frame. For an error inside a compressed body, it is the
+	// position at which the body starts.
 	Offset int
-	// Err wraps a sentinel of package frame, ErrCodec, ErrMessageType, one of
-	// package compress, or is the codec's.
+	// Err wraps ErrCodec, ErrMessageType, or an error from package frame, package compress or the codec.
 	Err error
 }
 
@@ -38,21 +37,19 @@ func (e *FrameError) Error() string { return e.Err.Error() }
 
 func (e *FrameError) Unwrap() error { return e.Err }
 
-// Inspector takes frames apart and puts them together as a Conn does, for tools
-// that have bytes and no connection. The zero value is ready for use, by one
-// goroutine.
+// Inspector decodes and encodes frames in the same way as a Conn, but without a connection. It is meant for tools such
+// as `qiao frame`. The zero value is ready to use. An Inspector is not safe for concurrent use.
 type Inspector struct {
 	compressors compress.Pool
 }
 
-// Cut returns the length of the frame that b begins with, or 0 when b ends
-// within it. The error is a *FrameError.
+// Cut returns the length of the first frame in b, or 0 if that frame is incomplete. An error is a *FrameError.
 func (i *Inspector) Cut(b []byte) (int, error) {
 	if len(b) >= frame.VersionLen && b[2] == frame.V0 {
 		return cut0(b)
 	}
 	if len(b) < frame.HeaderLen {
-		// What is there already may be of another protocol.
+		// Even an incomplete header can show that the input belongs to another protocol.
 		if len(b) >= 2 && (b[0] != 0xda || b[1] != 0xda) {
 			return 0, &FrameError{0, fmt.Errorf("%w: it begins with %#02x%02x instead of 0xdada", frame.ErrMagic, b[0], b[1])}
 		}
@@ -68,7 +65,7 @@ func (i *Inspector) Cut(b []byte) (int, error) {
 	return n, nil
 }
 
-// cut0 is Cut for version 0.
+// cut0 implements Cut for version 0.
 func cut0(b []byte) (int, error) {
 	if _, err := frame.VersionOf(b); err != nil {
 		return 0, &FrameError{headerOffset(err, len(b)), err}
@@ -95,7 +92,7 @@ func cut0(b []byte) (int, error) {
 	return n, nil
 }
 
-// enough is n if so many bytes are there, else 0.
+// enough returns n if at least n bytes are available, and 0 otherwise. there is the number of available bytes.
 func enough(n, there int) int {
 	if n > there {
 		return 0
@@ -103,8 +100,8 @@ func enough(n, there int) int {
 	return n
 }
 
-// Decode reads b, exactly one frame. The message is a *protocol.Heartbeat in
-// frames of the two heartbeat types. The error is a *FrameError.
+// Decode decodes b, which must hold exactly one frame. For a heartbeat request or response, the message is a
+// *protocol.Heartbeat. An error is a *FrameError.
 func (i *Inspector) Decode(b []byte) (Header, protocol.Message, error) {
 	f, err := frame.Decode(b)
 	if err != nil {
@@ -132,8 +129,8 @@ func (i *Inspector) Decode(b []byte) (Header, protocol.Message, error) {
 	return h, m, nil
 }
 
-// Append appends the frame of h and m to dst. On an error, which wraps that of
-// the codec, of package frame, ErrCodec or ErrMessageType, dst is unchanged.
+// Append encodes a frame with the header h and the message m, and appends it to dst. On failure it returns dst
+// unchanged. The error may wrap ErrCodec, ErrMessageType, or an error from the codec or from package frame.
 func (i *Inspector) Append(dst []byte, h *Header, m protocol.Message) ([]byte, error) {
 	f := frame.Frame{
 		Version: h.Version, MessageType: h.MessageType, Codec: h.Codec, Compressor: h.Compressor, ID: int32(h.ID), Head: h.Head,
@@ -162,14 +159,15 @@ func (i *Inspector) Append(dst []byte, h *Header, m protocol.Message) ([]byte, e
 	return frame.Append(dst, &f)
 }
 
-// CodecName is the name of a codec in Seata's settings, or "unknown".
+// CodecName returns the name that Seata's settings use for the codec id, or "unknown".
 func CodecName(id byte) string { return codecName(id) }
 
 func isHeartbeat(messageType byte) bool {
 	return messageType == frame.HeartbeatRequest || messageType == frame.HeartbeatResponse
 }
 
-// headerOffset is where in n bytes the field is that frame's error is about.
+// headerOffset returns the offset of the header field that err, an error from package frame, refers to. The result is
+// at most n, the length of the input.
 func headerOffset(err error, n int) int {
 	at := 0
 	switch {
@@ -183,7 +181,8 @@ func headerOffset(err error, n int) int {
 	return min(at, n)
 }
 
-// bodyOffset is where in a frame of n bytes the error of its body is.
+// bodyOffset returns the position in an n-byte frame of an error that occurred while decoding its body. For an
+// unsupported compressor or codec, that is the header byte with its id.
 func bodyOffset(f *frame.Frame, n int, err error) int {
 	body := n - len(f.Body)
 	var at *codec.Error

@@ -11,12 +11,11 @@ import (
 	"github.com/qiao-tx/qiao/protocol/frame"
 )
 
-// readBuffer is the size of a connection's read buffer; frames that fit into
-// it are decoded where they lie.
+// readBuffer is the size of a connection's read buffer. Frames that fit into the buffer are decoded in place, without a
+// copy.
 const readBuffer = 16 << 10
 
-// read is the reader goroutine. It outlives the connection until every pending
-// call has been failed.
+// read runs the reader goroutine. After the connection is closed, it fails all pending calls before it exits.
 func (c *Conn) read() {
 	r := bufio.NewReaderSize(countingReader{c}, readBuffer)
 	next, err := c.detectVersion(r)
@@ -32,7 +31,8 @@ func (c *Conn) read() {
 	c.failPending()
 }
 
-// countingReader reads from the connection and counts what it reads.
+// countingReader reads from the connection, and adds the number of bytes to Conn.bytesRead, which the ticker uses to
+// detect idleness.
 type countingReader struct{ c *Conn }
 
 func (r countingReader) Read(p []byte) (int, error) {
@@ -41,8 +41,8 @@ func (r countingReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// detectVersion waits for the first frame, whose version is that of all that follow in
-// either direction, and returns what reads frames of it.
+// detectVersion waits for the start of the first frame, whose version applies to all later frames in both directions.
+// It returns the function that reads frames of that version.
 func (c *Conn) detectVersion(r *bufio.Reader) (func(*bufio.Reader) error, error) {
 	b, err := peekHeader(r, frame.VersionLen)
 	if err != nil {
@@ -59,7 +59,8 @@ func (c *Conn) detectVersion(r *bufio.Reader) (func(*bufio.Reader) error, error)
 	return c.readFrame, nil
 }
 
-// peekHeader returns the next n bytes, which are the first of a frame.
+// peekHeader returns the first n bytes of the next frame without consuming them. It distinguishes an end of the stream
+// between frames from an end inside a frame.
 func peekHeader(r *bufio.Reader, n int) ([]byte, error) {
 	header, err := r.Peek(n)
 	switch {
@@ -73,7 +74,7 @@ func peekHeader(r *bufio.Reader, n int) ([]byte, error) {
 	return nil, err
 }
 
-// readFrame reads one frame of version 1 or 2 and acts on it.
+// readFrame reads and dispatches one frame of version 1 or 2.
 func (c *Conn) readFrame(r *bufio.Reader) error {
 	header, err := peekHeader(r, frame.HeaderLen)
 	if err != nil {
@@ -86,7 +87,7 @@ func (c *Conn) readFrame(r *bufio.Reader) error {
 	return c.dispatchNext(r, n)
 }
 
-// dispatchNext acts on the next n bytes, one frame.
+// dispatchNext reads and dispatches the next frame, which is n bytes long.
 func (c *Conn) dispatchNext(r *bufio.Reader, n int) error {
 	if n <= r.Size() {
 		b, err := r.Peek(n)
@@ -99,14 +100,14 @@ func (c *Conn) dispatchNext(r *bufio.Reader, n int) error {
 		_, err = r.Discard(n)
 		return err
 	}
-	var large bytes.Buffer // grows with what arrives, not with what is announced
+	var large bytes.Buffer // grows as data arrives, so a false length cannot cause a large allocation
 	if _, err := io.CopyN(&large, r, int64(n)); err != nil {
 		return unexpected(err)
 	}
 	return c.dispatch(large.Bytes())
 }
 
-// unexpected names the end of the stream within a frame.
+// unexpected converts io.EOF to io.ErrUnexpectedEOF. It is used when the stream ends inside a frame.
 func unexpected(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF
@@ -114,7 +115,8 @@ func unexpected(err error) error {
 	return err
 }
 
-// dispatch acts on the frame b, of which nothing is kept.
+// dispatch decodes the frame b and handles it: it responds to a heartbeat, delivers a response, or calls the handler.
+// It does not retain b.
 func (c *Conn) dispatch(b []byte) error {
 	f, err := frame.Decode(b)
 	if err != nil {
@@ -144,9 +146,9 @@ func (c *Conn) dispatch(b []byte) error {
 	return nil
 }
 
-// answer resolves the calls that a response answers: those that a BatchResult
-// names, otherwise the one with the frame's id. The answer to a Merged request
-// is a MergedResult in the order of its parts.
+// answer delivers a response to the call with the frame's id. A BatchResult is instead split up, and each part goes to
+// the call with that part's id. A MergedResult is not split up: it is the response to a whole Merged request, with the
+// results in the order of the request's parts.
 func (c *Conn) answer(id int32, r Response) {
 	batch, ok := r.Message.(*protocol.BatchResult)
 	if !ok {

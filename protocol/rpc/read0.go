@@ -11,9 +11,11 @@ import (
 	"github.com/qiao-tx/qiao/protocol/native"
 )
 
-// readFrame0 reads one frame of version 0 and acts on it. Only a message itself
-// tells where it ends, so it is tried as bytes arrive; each try that fails says
-// how many more it needs at least, so that there are no more tries than fields.
+// readFrame0 reads and dispatches one frame of version 0.
+//
+// With the seata codec, such a frame has no length field, so its end can be found only by decoding it. readFrame0
+// therefore tries to decode the body as the bytes arrive. Each failed attempt reports the minimum number of missing
+// bytes, so there is at most one attempt for each field.
 func (c *Conn) readFrame0(r *bufio.Reader) error {
 	header, err := peekHeader(r, frame.HeaderLen0)
 	if err != nil {
@@ -46,8 +48,8 @@ func (c *Conn) readFrame0(r *bufio.Reader) error {
 	return unexpected(err)
 }
 
-// measure0 reports how long the frame is that b begins with, or, if that is not enough of it, how many bytes it has at
-// least.
+// measure0 determines the length of the version 0 frame at the start of b. If b holds the whole frame, enough is true
+// and n is the frame's length. Otherwise n is a lower bound for that length.
 func measure0(f *frame.Frame, b []byte) (n int, enough bool, err error) {
 	m, n, err := native.Next(protocol.TypeCode(f.TypeCode), b[frame.HeaderLen0:])
 	if err != nil {
@@ -59,9 +61,9 @@ func measure0(f *frame.Frame, b []byte) (n int, enough bool, err error) {
 	return frame.HeaderLen0 + n, true, nil
 }
 
-// readLarge0 goes on with a frame of at least n bytes that r has no room for.
+// readLarge0 continues readFrame0 for a frame of at least n bytes, which does not fit into r's buffer.
 func (c *Conn) readLarge0(r *bufio.Reader, f *frame.Frame, n int) error {
-	var large bytes.Buffer // grows with what arrives, not with what is announced
+	var large bytes.Buffer // grows as data arrives, so a false length cannot cause a large allocation
 	for {
 		if n > c.o.MaxFrame {
 			return fmt.Errorf("%w: %d bytes or more, at most %d are allowed", frame.ErrTooLarge, n, c.o.MaxFrame)

@@ -10,17 +10,18 @@ import (
 	"github.com/qiao-tx/qiao/protocol/frame"
 )
 
-// tickEvery is the resolution of all deadlines of a connection.
+// tickEvery is the ticker's interval, and therefore the resolution of all timeouts of a connection.
 const tickEvery = 200 * time.Millisecond
 
-// tick is the ticker goroutine.
+// tick runs the ticker goroutine, which fails calls that have timed out, sends heartbeats, and detects a silent peer.
 func (c *Conn) tick() {
 	t := time.NewTicker(tickEvery)
 	defer t.Stop()
 	started := time.Now()
 	read, written, pinged := idle{since: started}, idle{since: started}, started
-	// How long nothing was received, and how long calls have waited meanwhile. Both are counted in ticks, which a process that gets no
-	// processor misses: then it is not the peer who is silent.
+	// unheard is the time since anything was received. owing is the part of that time during which calls have been
+	// pending. Both are counted in ticks instead of by the clock. A process that gets no CPU time misses ticks, so it
+	// does not mistake its own stall for a silent peer.
 	var unheard, owing time.Duration
 	for {
 		select {
@@ -41,7 +42,8 @@ func (c *Conn) tick() {
 				c.Close(fmt.Errorf("%w: %v, the limit is %v", ErrIdle, silent.Round(time.Millisecond), limit))
 				return
 			}
-			// Who writes and hears nothing asks, too: answers may take longer than ReadIdle.
+			// Send a heartbeat also if this side is writing but receives nothing. Otherwise responses that take longer
+			// than ReadIdle would make the connection look dead.
 			quiet := max(written.elapsed(&c.bytesWritten, now), silent)
 			if c.o.WriteIdle > 0 && min(quiet, now.Sub(pinged)) >= c.o.WriteIdle ||
 				c.o.AnswerIdle > 0 && min(owing, now.Sub(pinged)) >= c.o.AnswerIdle/livenessProbes {
@@ -52,16 +54,19 @@ func (c *Conn) tick() {
 	}
 }
 
-// livenessProbes is how often a peer that owes an answer is asked for a sign of life before it counts as silent.
+// livenessProbes is the number of heartbeats per Options.AnswerIdle that are sent to a peer while calls are pending and
+// nothing is received.
 const livenessProbes = 4
 
-// silence is a time in which the peer sends nothing, or the one that will come next.
+// silence represents a period in which the peer is unresponsive: either the current period, or the next period if the
+// peer is responsive now. See Conn.Silent.
 type silence struct {
-	begun chan struct{} // closed when it begins
-	now   bool          // it has. Only the ticker reads and writes it.
+	begun chan struct{} // closed when the silence begins
+	now   bool          // true once begun is closed; only the ticker uses it
 }
 
-// checkLiveness tells by Silent whether the peer is silent.
+// checkLiveness updates the state that Silent reports. heard is true if anything was received since the last tick.
+// owing is how long calls have been pending without anything being received.
 func (c *Conn) checkLiveness(heard bool, owing time.Duration) {
 	switch s := c.silence.Load(); {
 	case s.now && heard:
@@ -72,12 +77,13 @@ func (c *Conn) checkLiveness(heard bool, owing time.Duration) {
 	}
 }
 
-// Silent returns a channel that is closed when the peer owes answers and has sent nothing for Options.AnswerIdle: its
-// process or its machine stalls, or is gone. A request may still be carried out, and its answer may still come. When
-// something is received, the peer is not silent any more, and there is another channel.
+// Silent returns a channel that is closed when calls are pending and the peer has sent nothing for Options.AnswerIdle.
+// This means that the peer's process or machine is stalled or gone. The pending requests may still be carried out, and
+// their responses may still arrive. As soon as something is received, the silence ends, and Silent returns a new
+// channel.
 func (c *Conn) Silent() <-chan struct{} { return c.silence.Load().begun }
 
-// Unheard returns for how long nothing has been received, without the time for which this process has stalled.
+// Unheard returns the time since anything was last received, excluding time during which this process was stalled.
 func (c *Conn) Unheard() time.Duration { return time.Duration(c.unheard.Load()) }
 
 // LimitReadIdle lowers Options.ReadIdle to d, or sets it if there is none.
@@ -85,14 +91,14 @@ func (c *Conn) LimitReadIdle(d time.Duration) {
 	c.readIdle.Store(int64(min(d, cmp.Or(c.o.ReadIdle, d))))
 }
 
-// idle watches a counter of bytes. Reading the clock here and not at every
-// message is what makes its grain that of the ticker.
+// idle tracks how long a byte counter has been unchanged. The ticker samples the counter, so the clock need not be read
+// for every message. The price is that the result is only as precise as the ticker.
 type idle struct {
 	count uint64
 	since time.Time
 }
 
-// elapsed returns how long the counter has stalled.
+// elapsed returns the time since the counter was last seen to change.
 func (i *idle) elapsed(counter *atomic.Uint64, now time.Time) time.Duration {
 	if n := counter.Load(); n != i.count {
 		i.count, i.since = n, now
@@ -100,15 +106,15 @@ func (i *idle) elapsed(counter *atomic.Uint64, now time.Time) time.Duration {
 	return now.Sub(i.since)
 }
 
-// ping sends a heartbeat. It fails only when the connection is closed or its
-// queue is full, and then no heartbeat is missed.
+// ping queues a heartbeat. It ignores errors: they occur only if the connection is closed or its queue is full, and a
+// heartbeat is not needed in either case.
 func (c *Conn) ping() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	_ = c.enqueue(&frame.Frame{MessageType: frame.HeartbeatRequest, Codec: c.own.Load().codec, ID: c.nextID()}, nil, 0)
 }
 
-// pong answers the heartbeat f.
+// pong responds to the heartbeat f. If the queue is full, the response is dropped.
 func (c *Conn) pong(f *frame.Frame) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

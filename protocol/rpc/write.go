@@ -15,26 +15,27 @@ import (
 // keepBytes is the largest queue buffer that is kept for reuse.
 const keepBytes = 1 << 20
 
-// queue holds encoded frames until the writer takes them all at once.
+// queue holds encoded frames until the writer takes them all at once. It alternates between two buffers: senders append
+// to buf while the writer writes the previous buffer, which then becomes spare. Conn.mu guards the queue.
 type queue struct {
 	buf   []byte
 	spare []byte
-	// taken counts the bytes that the writer ever took, flushed those that it
-	// has written.
+	// taken is the total number of bytes that the writer has taken, and flushed is the total number that it has
+	// written.
 	taken, flushed uint64
 	waiters        []waiter
 }
 
-// waiter is told when the byte before position is written.
+// waiter represents a pending Flush. Its channel is closed when all bytes before position have been written.
 type waiter struct {
 	position uint64
 	written  chan struct{}
 }
 
-// end is the position behind the last byte queued.
+// end returns the total number of bytes ever queued, which is the position of the next byte.
 func (q *queue) end() uint64 { return q.taken + uint64(len(q.buf)) }
 
-// take empties the queue.
+// take returns the queued bytes, and empties the queue.
 func (q *queue) take() []byte {
 	b := q.buf
 	q.buf, q.spare = q.spare[:0], nil
@@ -42,7 +43,8 @@ func (q *queue) take() []byte {
 	return b
 }
 
-// wrote takes back the buffer b of take, now written.
+// wrote records that b, a buffer returned by take, has been written. It keeps the buffer for reuse, and wakes the
+// waiters whose bytes are now written.
 func (q *queue) wrote(b []byte) {
 	q.flushed += uint64(len(b))
 	if cap(b) <= keepBytes {
@@ -59,9 +61,9 @@ func (q *queue) wrote(b []byte) {
 	q.waiters = kept
 }
 
-// enqueue appends the frame f to the queue, or leaves the queue as it is. Its
-// body is f.Body and then m, if not nil, in f's codec with names. The caller
-// holds mu.
+// enqueue appends the frame f to the write queue, and wakes the writer. The body is f.Body, followed by m if m is not
+// nil. m is encoded with f's codec and the given Java package. On an error, the queue is unchanged. The caller must
+// hold c.mu.
 func (c *Conn) enqueue(f *frame.Frame, m protocol.Message, names codec.Names) error {
 	if c.err != nil {
 		return c.err
@@ -106,9 +108,11 @@ func appendBody(dst []byte, f *frame.Frame, m protocol.Message, names codec.Name
 	return k.appendBody(dst, m, names)
 }
 
-// frameOf prepares a frame for m in the encoding. With a compressor the body is
-// made here, because that takes its time and others may send meanwhile; rest is
-// what is left for enqueue to encode.
+// frameOf prepares a frame for m in the encoding e.
+//
+// Without a compressor, it returns m as rest, for enqueue to encode directly into the queue. With a compressor, it
+// builds the body itself and returns a nil rest. Compression is slow, and doing it here, outside of c.mu, lets other
+// goroutines send meanwhile.
 func (c *Conn) frameOf(kind byte, e encoding, m protocol.Message) (f frame.Frame, rest protocol.Message, err error) {
 	f = frame.Frame{MessageType: kind, Codec: e.codec, Compressor: e.compressor}
 	if e.compressor == compress.None {
@@ -118,14 +122,13 @@ func (c *Conn) frameOf(kind byte, e encoding, m protocol.Message) (f frame.Frame
 	return f, nil, err
 }
 
-// write is the writer goroutine.
+// write runs the writer goroutine.
 func (c *Conn) write() {
 	for {
 		select {
 		case <-c.wake:
-			// Goroutines that are about to send get to do so: their frames
-			// leave in the same write. With 64 callers this halves the CPU time
-			// of a call; with one it costs nothing.
+			// Yield, so that goroutines that are about to send can add their frames to the same write. With 64 callers
+			// this halves the CPU time of a call, and with one caller it costs nothing.
 			runtime.Gosched()
 		case <-c.done:
 			return
@@ -161,9 +164,8 @@ func (c *Conn) writeQueued() error {
 	}
 }
 
-// Flush waits until everything queued before it has been handed to the
-// operating system. Call it before Close when the last answers matter. The
-// error is ctx's, or that of the closed connection.
+// Flush waits until all previously queued bytes have been passed to the operating system. Call it before Close if the
+// last responses must not be lost. It returns ctx's error, or the connection's error if the connection is closed.
 func (c *Conn) Flush(ctx context.Context) error {
 	c.mu.Lock()
 	if c.err != nil || c.queue.end() == c.queue.flushed {

@@ -1,3 +1,6 @@
-// Package wiretext converts a frame to a JSON object and back, byte for byte, and to readable lines, for qiao frame. It
-// has no code for single messages: fields.go describes the fields of all.
+// Package wiretext displays and builds Seata frames for the command `qiao frame` (see protocol/FRAME.md).
+//
+// A [Translator] converts a frame to a JSON object, and the object back to exactly the same bytes. [Frame.Lines]
+// formats a frame for people to read. The package has no code for individual message types: fields.go finds the fields
+// of every message by reflection.
 package wiretext

@@ -11,9 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// names are the fields of package protocol whose name on the wire, as Seata's
-// classes have it, is not theirs in lower camel case. Fields of two types are
-// named after what they hold.
+// names maps Go field names in package protocol to the names that are displayed, which follow Seata's. Fields that are
+// not listed use their Go name in lower camel case, except for the fields in namesByType.
 var names = map[string]string{
 	"XID":           "xid",
 	"IDs":           "msgIds",
@@ -24,13 +23,15 @@ var names = map[string]string{
 	"TimeoutMillis": "timeoutMs",
 }
 
+// namesByType gives the displayed names of the fields called Type and Status, which are named after the type of their
+// value.
 var namesByType = map[reflect.Type]string{
 	reflect.TypeFor[protocol.BranchType]():   "branchType",
 	reflect.TypeFor[protocol.BranchStatus](): "branchStatus",
 	reflect.TypeFor[protocol.GlobalStatus](): "globalStatus",
 }
 
-// nameOf is the wire's name of a field.
+// nameOf returns the displayed name of a message's field.
 func nameOf(f reflect.StructField) string {
 	if name, ok := namesByType[f.Type]; ok {
 		return name
@@ -43,8 +44,8 @@ func nameOf(f reflect.StructField) string {
 	return strings.Replace(name, "ID", "Id", 1)
 }
 
-// fields yields the fields of a message, by name, those of embedded structs in
-// their place.
+// fields iterates over the names and values of a message's fields. The fields of an embedded struct appear in place of
+// that struct.
 func fields(m protocol.Message) iter.Seq2[string, reflect.Value] {
 	return func(yield func(string, reflect.Value) bool) {
 		walk(reflect.ValueOf(m).Elem(), yield)
@@ -69,8 +70,8 @@ func walk(v reflect.Value, yield func(string, reflect.Value) bool) bool {
 // isList reports whether the field holds messages.
 func isList(v reflect.Value) bool { return v.Type() == reflect.TypeFor[[]protocol.Message]() }
 
-// nameOfValue is the name that package protocol has for a value of one of its
-// enumerations; it is "" for other fields and for values without a name.
+// nameOfValue returns the name of an enumeration value from package protocol. It returns "" if v is not an enumeration,
+// or if the value has no name.
 func nameOfValue(v reflect.Value) string {
 	s, ok := v.Interface().(fmt.Stringer)
 	if !ok {
@@ -83,7 +84,7 @@ func nameOfValue(v reflect.Value) string {
 	return name
 }
 
-// setByName sets a value of an enumeration from its name, in any letter case.
+// setByName sets the enumeration v to the value with the given name, in any letter case.
 func setByName(v reflect.Value, name string) error {
 	if _, ok := v.Interface().(fmt.Stringer); !ok {
 		return fmt.Errorf("%q is no number", name)
@@ -120,7 +121,7 @@ func setNumber(v reflect.Value, n int64) bool {
 	return true
 }
 
-// typeByName is the type code with the name, in any letter case, or the number.
+// typeByName parses a message type, which is either a name in any letter case or a number.
 func typeByName(name string) (protocol.TypeCode, error) {
 	if n, err := strconv.ParseInt(name, 10, 16); err == nil {
 		return protocol.TypeCode(n), nil

@@ -12,9 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// Frame is a frame as a JSON object. The members of its header are numbers, as
-// on the wire; those of its body have the names that Seata's classes give them,
-// and values of enumerations are names.
+// Frame is the JSON representation of a frame. The header fields are numbers, as on the wire. The body's fields have
+// Seata's names, and enumeration values appear as names.
 type Frame struct {
 	Version     byte              `json:"version"`
 	MessageType byte              `json:"message_type"`
@@ -24,25 +23,25 @@ type Frame struct {
 	HeadMap     map[string]string `json:"head_map"`
 	Type        string            `json:"type"`
 	Body        Body              `json:"body"`
-	// Raw is the frame in hex when writing what the other members say would give
-	// other bytes: a compressor has many ways to pack a body, a head map many
-	// orders. Encode uses it for as long as it says the same as they do.
+	// Raw holds the original frame in hex. It is set only if encoding the other members would produce different bytes,
+	// for example because of different compression or a different order in the head map. Encode uses Raw as long as it
+	// still matches the other members, and ignores it once they have been edited.
 	Raw string `json:"raw,omitempty"`
 }
 
-// Body is a message as a JSON object: its fields in the order of the wire. A
-// message inside of a merged one is an object of type and body.
+// Body wraps a message so that it is marshalled as a JSON object, with its fields in wire order. Each message inside a
+// merged message becomes an object with the members "type" and "body".
 type Body struct{ Message protocol.Message }
 
-// Translator turns frames into Frames and back. The zero value is ready for
-// use, by one goroutine.
+// Translator converts between encoded frames and their JSON representation. The zero value is ready to use. A
+// Translator is not safe for concurrent use.
 type Translator struct {
 	inspector rpc.Inspector
-	again     []byte // the memory of a frame written back
+	again     []byte // the buffer in which Decode encodes a frame again
 }
 
-// Read reads b, exactly one frame, and leaves Raw out: for looking at. The error
-// is an *rpc.FrameError.
+// Read decodes b, which must hold exactly one frame. It does not set Raw, so the result is suitable for display but may
+// not reproduce b. An error is an *rpc.FrameError.
 func (t *Translator) Read(b []byte) (*Frame, error) {
 	h, m, err := t.inspector.Decode(b)
 	if err != nil {
@@ -51,8 +50,8 @@ func (t *Translator) Read(b []byte) (*Frame, error) {
 	return frameOf(h, m), nil
 }
 
-// Decode reads b, exactly one frame, so that Encode gives it back. The error is
-// an *rpc.FrameError.
+// Decode decodes b, which must hold exactly one frame. It sets Raw if that is needed for Encode to reproduce b. An
+// error is an *rpc.FrameError.
 func (t *Translator) Decode(b []byte) (*Frame, error) {
 	f, err := t.Read(b)
 	if err != nil {
@@ -68,13 +67,13 @@ func (t *Translator) Decode(b []byte) (*Frame, error) {
 	return f, nil
 }
 
-// frameOf is the Frame of what an Inspector knows, without Raw.
+// frameOf builds a Frame from a decoded header and message. It leaves Raw empty.
 func frameOf(h rpc.Header, m protocol.Message) *Frame {
 	f := &Frame{
 		Version: h.Version, MessageType: h.MessageType, Codec: h.Codec, Compressor: h.Compressor,
 		RequestID: h.ID, HeadMap: make(map[string]string, len(h.Head)), Type: m.TypeCode().String(), Body: Body{m},
 	}
-	for _, key := range sortedKeys(h.Head) { // in order: keys may become equal
+	for _, key := range sortedKeys(h.Head) { // sorted for a stable result, because valid may make keys equal
 		f.HeadMap[valid(key)] = valid(h.Head[key])
 	}
 	return f
@@ -82,13 +81,12 @@ func frameOf(h rpc.Header, m protocol.Message) *Frame {
 
 func sortedKeys(head map[string]string) []string { return slices.Sorted(maps.Keys(head)) }
 
-// valid is a text as JSON can hold it.
+// valid replaces invalid UTF-8 in s, which JSON cannot represent.
 func valid(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }
 
-// Encode is the inverse of Decode: it appends the frame that a JSON object
-// describes to dst. Members that are left out are zero, but for version and
-// codec, which are 1, and message_type, which follows from type. On an error dst
-// is unchanged.
+// Encode is the inverse of Decode: it appends the frame that a JSON object describes to dst. Omitted members are zero,
+// with three exceptions: "version" and "codec" default to 1, and "message_type" is derived from "type". On an error,
+// dst is unchanged.
 func (t *Translator) Encode(dst []byte, object []byte) ([]byte, error) {
 	o, err := parseObject(object)
 	if err != nil {
@@ -100,7 +98,7 @@ func (t *Translator) Encode(dst []byte, object []byte) ([]byte, error) {
 	return t.inspector.Append(dst, &o.header, o.message)
 }
 
-// saysTheSame reports whether an object's raw bytes are what its other members say.
+// saysTheSame reports whether decoding o.raw gives the same header and message as the other members of o.
 func (t *Translator) saysTheSame(o *object) bool {
 	h, m, err := t.inspector.Decode(o.raw)
 	if err != nil {

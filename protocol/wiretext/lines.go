@@ -15,12 +15,12 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// longText is how many bytes of a text a line shows.
+// longText is the length in bytes at which a string in a line is truncated.
 const longText = 300
 
-// Lines are the frame for people, one line for each message: names instead of
-// numbers, and only the fields that say something. The parts of a merged message
-// follow it, each with its own request id.
+// Lines formats the frame for people to read, with one line for each message. It shows names instead of numbers, omits
+// empty fields, and hides credentials. A merged message is followed by a line for each of its parts, with the part's
+// request id.
 func (f *Frame) Lines() []string {
 	m := f.Body.Message
 	var line strings.Builder
@@ -29,7 +29,7 @@ func (f *Frame) Lines() []string {
 	for _, key := range sortedKeys(f.HeadMap) {
 		value := f.HeadMap[key]
 		if ext.IsSecret(key) {
-			value = "***" // lines are shown and sent to others
+			value = "***" // people share this output with others
 		}
 		fmt.Fprintf(&line, " head.%s=%s", word(key), word(value))
 	}
@@ -48,7 +48,8 @@ func (f *Frame) Lines() []string {
 	return lines
 }
 
-// title is the message's name with what is unusual about its frame.
+// title returns the message's name, followed by any unusual properties of the frame, as in "GlobalBegin (version 0,
+// hessian)".
 func (f *Frame) title() string {
 	notes := make([]string, 0, 4)
 	if f.Version != usualVersion {
@@ -76,7 +77,7 @@ func (f *Frame) title() string {
 	return title
 }
 
-// parts are the messages that m holds, and their request ids if it has them.
+// parts returns the messages inside a merged message m, and their request ids if m has them.
 func parts(m protocol.Message) (list []protocol.Message, ids []int32) {
 	for _, v := range fields(m) {
 		switch value := v.Interface().(type) {
@@ -89,8 +90,8 @@ func parts(m protocol.Message) (list []protocol.Message, ids []int32) {
 	return list, ids
 }
 
-// writeFields leaves out empty texts and lists, and the exception of a success:
-// its zero means nothing.
+// writeFields appends the fields of m to line, as name=value. It omits empty strings and lists of ids, and shows only
+// the length of a list of messages. It also omits the zero exception code of a successful result, which has no meaning.
 func writeFields(line *strings.Builder, m protocol.Message) {
 	succeeded := false
 	for name, v := range fields(m) {
@@ -107,7 +108,7 @@ func writeFields(line *strings.Builder, m protocol.Message) {
 		case v.Kind() == reflect.String:
 			text := v.String()
 			if strings.HasPrefix(name, "resourceId") {
-				text = protocol.HideCredentials(text) // lines are shown to others
+				text = protocol.HideCredentials(text) // people share this output with others
 			}
 			if text != "" {
 				fmt.Fprintf(line, " %s=%s", name, word(text))
@@ -120,7 +121,8 @@ func writeFields(line *strings.Builder, m protocol.Message) {
 	}
 }
 
-// word is a text as one word of a line: in quotes if it would not be one.
+// word formats s as a single word of a line. It truncates a long string, and quotes a string that is empty or contains
+// spaces or special characters.
 func word(s string) string {
 	rest := ""
 	if len(s) > longText {

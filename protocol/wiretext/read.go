@@ -18,20 +18,20 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// What Seata's frames nearly always are in: version 1 and the codec seata.
+// The defaults for a frame's version and codec. Nearly all of Seata's frames use version 1 and the codec seata.
 const (
 	usualVersion = 1
 	usualCodec   = 1
 )
 
-// object is a JSON object as Encode understands it.
+// object holds the parsed form of the JSON object that is passed to Encode.
 type object struct {
 	header  rpc.Header
 	message protocol.Message
-	raw     []byte // nil when there is none
+	raw     []byte // nil if the object has no member "raw"
 }
 
-// members are JSON values by name.
+// members holds the unparsed members of a JSON object, by name.
 type members map[string]json.RawMessage
 
 func parseObject(text []byte) (*object, error) {
@@ -87,7 +87,7 @@ func parseObject(text []byte) (*object, error) {
 		"time", "connection", "direction", "from", "to", "line")
 }
 
-// only refuses members with other names.
+// only returns an error if the object has a member that is not listed in names.
 func (given members) only(names ...string) error {
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		if !slices.Contains(names, name) {
@@ -111,7 +111,8 @@ func parseType(given members) (protocol.TypeCode, error) {
 	return typeByName(name)
 }
 
-// usualMessageType is how Seata frames a message of the type.
+// usualMessageType returns the frame's message type, such as request or response, with which Seata sends a message of
+// the given kind.
 func usualMessageType(kind protocol.TypeCode) byte {
 	switch kind {
 	case protocol.TypeHeartbeat:
@@ -127,7 +128,7 @@ func usualMessageType(kind protocol.TypeCode) byte {
 	return frame.Request
 }
 
-// readBody fills m. Fields that are left out stay zero.
+// readBody sets the fields of m from a JSON object. Omitted fields stay zero.
 func readBody(m protocol.Message, text json.RawMessage) error {
 	var given members
 	if err := parse(text, &given); err != nil {
@@ -157,8 +158,8 @@ func readValue(v reflect.Value, text json.RawMessage) error {
 	return parse(text, v.Addr().Interface())
 }
 
-// readNumber takes a number, one in quotes (some tools cannot hold 64 bits), or
-// the name of a value of an enumeration. Null is zero.
+// readNumber sets v from a JSON number, a quoted number, or the name of an enumeration value. Quoted numbers are
+// accepted because some tools cannot represent 64-bit integers. Null leaves v unchanged.
 func readNumber(v reflect.Value, text json.RawMessage) error {
 	word := string(text)
 	if strings.HasPrefix(word, `"`) {
@@ -202,7 +203,7 @@ func readList(text json.RawMessage) ([]protocol.Message, error) {
 	return list, nil
 }
 
-// parse reads text, one JSON value and nothing else.
+// parse decodes text, which must be exactly one JSON value.
 func parse(text []byte, into any) error {
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	if err := decoder.Decode(into); err != nil {

@@ -48,14 +48,14 @@ func writeValue(out *bytes.Buffer, v reflect.Value) error {
 	return writeJSON(out, value)
 }
 
-// writeJSON leaves < and > as they are: nobody reads this in a web page.
+// writeJSON appends value as JSON. It does not escape < and >, because the output is never embedded in HTML.
 func writeJSON(out *bytes.Buffer, value any) error {
 	encoder := json.NewEncoder(out)
 	encoder.SetEscapeHTML(false)
 	if err := encoder.Encode(value); err != nil {
 		return err
 	}
-	out.Truncate(out.Len() - 1) // the newline
+	out.Truncate(out.Len() - 1) // remove the newline that Encode adds
 	return nil
 }
 

@@ -26,18 +26,18 @@ import (
 	"github.com/qiao-tx/qiao/internal/connwait"
 )
 
-// MaxLen is the longest XID in bytes. XA's gtrid sets the limit.
+// MaxLen is the maximum length of an XID, in bytes. It is the limit of an XA global transaction id (gtrid).
 const MaxLen = 64
 
-// Keys under which an XID and its branch type travel in headers, metadata and
-// attachments. They are Seata's; readers must accept any letter case.
+// The keys under which an XID and its branch type are sent in HTTP headers, gRPC metadata and Dubbo attachments. They
+// are the same as in Seata. Receivers must accept them in any letter case.
 const (
 	Key           = "TX_XID"
 	KeyBranchType = "TX_BRANCH_TYPE"
 )
 
-// Branch types that a call carries under KeyBranchType. What is written under one of
-// the last three is taken back by the application's own functions.
+// The branch types that a call carries under KeyBranchType. Under all types but AT, the application's own functions
+// undo the writes.
 const (
 	TypeAT             = "AT"
 	TypeTCC            = "TCC"
@@ -45,11 +45,10 @@ const (
 	TypeSagaAnnotation = "SAGA_ANNOTATION"
 )
 
-// ErrMalformed reports a string that is no XID of the form host:port:id.
+// ErrMalformed means that a string is not an XID of the form host:port:id.
 var ErrMalformed = errors.New("malformed XID")
 
-// New builds the XID of transaction id, begun by the coordinator at address
-// (host:port).
+// New returns the XID for the transaction with the given id, begun by the coordinator at address (host:port).
 func New(address string, id int64) string {
 	var buffer [MaxLen]byte
 	return string(strconv.AppendInt(append(append(buffer[:0], address...), ':'), id, 10))
@@ -77,7 +76,7 @@ func ID(x string) (id int64) {
 	n, unit, i := uint64(0), uint64(1), len(x)-1
 	for ; i >= 0 && x[i] != ':'; i-- {
 		digit := x[i] - '0'
-		if digit > 9 || len(x)-i > len("9223372036854775807") { // 19 digits fit
+		if digit > 9 || len(x)-i > len("9223372036854775807") { // an int64 has at most 19 digits
 			return 0
 		}
 		n += uint64(digit) * unit
@@ -89,12 +88,15 @@ func ID(x string) (id int64) {
 	return int64(n)
 }
 
-// ContextKey is for frameworks that copy a context's transaction into a context of their own; programs use NewContext and
-// FromContext. It is a plain string because a *gin.Context finds no other keys that were set in it. It is not Key, under
-// which programs store values of their own, and those would hide the transaction.
+// ContextKey is the context key under which the transaction is stored. It is exported for frameworks that must copy the
+// transaction into their own context type. Other programs should use NewContext and FromContext.
+//
+// The key is a plain string because a *gin.Context looks up only string keys among the values set on it. It differs
+// from Key because programs store their own values under Key, and those values would hide the transaction.
 const ContextKey = "github.com/qiao-tx/qiao/protocol/xid"
 
-// carried is what a context holds under ContextKey: a branch type belongs to its transaction. settles is the transaction of Settling.
+// carried is the value stored under ContextKey. The XID and the branch type are stored together, so that joining
+// another transaction also resets the branch type. settles is the XID that was passed to Settling.
 type carried struct{ xid, branchType, settles string }
 
 func with(ctx context.Context, c carried) context.Context {
@@ -106,9 +108,8 @@ func from(ctx context.Context) carried {
 	return c
 }
 
-// NewContext returns a context that carries the global transaction x. An empty
-// x hides a transaction that ctx carries: work done with the result is outside
-// of it.
+// NewContext returns a context that carries the global transaction x. If x is empty, the result hides any transaction
+// in ctx, so work done with it is outside of that transaction.
 func NewContext(ctx context.Context, x string) context.Context {
 	return with(ctx, carried{xid: x})
 }
@@ -117,10 +118,10 @@ func NewContext(ctx context.Context, x string) context.Context {
 // transaction.
 func FromContext(ctx context.Context) string { return from(ctx).xid }
 
-// WithBranchType returns a context for the same global transaction whose work
-// belongs to a branch of that type, named as Seata names it, as in Java's
-// RootContext: what a TCC try writes is taken back by its cancel, so AT must not
-// undo it as well. It returns ctx outside a transaction.
+// WithBranchType returns a context for the same global transaction, whose work belongs to a branch of the given type,
+// such as [TypeTCC]. The types have Seata's names, as in Java's RootContext. The type prevents a double undo: the
+// writes of a TCC try are undone by its cancel function, so AT must not undo them too. Outside a transaction,
+// WithBranchType returns ctx.
 func WithBranchType(ctx context.Context, branchType string) context.Context {
 	x := FromContext(ctx)
 	if x == "" {
@@ -129,19 +130,20 @@ func WithBranchType(ctx context.Context, branchType string) context.Context {
 	return with(ctx, carried{xid: x, branchType: branchType})
 }
 
-// Settling returns a context outside any global transaction, for work that is still done on behalf of x: a confirm,
-// cancel or compensation, or the writes that these will undo. Checks of global row locks must treat the locks of x as
-// the work's own: see [Owner].
+// Settling returns a context that is outside any global transaction, for work that is nevertheless done on behalf of
+// the transaction x. Such work is a confirm, a cancel or a compensation, or a write that a cancel or compensation will
+// undo. Checks of global row locks must not treat the locks of x as a conflict for this work: see [Owner].
 func Settling(ctx context.Context, x string) context.Context { return with(ctx, carried{settles: x}) }
 
-// Owner returns the transaction that the work of ctx belongs to: the one that ctx carries, or that of Settling.
+// Owner returns the XID of the transaction on whose behalf ctx works: the XID that ctx carries, or else the XID that
+// was passed to Settling.
 func Owner(ctx context.Context) string {
 	c := from(ctx)
 	return cmp.Or(c.xid, c.settles)
 }
 
-// BranchType returns the type that WithBranchType gave the work of ctx, or "AT",
-// which is Seata's default, or "" outside a global transaction.
+// BranchType returns the branch type that WithBranchType has set in ctx. If none is set, it returns Seata's default,
+// "AT". Outside a global transaction it returns "".
 func BranchType(ctx context.Context) string {
 	c := from(ctx)
 	if c.xid != "" && c.branchType == "" {

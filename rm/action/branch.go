@@ -21,7 +21,8 @@ var ErrNoTransaction = errors.New("no global transaction in the context; call it
 
 type branchKey struct{}
 
-// WithBranch returns ctx with the branch that a function is called for.
+// WithBranch returns a copy of ctx that carries b, the branch for which an action's function is called. BranchFrom
+// reads it back.
 func WithBranch(ctx context.Context, b rm.Branch) context.Context {
 	return context.WithValue(ctx, branchKey{}, b)
 }
@@ -38,15 +39,20 @@ var errInSaga = errors.New("a step of a saga cannot have a branch, as nothing wo
 
 type compensatedKey struct{}
 
-// WithCompensation declares that the saga step which ctx belongs to has a compensation that undoes all its work.
-// Compensable calls are then allowed in the step; their own Compensate is never called. A saga's engine declares this
-// for the functions of its process. A service that a step calls over the network has to do so itself.
+// WithCompensation returns a context that declares that the current saga step has a compensation, which undoes all the
+// step's work. Compensable calls are then allowed in the step, and their own Compensate function is never called.
+//
+// The saga engine makes this declaration for step functions that run in its process. A service that a step calls over
+// the network must call WithCompensation itself.
 func WithCompensation(ctx context.Context) context.Context {
 	return context.WithValue(ctx, compensatedKey{}, ctx)
 }
 
-// inSagaStep is Register in a step of a saga. The coordinator is not told: it sends no phase-two request for such a
-// branch, and refuses one while it retries the saga.
+// inSagaStep implements Register for a call inside a saga step. It allows only compensable calls, and only under
+// WithCompensation.
+//
+// The branch is not registered with the coordinator. The coordinator would send no phase-two request for it, and
+// refuses new branches while it retries a saga.
 func inSagaStep(ctx context.Context, b rm.Branch) (context.Context, error) {
 	if b.Type != protocol.TypeSagaAnnotation {
 		return ctx, errInSaga
@@ -55,15 +61,15 @@ func inSagaStep(ctx context.Context, b rm.Branch) (context.Context, error) {
 	if !ok || xid.FromContext(step) != b.XID {
 		return ctx, fmt.Errorf("%w; if that compensation exists, action.WithCompensation allows the call", errInSaga)
 	}
-	if err := cmp.Or(step.Err(), ctx.Err()); err != nil { // it may have been undone
+	if err := cmp.Or(step.Err(), ctx.Err()); err != nil { // A step that has ended may already have been compensated.
 		return ctx, fmt.Errorf("the saga's step is over: %w", err)
 	}
-	b.ID = 1 + rand.Int64N(math.MaxInt64) // the fence tells calls apart by it
+	b.ID = 1 + rand.Int64N(math.MaxInt64) // The fence needs a distinct branch ID for each call.
 	return context.WithValue(WithBranch(ctx, b), sharingKey{}, &sharing{branch: b}), nil
 }
 
-// Register registers a branch of the transaction that ctx carries, and returns
-// the context for its phase one.
+// Register registers a branch of the global transaction that ctx carries, and stores env and arg with the branch for
+// phase two. It returns the context in which to run phase one.
 func Register(ctx context.Context, c rm.Coordinator, kind protocol.BranchType, env Environment, arg any) (context.Context, error) {
 	b := rm.Branch{XID: xid.FromContext(ctx), Type: kind, ResourceID: env.Action}
 	if b.XID == "" {
@@ -88,27 +94,29 @@ func Register(ctx context.Context, c rm.Coordinator, kind protocol.BranchType, e
 	return context.WithValue(PhaseOne(ctx, b), sharingKey{}, &sharing{c, env, b}), nil
 }
 
-// PhaseOne returns the context for phase one of a branch that is registered. AT
-// and XA leave alone what is done with it, as phase two takes it back, and only
-// once.
+// PhaseOne returns the context in which to run phase one of the registered branch b. AT and XA data sources do not
+// register branches for work done with this context. The action's phase two undoes that work, and it must not be undone
+// twice.
 func PhaseOne(ctx context.Context, b rm.Branch) context.Context {
 	return WithBranch(xid.WithBranchType(ctx, b.Type.String()), b)
 }
 
 type sharingKey struct{}
 
-// sharing is what Share needs during phase one.
+// sharing is the context value that lets Share update a branch's argument during phase one. Its coordinator is nil
+// inside a saga step.
 type sharing struct {
 	coordinator rm.Coordinator
 	env         Environment
 	branch      rm.Branch
 }
 
-// Share replaces the argument that the functions of phase two will get for the
-// branch of ctx: with what phase one has found out, such as the number of a
-// booking. It is to be called in phase one before the change that phase two must
-// know of is made final. Its errors are those of rm.Coordinator.ReportBranch;
-// phase one must then fail. It is Java's BusinessActionContextUtil.addContext.
+// Share replaces the argument that phase two will get for the branch that ctx carries. Use it to pass on a result of
+// phase one, such as a booking number. Call it in phase one, before you make final the change that phase two needs to
+// know about.
+//
+// Share returns the errors of rm.Coordinator.ReportBranch. If it fails, phase one must fail too. The equivalent in Java
+// is BusinessActionContextUtil.addContext.
 func Share[T any](ctx context.Context, arg T) error {
 	s, ok := ctx.Value(sharingKey{}).(*sharing)
 	if b, inside := BranchFrom(ctx); !ok || !inside || b.ID != s.branch.ID {

@@ -16,9 +16,9 @@ import (
 	"github.com/qiao-tx/qiao/internal/phasetwo"
 )
 
-// Keys of the action context that Java Seata writes beside the action's own
-// parameters, and the key of the action context in the application data
-// (org.apache.seata.common.Constants).
+// An action context is the JSON object that holds a branch's argument and metadata. keyActionContext is its key in the
+// branch's application data. The other constants are the keys of the metadata that Seata's Java client writes beside
+// the action's parameters (org.apache.seata.common.Constants).
 const (
 	keyActionContext = "actionContext"
 	keyStartTime     = "action-start-time"
@@ -29,7 +29,7 @@ const (
 	keyTry     = "sys::prepare"
 	keyConfirm = "sys::commit"
 	keyCancel  = "sys::rollback"
-	// keyArgument holds an argument that is not a JSON object; it is ours.
+	// keyArgument holds an argument that is not a JSON object, such as a number. This key is Qiao's addition.
 	keyArgument = "qiao::argument"
 )
 
@@ -40,16 +40,15 @@ var reserved = []string{keyStartTime, keyHost, keyAction, keyFenced, keyTry, key
 type Environment struct {
 	// Action is the resource id.
 	Action string
-	// Fenced: the branch is recorded in the fence table.
+	// Fenced means that the branch is recorded in the fence table.
 	Fenced bool
-	// Try, Confirm and Cancel name the functions of the phases; Confirm is empty
-	// for a call with a compensation.
+	// Try, Confirm and Cancel are the names of the action's functions. Confirm is empty for a compensable call.
 	Try, Confirm, Cancel string
 	// Started is when phase one began.
 	Started time.Time
 }
 
-// entries is an Environment as JSON.
+// entries is the JSON form of an Environment.
 type entries struct {
 	StartTime int64  `json:"action-start-time"`
 	Action    string `json:"actionName"`
@@ -60,7 +59,7 @@ type entries struct {
 	Fenced    bool   `json:"useTCCFence"`
 }
 
-// hostName is shown to people only.
+// hostName returns this host's name for the action context. The name is only informational, so an error is ignored.
 func hostName() string {
 	host, err := os.Hostname()
 	if err != nil {
@@ -87,7 +86,7 @@ func Encode(env Environment, arg any) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	// Both are objects; the result is one with the entries of both.
+	// own and raw are both JSON objects. Merge their entries into one object.
 	data := make([]byte, 0, len(own)+len(raw)+32)
 	data = append(data, `{"`+keyActionContext+`":`...)
 	data = append(data, own[:len(own)-1]...)
@@ -98,15 +97,15 @@ func Encode(env Environment, arg any) (string, error) {
 	return string(append(data, '}')), nil
 }
 
-// takenName finds a field of an object whose name Seata uses itself. Only where
-// such a name occurs at all it takes a closer look.
+// takenName returns the name of a top-level field of the JSON object that collides with a reserved name. As an
+// optimization, it parses the object only if a reserved name occurs somewhere in its text.
 func takenName(object []byte) (string, bool) {
 	if !slices.ContainsFunc(reserved, func(name string) bool { return bytes.Contains(object, []byte(`"`+name+`"`)) }) {
 		return "", false
 	}
 	var fields map[string]json.RawMessage
 	if err := json.Unmarshal(object, &fields); err != nil {
-		return "", false // it was just written by json.Marshal
+		return "", false // cannot happen: the caller has just marshaled the object
 	}
 	for _, name := range reserved {
 		if _, taken := fields[name]; taken {
@@ -119,8 +118,8 @@ func takenName(object []byte) (string, bool) {
 // Context is a branch's action context as it was registered: a JSON object, or nil.
 type Context json.RawMessage
 
-// Parse reads application data, also that of a Java participant. Missing data
-// is an empty context.
+// Parse extracts the action context from a branch's application data, which Encode or a Java participant has written.
+// It returns a nil Context if the data is empty or has no action context.
 func Parse(data string) (Context, error) {
 	if data == "" {
 		return nil, nil
@@ -141,7 +140,7 @@ func Parse(data string) (Context, error) {
 	}
 }
 
-// Entries are what the context consists of.
+// Entries returns all top-level entries of the context, both the argument's fields and the metadata.
 func (c Context) Entries() (map[string]json.RawMessage, error) {
 	var all map[string]json.RawMessage
 	if c == nil {
@@ -151,8 +150,8 @@ func (c Context) Entries() (map[string]json.RawMessage, error) {
 	return all, err
 }
 
-// Started is when phase one began by the clock of its process; the zero time
-// when the context does not tell.
+// Started returns the time at which phase one began, by the clock of the process that ran it. It returns the zero time
+// if the context has no start time.
 func (c Context) Started() time.Time {
 	var told struct {
 		StartTime int64 `json:"action-start-time"`
@@ -163,9 +162,11 @@ func (c Context) Started() time.Time {
 	return time.UnixMilli(told.StartTime)
 }
 
-// Decode reads the argument back. What is missing has its zero value, as a missing
-// parameter is null in Java. What a Java participant has added during its try is text
-// with JSON inside, unless it is simple: exactjson reads that where the type wants it.
+// Decode decodes the action's argument from c. A missing field keeps its zero value, just as a missing parameter is
+// null in Java.
+//
+// When a Java participant adds a value during its try, it stores anything but a simple value as a string that contains
+// JSON. Decode parses such a string if the field's type requires it (see package exactjson).
 func Decode[T any](c Context) (arg T, err error) { return decode[T](c, phasetwo.Options{}) }
 
 func decode[T any](c Context, options phasetwo.Options) (arg T, err error) {
@@ -184,8 +185,9 @@ func decode[T any](c Context, options phasetwo.Options) (arg T, err error) {
 	return arg, nil
 }
 
-// takesFields reports whether encoding/json fills a type field by field, and none of its fields with what is Seata's
-// own: it does not mind the case of letters.
+// takesFields reports whether an action context can be decoded directly into type t, without first removing the
+// metadata. That is true for a struct that encoding/json fills field by field, if no field matches a reserved name.
+// Names are compared without regard to case, as in encoding/json.
 func takesFields(t reflect.Type) bool {
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
@@ -205,7 +207,7 @@ func takesFields(t reflect.Type) bool {
 	return true
 }
 
-// argument returns the context without what is Seata's own.
+// argument returns the JSON of the action's argument, which is the context without its metadata entries.
 func (c Context) argument() ([]byte, error) {
 	all, err := c.Entries()
 	if err != nil {

@@ -22,15 +22,14 @@ type Retry struct {
 	// Attempts is how often the function is called before the phase-two request fails. The coordinator retries the
 	// request later. Default 1.
 	Attempts int
-	// Wait is the pause after the first failed call; it doubles with each.
-	// Default 100 ms.
+	// Wait is the delay after the first failed call. It doubles after each further failure. Default 100 ms.
 	Wait time.Duration
-	// GiveUpAfter, when not 0, is how long after the try a failure counts as Unretryable: the coordinator stops, and
-	// an operator must intervene. The times are those of the hosts' clocks.
+	// GiveUpAfter, if it is not zero, makes a failure Unretryable once that much time has passed since the try, by the
+	// hosts' clocks. The coordinator then stops retrying, and an operator must intervene.
 	GiveUpAfter time.Duration
 }
 
-// Policy is how a phase-two function is called.
+// Policy holds the timeout and the retry settings for calls of a phase-two function.
 type Policy struct {
 	// Timeout bounds one call. With zero, only the client's OrderTimeout for the whole phase-two request applies.
 	Timeout time.Duration
@@ -48,8 +47,8 @@ func (p Policy) Validate() error {
 	return nil
 }
 
-// Obey handles a phase-two request for branch b: it decodes the argument and calls fn. Data that does not decode
-// counts as retryable: the next version of the program may read it.
+// Obey handles a phase-two request for branch b. It decodes the branch's argument and calls fn under policy p. A
+// decoding error is retryable, because the next version of the program may be able to read the data.
 func Obey[T any](ctx context.Context, p Policy, b rm.Branch, fn func(context.Context, T) error) error {
 	c, err := Parse(b.ApplicationData)
 	if err != nil {
@@ -67,6 +66,8 @@ func Obey[T any](ctx context.Context, p Policy, b rm.Branch, fn func(context.Con
 	return p.retry(WithBranch(xid.Settling(ctx, b.XID), b), started, func(ctx context.Context) error { return fn(ctx, arg) })
 }
 
+// retry calls fn with exponential backoff until it succeeds, returns an unretryable error, or has used up its attempts,
+// or until ctx ends. started is the time of the try, or zero if that is unknown.
 func (p Policy) retry(ctx context.Context, started time.Time, fn func(context.Context) error) error {
 	first := cmp.Or(p.Retry.Wait, 100*time.Millisecond)
 	for attempt := 1; ; attempt++ {
@@ -81,6 +82,7 @@ func (p Policy) retry(ctx context.Context, started time.Time, fn func(context.Co
 	}
 }
 
+// once makes one call of fn under the policy's timeout.
 func (p Policy) once(ctx context.Context, fn func(context.Context) error) error {
 	if p.Timeout > 0 {
 		var cancel context.CancelFunc
@@ -102,8 +104,8 @@ type unretryable struct{ error }
 
 func (u unretryable) Unwrap() error { return u.error }
 
-// Unretryable marks an error of a phase-two function as one that no retry can fix. The coordinator then stops, keeps
-// the transaction with the error's text, and an operator must intervene. It returns nil for nil.
+// Unretryable marks an error of a phase-two function as permanent. The coordinator then stops retrying and keeps the
+// transaction, with the error's text, until an operator intervenes. Unretryable(nil) returns nil.
 func Unretryable(err error) error {
 	if err == nil {
 		return nil
@@ -111,7 +113,8 @@ func Unretryable(err error) error {
 	return unretryable{err}
 }
 
-// Status maps a function's error to the status of a phase-two response.
+// Status maps the error of a phase-two function to the status of the response: done for nil, stop for an Unretryable
+// error, and retryable for any other error.
 func Status(err error, done, retryable, stop protocol.BranchStatus) protocol.BranchStatus {
 	var final unretryable
 	switch {
@@ -123,13 +126,13 @@ func Status(err error, done, retryable, stop protocol.BranchStatus) protocol.Bra
 	return retryable
 }
 
-// CommitStatus returns the status that answers a commit request.
+// CommitStatus returns the status of the response to a commit request whose function returned err.
 func CommitStatus(err error) protocol.BranchStatus {
 	return Status(err, protocol.BranchPhaseTwoCommitted,
 		protocol.BranchPhaseTwoCommitFailedRetryable, protocol.BranchPhaseTwoCommitFailedUnretryable)
 }
 
-// RollbackStatus returns the status that answers a rollback request.
+// RollbackStatus returns the status of the response to a rollback request whose function returned err.
 func RollbackStatus(err error) protocol.BranchStatus {
 	return Status(err, protocol.BranchPhaseTwoRollbacked,
 		protocol.BranchPhaseTwoRollbackFailedRetryable, protocol.BranchPhaseTwoRollbackFailedUnretryable)

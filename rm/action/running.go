@@ -12,13 +12,13 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// ErrRolledBack means that phase one was still running when the coordinator requested its branch's rollback, so its
-// context was ended.
+// ErrRolledBack means that the context of phase one was canceled, because the coordinator requested the branch's
+// rollback while phase one was still running.
 var ErrRolledBack = errors.New("the global transaction was rolled back meanwhile")
 
-// Running knows the branches of an action whose phase one runs in this process. A phase one that
-// hangs would otherwise keep its database transaction open, and phase two would wait for that. The
-// zero value is ready for use.
+// Running tracks the phase-one calls of an action that are in progress in this process, so that a rollback can cancel
+// them. Otherwise a phase one that hangs would keep its database transaction open, and the rollback would have to wait
+// for that transaction. The zero value is ready for use.
 type Running struct {
 	mu   sync.Mutex
 	ends map[branchID][]*context.CancelCauseFunc
@@ -29,9 +29,9 @@ type branchID struct {
 	id  int64
 }
 
-// Run calls phase one of the branch that ctx carries, with a context that ends when phase two
-// undoes the branch. The context stays open when phase one has returned, because its result may
-// need it; the end of ctx releases it.
+// Run calls phaseOne for the branch that ctx carries, with a context that End can cancel. Run does not cancel that
+// context when phaseOne returns, because the result of phaseOne may still need it. The context is released when ctx
+// ends.
 func (r *Running) Run(ctx context.Context, phaseOne func(context.Context) error) error {
 	b, _ := BranchFrom(ctx)
 	at := branchID{b.XID, b.ID}
@@ -40,7 +40,7 @@ func (r *Running) Run(ctx context.Context, phaseOne func(context.Context) error)
 	if r.ends == nil {
 		r.ends = make(map[branchID][]*context.CancelCauseFunc)
 	}
-	r.ends[at] = append(r.ends[at], &end) // a caller may try one branch twice
+	r.ends[at] = append(r.ends[at], &end) // A caller may run the try of one branch twice.
 	r.mu.Unlock()
 	defer func() {
 		r.mu.Lock()
@@ -56,8 +56,8 @@ func (r *Running) Run(ctx context.Context, phaseOne func(context.Context) error)
 	return err
 }
 
-// End ends the context of the branch's phase one, if that still runs. It does not wait for it: phase
-// one may ignore its context.
+// End cancels the context of the branch's phase one, if it is still running, with the cause ErrRolledBack. End does not
+// wait for phase one to return, because phase one may ignore its context.
 func (r *Running) End(b rm.Branch) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -66,8 +66,9 @@ func (r *Running) End(b rm.Branch) {
 	}
 }
 
-// Track calls phaseOne, which registers a branch of the named action and does its work. If this process began the
-// transaction of ctx, its commit waits for the call, and turns into a rollback if the call fails meanwhile.
+// Track calls phaseOne, which registers a branch of the named action and does its work, and records the call as a write
+// in progress. If this process began the global transaction of ctx, the commit waits for the call to return. If the
+// call fails while the commit is waiting, the transaction rolls back instead.
 func Track(ctx context.Context, name string, phaseOne func() error) error {
 	op, err := inflight.ScopeOf(ctx).StartWrite(xid.FromContext(ctx), "action "+name)
 	if err != nil {

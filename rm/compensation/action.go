@@ -24,30 +24,32 @@ var ErrNoTransaction = action.ErrNoTransaction
 //     the hosts' clocks. The coordinator then stops, and an operator must intervene.
 type Retry = action.Retry
 
-// Action is a business call with an argument of type T and a result of type R.
-// T must survive encoding/json. The fields of a struct become entries of the
-// branch's action context, where a Java participant finds them by name.
+// Action defines a compensable call with an argument of type T and a result of type R. Values of T must survive a round
+// trip through encoding/json. If T is a struct, its fields become entries of the branch's action context, where a Java
+// participant finds them by name.
 type Action[T, R any] struct {
-	// Name is the resource id: equal in all processes that can compensate each
-	// other's calls, and not that of a TCC action. Required.
+	// Name is the resource ID, and is required. It must be the same in all processes that can compensate each other's
+	// calls, and must differ from the names of TCC actions.
 	Name string
-	// Call does the business. Its context carries the global transaction, so that
-	// calls of other services join it, and the branch (see action.BranchFrom). It ends
-	// when the call is to be compensated while it still runs. An
-	// error leaves the branch registered: when the transaction rolls back,
-	// Compensate is called for it as well, since a call may fail half done.
+	// Call does the work. Its context carries the branch (see action.BranchFrom) and the global transaction, so that
+	// calls to other services join the transaction. The context is canceled if the branch is rolled back while Call is
+	// still running.
+	//
+	// If Call returns an error, the branch stays registered. Compensate is still called when the transaction rolls
+	// back, because Call may have done part of its work.
 	Call func(ctx context.Context, arg T) (R, error)
-	// Compensate takes the call back. It is called when the transaction rolls
-	// back, and again until it returns nil or an error made by Unretryable. It
-	// may be called although Call has not run. What Call found out, Compensate
-	// learns by action.Share.
+	// Compensate undoes the call when the transaction rolls back. It is retried until it returns nil or an error made
+	// by Unretryable. It may be called even though Call has not run. To pass a result from Call to Compensate, use
+	// action.Share.
 	Compensate func(ctx context.Context, arg T) error
-	// CallTimeout ends the context of a Call; zero leaves it the transaction's time-out. Timeout ends that of one
-	// Compensate; zero leaves it the client's OrderTimeout. Retry says how Compensate is retried.
+	// CallTimeout is the timeout of Call's context. If it is zero, only the transaction's timeout applies.
+	//
+	// Timeout is the timeout of each call of Compensate. If it is zero, only the client's OrderTimeout applies.
 	CallTimeout, Timeout time.Duration
-	Retry                Retry
-	// Fenced tells peers that serve the same call that its branches are recorded
-	// in the fence table. Package fence sets it.
+	// Retry says how Compensate is retried.
+	Retry Retry
+	// Fenced informs other processes that serve the same action that its branches are recorded in the fence table.
+	// Package fence sets it.
 	Fenced bool
 }
 
@@ -74,9 +76,9 @@ type Handle[T, R any] struct {
 	running     *action.Running
 }
 
-// Register makes the action known to the coordinator, which can then ask this process to compensate its branches.
-// Register an action once, when the process starts, also in processes that never call it. Errors are those of
-// rm.Coordinator.RegisterResource; the call is safe to retry.
+// Register registers the action with the coordinator, which can then ask this process to compensate the action's
+// branches. Register an action once, when the process starts, even in processes that never call it. Register returns
+// the errors of rm.Coordinator.RegisterResource, and is safe to retry.
 func Register[T, R any](ctx context.Context, c rm.Coordinator, a Action[T, R]) (*Handle[T, R], error) {
 	running := new(action.Running)
 	err := a.validate()
@@ -89,10 +91,9 @@ func Register[T, R any](ctx context.Context, c rm.Coordinator, a Action[T, R]) (
 	return &Handle[T, R]{action: a, coordinator: c, running: running}, nil
 }
 
-// Call registers a branch of the transaction that ctx carries and makes the call
-// in it. If it fails, the transaction must be rolled back: return the error from
-// the function given to tm.Run. Errors are ErrNoTransaction, those of
-// rm.Coordinator.RegisterBranch, and the action's own, wrapped.
+// Call registers a branch of the global transaction that ctx carries, and runs the action's Call in that branch. If it
+// fails, the transaction must be rolled back: return the error from the function given to tm.Run. The error wraps
+// ErrNoTransaction, an error of rm.Coordinator.RegisterBranch, or the error of the action's Call.
 func (h *Handle[T, R]) Call(ctx context.Context, arg T) (result R, err error) {
 	err = action.Track(ctx, h.action.Name, func() error {
 		result, err = h.call(ctx, arg)
@@ -123,10 +124,10 @@ func (h *Handle[T, R]) call(ctx context.Context, arg T) (result R, err error) {
 	return result, err
 }
 
-// Unretryable marks an error of Compensate as one that no retry can fix; see action.Unretryable.
+// Unretryable marks an error of Compensate as permanent, which stops the retries. See action.Unretryable.
 func Unretryable(err error) error { return action.Unretryable(err) }
 
-// resource hands phase two to the compensation.
+// resource adapts an Action to rm.Resource, so that a rollback request calls the action's Compensate.
 type resource[T, R any] struct {
 	action  Action[T, R]
 	running *action.Running
@@ -135,7 +136,8 @@ type resource[T, R any] struct {
 func (r *resource[T, R]) ID() string                      { return r.action.Name }
 func (r *resource[T, R]) BranchType() protocol.BranchType { return protocol.TypeSagaAnnotation }
 
-// Commit has nothing left to do. Coordinators do not even ask.
+// Commit does nothing, because the call is already final. Coordinators do not normally send a commit request for this
+// branch type.
 func (r *resource[T, R]) Commit(context.Context, rm.Branch) (protocol.BranchStatus, error) {
 	return protocol.BranchPhaseTwoCommitted, nil
 }

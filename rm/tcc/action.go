@@ -25,34 +25,38 @@ var ErrNoTransaction = action.ErrNoTransaction
 //     the hosts' clocks. The coordinator then stops, and an operator must intervene.
 type Retry = action.Retry
 
-// Action is a TCC participant with an argument of type T. T must survive
-// encoding/json. The fields of a struct become entries of the branch's action
-// context, where a Java participant finds them by name.
+// Action defines a TCC participant with an argument of type T. Values of T must survive a round trip through
+// encoding/json. If T is a struct, its fields become entries of the branch's action context, where a Java participant
+// finds them by name.
 type Action[T any] struct {
-	// Name is the resource id: equal in all processes that can confirm and
-	// cancel each other's tries. Required.
+	// Name is the resource ID, and is required. It must be the same in all processes that can confirm and cancel each
+	// other's tries.
 	Name string
-	// Try reserves. Its context carries the global transaction, so that calls to
-	// other services join it, and the branch (see BranchFrom). AT does not protect
-	// what it writes, here or in those services: Cancel gives it back. The context ends
-	// when Try fails, else at phase two or with the caller's context. An error
-	// leaves the branch registered: when the transaction rolls back, Cancel is called
-	// for it as well, since a try may fail half done.
+	// Try makes the reservation. Its context carries the branch (see BranchFrom) and the global transaction, so that
+	// calls to other services join the transaction. AT does not protect the writes that Try makes, either here or in
+	// those services: Cancel must undo them.
+	//
+	// The context is canceled when Try fails. After a successful Try, it stays open until phase two begins or the
+	// caller's context ends.
+	//
+	// If Try returns an error, the branch stays registered. Cancel is still called when the transaction rolls back,
+	// because Try may have done part of its work.
 	Try func(ctx context.Context, arg T) error
-	// Confirm makes the reservation final. It is called when the transaction
-	// commits, and again until it returns nil or an error made by Unretryable.
-	// Its context carries the branch but no global transaction.
+	// Confirm makes the reservation final when the transaction commits. It is retried until it returns nil or an error
+	// made by Unretryable. Its context carries the branch but no global transaction.
 	Confirm func(ctx context.Context, arg T) error
-	// Cancel gives the reservation back, with the rules of Confirm. It may be
-	// called although Try has not run.
+	// Cancel releases the reservation when the transaction rolls back. Its retries and its context are the same as for
+	// Confirm. It may be called even though Try has not run.
 	Cancel func(ctx context.Context, arg T) error
-	// TryTimeout ends the context of a Try, at the latest when it returns; zero leaves it the transaction's time-out.
-	// Timeout ends that of one call of Confirm or Cancel; zero leaves it the client's OrderTimeout. Retry says how
-	// these two are retried.
+	// TryTimeout is the timeout of Try's context. If it is set, the context is also canceled as soon as Try returns. If
+	// it is zero, only the transaction's timeout applies.
+	//
+	// Timeout is the timeout of each call of Confirm or Cancel. If it is zero, only the client's OrderTimeout applies.
 	TryTimeout, Timeout time.Duration
-	Retry               Retry
-	// Fenced tells peers that serve the same action that its branches are
-	// recorded in the fence table. Package fence sets it.
+	// Retry says how Confirm and Cancel are retried.
+	Retry Retry
+	// Fenced informs other processes that serve the same action that its branches are recorded in the fence table.
+	// Package fence sets it.
 	Fenced bool
 }
 
@@ -81,9 +85,9 @@ type Handle[T any] struct {
 	tries       *tries
 }
 
-// Register makes the action known to the coordinator, which can then ask this process to confirm and cancel its
-// branches. Register an action once, when the process starts, also in processes that never call its Try. Errors are
-// those of rm.Coordinator.RegisterResource; the call is safe to retry.
+// Register registers the action with the coordinator, which can then ask this process to confirm and cancel the
+// action's branches. Register an action once, when the process starts, even in processes that never call its Try.
+// Register returns the errors of rm.Coordinator.RegisterResource, and is safe to retry.
 func Register[T any](ctx context.Context, c rm.Coordinator, a Action[T]) (*Handle[T], error) {
 	if err := a.validate(); err != nil {
 		return nil, err
@@ -95,10 +99,9 @@ func Register[T any](ctx context.Context, c rm.Coordinator, a Action[T]) (*Handl
 	return &Handle[T]{action: a, coordinator: c, running: running, tries: tries}, nil
 }
 
-// Try registers a branch of the transaction that ctx carries and runs the
-// action's Try in it. If it fails, the transaction must be rolled back: return
-// the error from the function given to tm.Run. Errors are ErrNoTransaction,
-// those of rm.Coordinator.RegisterBranch, and the action's own, wrapped.
+// Try registers a branch of the global transaction that ctx carries, and runs the action's Try in that branch. If it
+// fails, the transaction must be rolled back: return the error from the function given to tm.Run. The error wraps
+// ErrNoTransaction, an error of rm.Coordinator.RegisterBranch, or the error of the action's Try.
 func (h *Handle[T]) Try(ctx context.Context, arg T) error {
 	return h.try(ctx, arg, func() (context.Context, error) {
 		return action.Register(ctx, h.coordinator, protocol.TypeTCC, action.Environment{
@@ -107,11 +110,11 @@ func (h *Handle[T]) Try(ctx context.Context, arg T) error {
 	})
 }
 
-// TryIn runs the action's Try in a branch of the transaction that ctx carries,
-// which the caller in another process has registered under the action's name.
-// (Java Seata's consumers of TCC services do that up to version 2.0; from 2.1 on
-// the provider registers the branch, as Try does.) Errors are ErrNoTransaction and
-// the action's own, wrapped.
+// TryIn runs the action's Try in an existing branch of the global transaction that ctx carries. Use it when the caller,
+// in another process, has already registered the branch under the action's name. Java consumers of a TCC service do
+// that up to Seata 2.0. From 2.1 on, the provider registers the branch, as Try does.
+//
+// The error wraps ErrNoTransaction or the error of the action's Try.
 func (h *Handle[T]) TryIn(ctx context.Context, branchID int64, arg T) error {
 	branch := rm.Branch{XID: xid.FromContext(ctx), ID: branchID, Type: protocol.TypeTCC, ResourceID: h.action.Name}
 	if branch.XID == "" {
@@ -147,11 +150,11 @@ func BranchFrom(ctx context.Context) (b rm.Branch, ok bool) { return action.Bran
 // Share replaces the argument that Confirm and Cancel will get; see action.Share.
 func Share[T any](ctx context.Context, arg T) error { return action.Share(ctx, arg) }
 
-// Unretryable marks an error of Confirm or Cancel as one that no retry can fix. The coordinator then stops, keeps the
-// transaction with the error's text, and an operator must intervene. It returns nil for nil.
+// Unretryable marks an error of Confirm or Cancel as permanent. The coordinator then stops retrying and keeps the
+// transaction, with the error's text, until an operator intervenes. Unretryable(nil) returns nil.
 func Unretryable(err error) error { return action.Unretryable(err) }
 
-// resource hands phase two to the action's functions.
+// resource adapts an Action to rm.Resource, so that phase-two requests call the action's Confirm or Cancel.
 type resource[T any] struct {
 	action  Action[T]
 	running *action.Running

@@ -12,7 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// BusinessActionContext is what a Service learns of its branch in phase two.
+// BusinessActionContext describes a branch to the Commit or Rollback method of a Service. Its ActionContext holds the
+// parameters of the prepare call, which Get decodes.
 type BusinessActionContext struct {
 	XID           string
 	BranchID      int64
@@ -22,8 +23,8 @@ type BusinessActionContext struct {
 	options phasetwo.Options
 }
 
-// Get reads the entry named key into a pointer, as json.Unmarshal does. A whole number
-// in an any is an int64, unless client.Config.FloatNumbers is set. A missing entry is an error.
+// Get decodes the entry named key into the pointer into, as json.Unmarshal does. A whole number that is decoded into an
+// any becomes an int64, unless client.Config.FloatNumbers is set. A missing entry is an error.
 func (c *BusinessActionContext) Get(key string, into any) error {
 	raw, ok := c.ActionContext[key]
 	if !ok {
@@ -35,8 +36,8 @@ func (c *BusinessActionContext) Get(key string, into any) error {
 	return nil
 }
 
-// Service is a TCC participant with the methods that one of seata-go has. New code
-// is better off with an Action, whose argument has a type.
+// Service is a TCC participant with the same methods as a participant in seata-go. New code should use an Action
+// instead, because its argument is typed.
 type Service interface {
 	Prepare(ctx context.Context, params any) (bool, error)
 	Commit(ctx context.Context, bac *BusinessActionContext) (bool, error)
@@ -44,30 +45,30 @@ type Service interface {
 	GetActionName() string
 }
 
-// Tags of a participant that is a struct of functions, and of the fields of a
-// parameter, as in seata-go.
+// Struct tags, with the same names as in seata-go. tagPhase and tagName mark the function fields of a participant.
+// tagParam marks the fields of a prepare parameter that are passed to phase two.
 const (
 	tagPhase = "seataTwoPhaseAction"
 	tagName  = "seataTwoPhaseServiceName"
 	tagParam = "tccParam"
 )
 
-// errFalse is the answer of a function that returned false and no error. In Java
-// and here that is a failure; seata-go takes it for success.
+// errFalse is the error for a Service method that returned false and a nil error. Qiao treats that result as a failure,
+// as Java does. seata-go treats it as success.
 var errFalse = errors.New("it returned false")
 
 // ServiceHandle is a registered Service.
 type ServiceHandle struct {
 	handle *Handle[fields]
-	// paramType is the type of the parameter; nil takes any.
+	// paramType is the type of the prepare function's parameter. If it is nil, any type is accepted.
 	paramType reflect.Type
 }
 
 // fields are the entries of an action context.
 type fields map[string]json.RawMessage
 
-// RegisterService registers what seata-go's NewTCCServiceProxy takes: a Service,
-// or a pointer to a struct with three fields that are functions,
+// RegisterService registers a participant that was written for seata-go's NewTCCServiceProxy. The participant is either
+// a Service, or a pointer to a struct with three tagged function fields:
 //
 //	type Stock struct {
 //		Reserve func(ctx context.Context, r Reservation) (bool, error)                `seataTwoPhaseAction:"prepare" seataTwoPhaseServiceName:"stock"`
@@ -75,9 +76,10 @@ type fields map[string]json.RawMessage
 //		GiveBack func(ctx context.Context, bac *tcc.BusinessActionContext) (bool, error) `seataTwoPhaseAction:"rollback"`
 //	}
 //
-// whose parameter of prepare may have any type. False without an error is a
-// failure: prepare's rolls back, the others' are repeated. Errors are those of
-// Register, and say which field is not as it must be.
+// The parameter of the prepare function may have any type. A function that returns false and a nil error has failed.
+// After a failed prepare the transaction rolls back, and a failed commit or rollback is retried.
+//
+// RegisterService returns the errors of Register, or an error that names the invalid field of the struct.
 func RegisterService(ctx context.Context, c rm.Coordinator, service any) (*ServiceHandle, error) {
 	s, ok := service.(Service)
 	takes := reflect.Type(nil)
@@ -102,6 +104,8 @@ func RegisterService(ctx context.Context, c rm.Coordinator, service any) (*Servi
 	return &ServiceHandle{handle: handle, paramType: takes}, nil
 }
 
+// paramsKey is the context key that carries the original parameter to the service's Prepare, without a round trip
+// through JSON.
 type paramsKey struct{}
 
 func falseAsError(ok bool, err error) error {
@@ -117,10 +121,11 @@ func contextOf(ctx context.Context, f fields) *BusinessActionContext {
 	return &BusinessActionContext{XID: b.XID, BranchID: b.ID, ActionName: b.ResourceID, ActionContext: f, options: options}
 }
 
-// Prepare registers a branch and calls the service's prepare, as Handle.Try does.
-// Commit and Rollback get the fields of params that have a tag `tccParam`, by its
-// name; where no field has one, the entries of its JSON object. What is no object,
-// such as a number, has no entries, and reaches the service's prepare alone.
+// Prepare registers a branch and calls the service's prepare function, as Handle.Try does.
+//
+// Commit and Rollback receive the fields of params that have a `tccParam` tag, under the names in those tags. If no
+// field has the tag, they receive all entries of the JSON object that params encodes to. A value that does not encode
+// to an object, such as a number, is passed only to the prepare function.
 func (h *ServiceHandle) Prepare(ctx context.Context, params any) error {
 	name := h.handle.action.Name
 	if h.paramType != nil && (params == nil || !reflect.TypeOf(params).AssignableTo(h.paramType)) {
@@ -133,7 +138,7 @@ func (h *ServiceHandle) Prepare(ctx context.Context, params any) error {
 	return h.handle.Try(context.WithValue(ctx, paramsKey{}, params), f)
 }
 
-// fieldsOf returns what of the parameter travels to phase two.
+// fieldsOf returns the entries of params that are stored in the action context for phase two.
 func fieldsOf(params any) (fields, error) {
 	f, tagged, err := taggedFields(params)
 	if tagged || err != nil {
@@ -152,6 +157,7 @@ func fieldsOf(params any) (fields, error) {
 	return f, nil
 }
 
+// taggedFields encodes the exported fields of params that have a tccParam tag. tagged is false if there are none.
 func taggedFields(params any) (f fields, tagged bool, err error) {
 	v := reflect.Indirect(reflect.ValueOf(params))
 	if v.Kind() != reflect.Struct {

@@ -7,7 +7,8 @@ import (
 	"reflect"
 )
 
-// tagged is a Service that is a struct of functions.
+// tagged adapts a struct of tagged function fields to the Service interface. See RegisterService for an example of such
+// a struct.
 type tagged struct {
 	name                      string
 	paramType                 reflect.Type
@@ -21,7 +22,8 @@ var (
 	typeError   = reflect.TypeFor[error]()
 )
 
-// parseTagged reads the tags of a pointer to a struct.
+// parseTagged builds a Service from a pointer to a struct of tagged function fields. It returns an error if a tag or a
+// function is missing or invalid.
 func parseTagged(service any) (*tagged, error) {
 	v := reflect.ValueOf(service)
 	if v.Kind() != reflect.Pointer || v.IsNil() || v.Elem().Kind() != reflect.Struct {
@@ -63,6 +65,8 @@ func parseTagged(service any) (*tagged, error) {
 	return s, nil
 }
 
+// checkFunction returns an error unless the field is an exported, non-nil function with the right signature for the
+// phase.
 func checkFunction(field reflect.StructField, v reflect.Value, phase string) error {
 	t := field.Type
 	takes := "any type"

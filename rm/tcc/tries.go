@@ -12,21 +12,23 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// maxRetention is how long a finished try is remembered, and its context stays open, if nothing ends that sooner: the
-// caller's context may never end, and phase two may go to another process.
+// maxRetention limits how long a failed try is remembered, and how long the context of a successful try stays open. The
+// limit is needed because the caller's context may never end, and phase two may go to another process.
 const maxRetention = time.Hour
 
 var errTryPanicked = errors.New("it panicked")
 
-// tries orders phase two after the tries of one action in this process. The transaction may have begun in another
-// process, whose commit cannot know of them.
+// tries tracks the tries of one action in this process, so that a confirm can wait for tries that are still running and
+// can find out whether they failed. The commit itself cannot always wait for them, because the transaction may have
+// begun in another process, which does not know about them.
 type tries struct {
 	mu sync.Mutex
-	// running is by XID, since a confirm can overtake the answer that gives a try its branch id.
+	// running holds the tries in progress. It is keyed by XID and not by branch, because a confirm request can arrive
+	// before the registration response that gives the try its branch ID.
 	running map[string]map[*attempt]struct{}
-	// open ends the contexts of successful tries.
+	// open holds the cancel functions of successful tries whose contexts are still open.
 	open map[branchKey]context.CancelFunc
-	// failed has the failed tries, until their cancel.
+	// failed holds the failed tries until their branches are canceled.
 	failed map[branchKey]*attempt
 }
 
@@ -35,14 +37,16 @@ type branchKey struct {
 	id  int64
 }
 
-// attempt is one call of a try. Others read its fields after done is closed.
+// attempt is one call of a try. Other goroutines may read branch, only and err after done is closed.
 type attempt struct {
 	branch branchKey
-	// only is false in a branch of TryIn, whose caller may have repeated the try with success.
+	// only is true if this is certainly the branch's only try. It is false for TryIn, because the remote caller may
+	// have repeated a failed try successfully.
 	only bool
 	err  error
 	done chan struct{}
-	// overtaken: a confirm of the transaction arrived while the try ran. tries.mu guards it, and expiry.
+	// overtaken means that a confirm request for the transaction arrived while the try was running. tries.mu guards
+	// overtaken and expiry.
 	overtaken bool
 	expiry    *time.Timer
 }
@@ -55,8 +59,9 @@ func newTries() *tries {
 	}
 }
 
-// run calls enlist, which returns a context with the branch, and then try. The context of a successful try stays open
-// until phase two, because what it has opened, such as rows, may still be in use.
+// run runs a try in the global transaction x. It calls enlist, which returns a context with the branch, and passes that
+// context to try. After a successful try, the context stays open until phase two, because objects that the try has
+// opened with it, such as sql.Rows, may still be in use.
 func (t *tries) run(x string, enlist func() (context.Context, error), try func(context.Context) error) error {
 	a := t.start(x)
 	defer t.finish(a)
@@ -65,7 +70,7 @@ func (t *tries) run(x string, enlist func() (context.Context, error), try func(c
 		return err
 	}
 	b, _ := BranchFrom(ctx)
-	a.branch.id, a.only = b.ID, b.ApplicationData != "" // only a registration made here has data
+	a.branch.id, a.only = b.ID, b.ApplicationData != "" // The branch has application data only if this process registered it.
 	ctx, cancel := context.WithCancel(ctx)
 	defer func() {
 		if a.err != nil {
@@ -103,6 +108,8 @@ func (t *tries) finish(a *attempt) {
 	close(a.done)
 }
 
+// keepOpen stores cancel, so that phase two can cancel the context of a successful try. The entry is removed when ctx
+// ends, and after maxRetention at the latest.
 func (t *tries) keepOpen(ctx context.Context, b branchKey, cancel context.CancelFunc) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -118,7 +125,7 @@ func (t *tries) keepOpen(ctx context.Context, b branchKey, cancel context.Cancel
 	})
 }
 
-// release forgets the branch's try, and ends its context.
+// release forgets the branch's try and cancels its context.
 func (t *tries) release(b branchKey) {
 	t.mu.Lock()
 	cancel := t.open[b]
@@ -133,7 +140,9 @@ func (t *tries) release(b branchKey) {
 	}
 }
 
-// await waits for the running tries of b's transaction, and returns an error if b must not be confirmed.
+// await waits for the running tries of b's transaction. It returns an error if b must not be confirmed: either ctx
+// ended during the wait, or b's try was running when the confirm arrived and then failed. If the try had already failed
+// before, await only logs an error.
 func (t *tries) await(ctx context.Context, b rm.Branch) error {
 	t.mu.Lock()
 	var attempts []*attempt

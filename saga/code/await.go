@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// Case is a signal that a wait accepts.
+// Case is one of the signals that AwaitAny waits for, with the variable that receives its payload.
 type Case struct {
 	name    string
 	payload reflect.Type
@@ -20,7 +20,7 @@ type Case struct {
 	receive func(c *Context, wait *machine.Row) error
 }
 
-// On is saga.On.
+// On implements saga.On.
 func On[T any](name string, payload *T) Case {
 	return Case{name, reflect.TypeFor[T](), func(c *Context, wait *machine.Row) error {
 		v, err := value[T](c, wait)
@@ -31,17 +31,18 @@ func On[T any](name string, payload *T) Case {
 	}}
 }
 
-// Await is saga.Await.
+// Await implements saga.Await.
 func Await[T any](c *Context, name string, timeout time.Duration) (T, error) {
 	var payload T
 	_, err := AwaitAny(c, timeout, On(name, &payload))
 	return payload, err
 }
 
-// keySignal is the key in the output of a wait for several signals that names the one which it has received.
+// keySignal is a key in the logged output of a wait for several signals. Its value is the name of the signal that was
+// received.
 const keySignal = "signal"
 
-// AwaitAny is saga.AwaitAny.
+// AwaitAny implements saga.AwaitAny.
 func AwaitAny(c *Context, timeout time.Duration, cases ...Case) (string, error) {
 	var names []string
 	for _, awaited := range cases {
@@ -73,7 +74,7 @@ func AwaitAny(c *Context, timeout time.Duration, cases ...Case) (string, error) 
 	return cmd.signal, cases[slices.Index(names, cmd.signal)].receive(c, row)
 }
 
-// choose makes one of the awaited signals the result of a wait, and reports whether the wait accepts that name.
+// choose selects the named signal as the result of a wait. It returns false if the wait does not accept that name.
 func (cmd *command) choose(name string) bool {
 	n := slices.IndexFunc(cmd.awaited, func(c Case) bool { return c.name == name })
 	if n < 0 {
@@ -84,7 +85,8 @@ func (cmd *command) choose(name string) bool {
 	return true
 }
 
-// fieldsKey is the key in a wait's input that has the fields of a signal's type.
+// fieldsKey returns the key under which a wait's logged input lists the fields of the given signal's payload type. See
+// values.go for the use of that list.
 func (cmd *command) fieldsKey(signal string) string {
 	if len(cmd.awaited) == 1 {
 		return keyFields
@@ -92,14 +94,16 @@ func (cmd *command) fieldsKey(signal string) string {
 	return keyFields + " of " + signal
 }
 
-// checkDeadline notices a new wait or timer that the saga's time-out would cut short, so that the code for its expiry
-// would never run. Under preset 2 it returns an error if the wait could not fit in any saga. Otherwise it warns.
+// checkDeadline checks whether the saga would time out before a new wait or timer expires. The code that handles the
+// expiry would then never run. Under preset 2, checkDeadline returns an error if the wait is at least as long as the
+// saga's whole timeout. In the other cases it logs a warning, once for each program and wait.
 func (r *run) checkDeadline(cmd *command) error {
 	if cmd.due.IsZero() {
 		return nil
 	}
 	deadline := r.deadline
-	if byCoordinator := r.inst.Started.Add(r.timeout); r.XID != "" && byCoordinator.Before(deadline) { // which no restart extends
+	if byCoordinator := r.inst.Started.Add(r.timeout); r.XID != "" && byCoordinator.Before(deadline) {
+		// The coordinator counts the timeout from the saga's start, and a restart does not extend it.
 		deadline = byCoordinator
 	}
 	length := cmd.due.Sub(r.now)

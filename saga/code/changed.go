@@ -8,16 +8,17 @@ import (
 	"github.com/qiao-tx/qiao/saga/history"
 )
 
-// ErrNoSignal: Await has timed out.
+// ErrNoSignal means that Await has timed out.
 var ErrNoSignal = errors.New("no signal has arrived")
 
-// ChangedError says where the code of a saga and its log differ.
+// ChangedError reports that a saga's code no longer matches its log, and says where they differ.
 type ChangedError struct {
 	Saga, Flow, Version string
-	// Logged is what the log has, Found what the code comes to.
+	// Logged is the action that the log has, and Found is the action that the code has reached instead.
 	Logged, Found history.Place
-	// Reason describes a logged value that the code reads differently, or an undo that is gone. Unless the code
-	// also takes another path, Logged and Found are both that place; they are empty for the saga's input and result.
+	// Reason describes a logged value that the code decodes differently, or an undo function that was removed. If that
+	// is the only difference, Logged and Found both name the affected action. They are empty if the value is the saga's
+	// input or result.
 	Reason string
 }
 
@@ -36,6 +37,7 @@ func (e *ChangedError) Error() string {
 
 func (e *ChangedError) Unwrap() error { return driver.ErrChanged }
 
+// changed converts a *history.Difference to a *ChangedError. It returns other errors, and nil, unchanged.
 func (r *run) changed(err error) error {
 	var d *history.Difference
 	if errors.As(err, &d) {
@@ -45,6 +47,8 @@ func (r *run) changed(err error) error {
 	return err
 }
 
+// refuse records a mismatch that a coroutine has found. The run stops with a ChangedError once the coroutines have
+// yielded.
 func (r *run) refuse(logged, found history.Place) {
 	r.refused = r.changed(&history.Difference{Logged: logged, Found: found})
 }
@@ -58,7 +62,7 @@ func (r *run) undoIsGone(cmd *command) *ChangedError {
 	return r.changedAt(cmd.place, "%v had an undo, which is nil now", cmd.place)
 }
 
-// warn logs a difference that does not stop the saga now, once for each name.
+// warn logs a mismatch between code and log that does not stop the saga. A run warns only once for each action name.
 func (r *run) warn(e *ChangedError) {
 	if !r.warned[e.Logged.Name] {
 		r.warned[e.Logged.Name] = true

@@ -13,47 +13,55 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// Context is the first argument of a saga's function. Only that function may use it, not its steps or goroutines; each
-// branch of a Group has its own.
+// Context is the first argument of a saga's function. Only that function may use it: steps and goroutines must not.
+// Each branch of a Group gets a separate Context.
 type Context struct{ s *coroutine }
 
-// ID is the saga's id, its XID under a coordinator.
+// ID returns the saga's ID. With a coordinator, it is the XID.
 func (c *Context) ID() string { return c.s.run.inst.ID }
 
-// Now is the time of the last thing that happened in the saga, such as the end of a
-// step. A replay gives the same.
+// Now returns the time of the saga's last event, such as the end of a step. Unlike time.Now, it returns the same time
+// in a replay.
 func (c *Context) Now() time.Time {
 	c.s.checkCurrent()
 	return c.s.run.now
 }
 
-// command is something that a function waits for.
+// command is an action that the saga's function has requested and waits for: a step, a nested saga, a timer, a wait for
+// signals, or a version lookup. A coroutine issues the command and yields. The run then matches the command to a row of
+// the log, or writes a new row, and resumes the coroutine when that row has a result.
 type command struct {
+	// place identifies the command by its path, kind and name, which are the same in every replay.
 	place history.Place
-	// waiting is the coroutine that issued it; for a version, all that have asked.
+	// waiting lists the coroutines to resume when the command ends. Normally that is only the coroutine that issued it,
+	// but several can wait for the same version lookup.
 	waiting []*coroutine
 	row     *machine.Row
-	// input goes into the row.
+	// input is logged as the input of the command's row.
 	input any
-	// result is the type that the function reads the result as; nil for timers and versions.
+	// result is the type into which the function decodes the result. It is nil for timers and version lookups.
 	result reflect.Type
-	// suspect: its signal is the reason for run.suspect, and has to be in later runs, too.
+	// suspect is true if this command's signal caused run.suspect to be set. noteReading then logs no fields for it, so
+	// that later runs have the same suspicion.
 	suspect bool
 	// do makes the call of a step or of a nested saga.
 	do func(ctx context.Context) completion
-	// undo takes the call back, or is nil.
+	// undo is the call's compensation, or nil if it has none.
 	undo func(ctx context.Context) error
-	// due is when a timer or a wait ends.
+	// due is when a timer fires or a wait times out. It is zero if there is no such time.
 	due time.Time
-	// awaited are the signals that can end a wait. signal is the name of the one that did, or of the only one.
+	// awaited lists the signals that can end a wait.
 	awaited []Case
-	signal  string
+	// signal is the name of the signal that ended the wait. Until then it is the name of the first awaited signal.
+	signal string
 	// retry is nil for a step that is not retried.
 	retry *retryState
-	// value is the immediate result of a command that does not wait.
-	value    string
+	// value is the result, as JSON, of a version lookup, which completes immediately.
+	value string
+	// launched is true once do has been started. It is reset when a retry is scheduled.
 	launched bool
-	// repeats: the call had begun before this run, and may have done its work then.
+	// repeats is true if the call may already have done its work, in an earlier run or in an attempt with an unknown
+	// outcome. A later failure then cannot prove that nothing was done.
 	repeats bool
 }
 
@@ -63,15 +71,15 @@ type completion struct {
 	value   string
 	failure *machine.Failure
 	status  machine.Status
-	// signal is the row of the one that was delivered.
+	// signal is the row of the signal that ended a wait, or nil.
 	signal *machine.Row
 	// permanent means that the step's error forbids a retry.
 	permanent bool
-	// fatal is an error of the engine, not of the step: the run stops where it is.
+	// fatal is an error of the engine and not of the step. It stops the run without ending or undoing the saga.
 	fatal error
 }
 
-// do waits for a command and returns its row.
+// do issues cmd, yields until it has ended, and returns its row.
 func (c *Context) do(cmd *command) *machine.Row {
 	cmd.waiting = []*coroutine{c.s}
 	c.s.run.issued = append(c.s.run.issued, cmd)
@@ -79,6 +87,7 @@ func (c *Context) do(cmd *command) *machine.Row {
 	return cmd.row
 }
 
+// place returns the identity of the coroutine's next command, and advances the coroutine's command counter.
 func (c *Context) place(kind history.Kind, name string) history.Place {
 	c.s.checkCurrent()
 	checkName(name)
@@ -94,7 +103,7 @@ func checkName(name string) {
 	}
 }
 
-// value reads the result of a row.
+// value decodes the result of a finished row. If the row has failed, it returns a *StepError.
 func value[T any](c *Context, r *machine.Row) (T, error) {
 	var v T
 	if r.Failure != nil {
@@ -106,10 +115,11 @@ func value[T any](c *Context, r *machine.Row) (T, error) {
 	return v, nil
 }
 
-// StepError is the error of a step, or of a nested saga, as the log has it: the same when it happens and in a replay.
-// So it does not wrap the error that the step returned; errors.Is knows the values of Config.ErrorNames.
+// StepError is the error of a failed step or nested saga. It is built from the logged failure, so that the function
+// sees the same error in the original run and in a replay. Therefore it does not wrap the error that the step returned.
+// errors.Is matches only the error values in Config.ErrorNames.
 type StepError struct {
-	// Name is the step's.
+	// Name is the name of the step or nested saga.
 	Name    string
 	failure *machine.Failure
 	names   map[string]error
@@ -117,10 +127,10 @@ type StepError struct {
 
 func (e *StepError) Error() string { return e.Name + ": " + e.failure.Message }
 
-// Failure is the error as the log has it: the names that it goes by, its message.
+// Failure returns the error as it was logged, with its names and its message.
 func (e *StepError) Failure() machine.Failure { return *e.failure }
 
-// Is recognises the values of Config.ErrorNames.
+// Is reports whether target is a value in Config.ErrorNames whose name matches the logged failure.
 func (e *StepError) Is(target error) bool {
 	for name, known := range e.names {
 		if known == target && e.failure.Matches(name) {
@@ -135,7 +145,7 @@ type notDone struct{ error }
 
 func (e notDone) Unwrap() error { return e.error }
 
-// NotDone is saga.NotDone.
+// NotDone implements saga.NotDone.
 func NotDone(err error) error {
 	if err == nil {
 		return nil
@@ -148,7 +158,7 @@ type halt struct{ error }
 
 func (e halt) Unwrap() error { return e.error }
 
-// Halt is saga.Halt.
+// Halt implements saga.Halt.
 func Halt(err error) error {
 	if err == nil {
 		return nil
@@ -156,7 +166,7 @@ func Halt(err error) error {
 	return halt{err}
 }
 
-// Step is saga.Step.
+// Step implements saga.Step.
 func Step[T any](c *Context, name string, do func(ctx context.Context) (T, error), undo func(ctx context.Context, result T) error) (T, error) {
 	return step(c, name, nil, do, undo)
 }
@@ -207,12 +217,12 @@ func step[T any](c *Context, name string, retry *retryState, do func(ctx context
 	return value[T](c, c.do(cmd))
 }
 
-// Sleep waits for a time, also over restarts.
+// Sleep pauses the saga for the duration d. The timer is logged, so it survives a restart.
 func (c *Context) Sleep(d time.Duration) { c.Until(c.Now().Add(d)) }
 
-// Until waits until a time, also over restarts.
+// Until pauses the saga until the time t. The timer is logged, so it survives a restart.
 func (c *Context) Until(t time.Time) {
-	if now := c.Now(); t.Before(now) { // also the zero time, which would be no time to wait for
+	if now := c.Now(); t.Before(now) { // This also replaces the zero time, which in command.due would mean "never".
 		t = now
 	}
 	cmd := &command{place: c.place(history.Timer, "sleep"), due: t}
@@ -220,7 +230,7 @@ func (c *Context) Until(t time.Time) {
 	c.do(cmd)
 }
 
-// Call runs the saga of a key as a nested one and returns its result.
+// Call runs the program with the given key (name@version) as a nested saga, and returns its result.
 func Call[Out any](c *Context, key string, in any) (Out, error) {
 	cmd := &command{place: c.place(history.Child, key), result: reflect.TypeFor[Out]()}
 	text, err := JSON(in)
@@ -235,7 +245,7 @@ func Call[Out any](c *Context, key string, in any) (Out, error) {
 	return value[Out](c, c.do(cmd))
 }
 
-// JSON writes a value for the log.
+// JSON encodes a value for the log.
 func JSON(v any) (string, error) {
 	text, err := exactjson.Marshal(v)
 	if err != nil {
@@ -244,16 +254,18 @@ func JSON(v any) (string, error) {
 	return string(text), nil
 }
 
-// Version returns which version of a change a saga goes with, so that code can change while its sagas run:
+// Version lets you change a saga's code while sagas are running. It returns the version of the named change that this
+// saga must follow:
 //
 //	if c.Version("gift", 0, 1) >= 1 {
-//		… // what is new
+//		… // the new code
 //	}
 //
-// A saga that passes the place for the first time goes with the newest version, one
-// that had passed it before the change with 0; the answer stays. oldest is the oldest
-// that the code still can do: a saga that goes with an older one is refused with
-// ErrChanged.
+// A saga that reaches the call for the first time gets newest. A saga that had already passed this point before the
+// call was added gets 0. After that, the saga always gets the same version, also in replays.
+//
+// oldest is the oldest version that the code still supports. A saga whose version is outside the range from oldest to
+// newest stops with ErrChanged.
 func (c *Context) Version(change string, oldest, newest int) int {
 	c.s.checkCurrent()
 	if change == "" || len(change) > 100 || oldest < 0 || oldest > newest {
@@ -264,7 +276,8 @@ func (c *Context) Version(change string, oldest, newest int) int {
 	path := "version " + change
 	switch {
 	case known:
-	case r.all[path] != nil && r.open[path] == nil: // it was delivered to a branch that has not run since
+	case r.all[path] != nil && r.open[path] == nil:
+		// Another branch's lookup has finished, but that branch has not yet run to store the result in r.versions.
 		n, _ = value[int](c, r.all[path].row)
 	case r.h.Has(path) || !r.h.Behind() && !r.undoing:
 		cmd := &command{place: history.Place{Path: path, Kind: history.Version, Name: change}, value: fmt.Sprint(newest)}
@@ -272,15 +285,17 @@ func (c *Context) Version(change string, oldest, newest int) int {
 	}
 	r.versions[change] = n
 	if n < oldest || n > newest {
-		if r.undoing && !r.h.Has(path) { // the request to undo came before this, or the function will not reach all that the log has
+		if r.undoing && !r.h.Has(path) {
+			// Do not report changed code here. Either the saga was interrupted for an undo before it reached this call,
+			// or the replay will report that the function does not reach the rest of the log.
 			c.s.park()
 		}
 		r.refuse(history.Place{Path: path, Kind: history.Version, Name: fmt.Sprintf("%d of %q", n, change)},
 			history.Place{Path: path, Kind: history.Version, Name: fmt.Sprintf("%d to %d of %q", oldest, newest, change)})
-		c.s.park() // and never comes back
+		c.s.park() // never returns: the run unwinds the coroutine
 	}
 	return n
 }
 
-// pathOfUndo marks the rows that undo others.
+// pathOfUndo is the prefix of the path of a compensation's row. The path of the compensated step follows it.
 const pathOfUndo = "undo "

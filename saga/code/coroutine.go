@@ -6,28 +6,30 @@ import (
 	"runtime/debug"
 )
 
-// coroutine is the function of a saga, or a branch of a group in it: a goroutine that
-// runs only while all others of the saga wait. So a replay gives the same order of
-// everything, also where branches share variables.
+// coroutine runs a saga's function, or one branch of a Group in that function. It is a goroutine that runs only while
+// the run's main loop and all other coroutines of the saga are blocked. A replay therefore executes everything in the
+// same order, even if branches share variables.
 type coroutine struct {
 	run *run
-	// path is that of the group's branch; empty for the function itself.
+	// path is the prefix of the paths of this coroutine's commands. For example, it is "2.1" for the first branch of a
+	// group that is the function's second action. It is empty for the saga's function itself.
 	path string
-	// n counts what the coroutine has done.
+	// n counts the commands and groups that the coroutine has created.
 	n int
-	// resume lets it run; false unwinds it.
+	// resume wakes the coroutine. The value true makes it continue, and false makes it unwind.
 	resume chan bool
+	// groups lists the groups that this coroutine has created.
 	groups []*Group
-	// group is the one that it is a branch of, or nil.
+	// group is the Group of which this coroutine is a branch, or nil.
 	group *Group
 	ended bool
 	err   error
 }
 
-// unwound is the panic that ends a coroutine early.
+// unwound is the panic value that terminates a coroutine early.
 type unwound struct{}
 
-// spawn makes a coroutine that is ready to run f.
+// spawn creates a coroutine for f and adds it to the ready queue. of is the group that it belongs to, or nil.
 func (r *run) spawn(of *Group, path string, f func(c *Context) error) *coroutine {
 	s := &coroutine{run: r, group: of, path: path, resume: make(chan bool)}
 	r.coroutines, r.ready = append(r.coroutines, s), append(r.ready, s)
@@ -52,10 +54,10 @@ func (r *run) spawn(of *Group, path string, f func(c *Context) error) *coroutine
 	return s
 }
 
-// join waits for the branches for which the function has not waited, also if it has panicked: what they do would else
-// be undone while it is under way.
+// join waits for the branches that the coroutine's function has started but not waited for, even if the function has
+// panicked. Otherwise the steps of those branches could be undone while they are still running.
 func (s *coroutine) join() {
-	defer func() { _ = recover() }() // unwound
+	defer func() { _ = recover() }() // g.wait panics with unwound if the run is stopping
 	for _, g := range s.groups {
 		if len(g.branches) > g.joined {
 			s.err = errors.Join(s.err, g.wait(g.joined))
@@ -63,6 +65,7 @@ func (s *coroutine) join() {
 	}
 }
 
+// panicked logs a panic of the saga's function and converts it to an error. v is nil after runtime.Goexit.
 func (r *run) panicked(v any) error {
 	if v == nil {
 		v = "runtime.Goexit"
@@ -72,7 +75,7 @@ func (r *run) panicked(v any) error {
 	return fmt.Errorf("%s panicked: %v", r.program.Name, v)
 }
 
-// runReady runs the coroutines that are ready, one after the other, until all wait.
+// runReady runs the ready coroutines one at a time, until every coroutine has ended or is waiting.
 func (r *run) runReady() {
 	for len(r.ready) > 0 {
 		s := r.ready[0]
@@ -87,6 +90,7 @@ func (r *run) runReady() {
 	}
 }
 
+// switchTo transfers control to s, and returns when s yields or ends. If goOn is false, s unwinds.
 func (r *run) switchTo(s *coroutine, goOn bool) {
 	r.current.Store(s)
 	s.resume <- goOn
@@ -102,7 +106,8 @@ func (s *coroutine) park() {
 	}
 }
 
-// unwind ends all coroutines where they are; their deferred functions run.
+// unwind terminates all coroutines that have not ended, by making them panic with unwound. Their deferred functions
+// run.
 func (r *run) unwind() {
 	r.unwinding = true
 	r.ready = nil
@@ -123,7 +128,8 @@ func (s *coroutine) checkCurrent() {
 	}
 }
 
-// next returns the path of what the coroutine does now.
+// next returns the path for the coroutine's next command or group. For example, the third command of the branch "2.1"
+// has the path "2.1.3".
 func (s *coroutine) next() string {
 	s.n++
 	if s.path == "" {
@@ -139,13 +145,13 @@ type Group struct {
 	branches []*coroutine
 	running  int
 	waiting  bool
-	// joined is how many branches had begun when the function last waited for them: it knows
-	// their errors, and has dealt with them.
+	// joined is the number of branches that had been started at the last Wait. The function has already received their
+	// errors, so join does not report them again.
 	joined int
 }
 
-// Group returns a Group. What it does at the same time are steps, timers, waits and
-// sagas; the functions themselves run by turns, and may share variables.
+// Group returns a new Group. The branches' functions take turns, so they may share variables. Only their steps, timers,
+// waits and nested sagas run concurrently.
 func (c *Context) Group() *Group {
 	c.s.checkCurrent()
 	g := &Group{parent: c.s, path: c.s.next()}
@@ -153,7 +159,8 @@ func (c *Context) Group() *Group {
 	return g
 }
 
-// Go adds a branch, with a Context of its own. It begins when the function waits.
+// Go adds a branch that runs f with its own Context. The branch starts when the calling function next waits, for
+// example in Wait or in a step.
 func (g *Group) Go(f func(c *Context) error) {
 	g.parent.checkCurrent()
 	path := fmt.Sprintf("%s.%d", g.path, len(g.branches)+1)
@@ -161,11 +168,11 @@ func (g *Group) Go(f func(c *Context) error) {
 	g.branches = append(g.branches, g.parent.run.spawn(g, path, f))
 }
 
-// Wait waits for all branches and returns their errors, joined in the order of Go.
-// It is called at the latest when the function returns.
+// Wait waits for all branches, and returns their errors, joined in the order of the calls to Go. If the function
+// returns without calling Wait, the engine waits for the branches then.
 func (g *Group) Wait() error { return g.wait(0) }
 
-// wait returns the errors from a certain branch on.
+// wait waits for all branches, and returns the joined errors of g.branches[from:].
 func (g *Group) wait(from int) error {
 	g.parent.checkCurrent()
 	if g.running > 0 {

@@ -12,10 +12,12 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// A function may handle the error of a step and succeed anyway, for example by charging another card. If the outcome of that
-// step is unknown, it may have done work that nobody expects. Preset 2 undoes it; otherwise it is reported.
+// This file handles steps that are "in doubt": they failed with an unknown outcome, so they may have done their work. A
+// saga's function may handle such an error and succeed anyway, for example by charging another card. The first charge
+// may then exist although nobody expects it. Under preset 2 the engine undoes the step when the saga succeeds.
+// Otherwise it logs a warning.
 
-// succeed ends an instance whose function has returned no error.
+// succeed ends a saga whose function has returned no error. Under preset 2, it first undoes the steps in doubt.
 func (r *run) succeed(ctx context.Context) error {
 	undoFailed := false
 	if r.SettlesSagas() {
@@ -30,7 +32,9 @@ func (r *run) succeed(ctx context.Context) error {
 	i.Failure = nil
 	i.EndParams = map[string]any{codeOut: r.out}
 	b := r.endBatch()
-	if undoFailed { // the saga's result does not depend on it, so it does not wait for the retries
+	if undoFailed {
+		// Leave the retries to a notice in the log. The saga's result does not depend on the undo, so the saga does not
+		// wait for them.
 		r.PostWith(b, machine.EndNotice(machine.RetryUndo, i))
 	}
 	if err := r.finishUnlessUndone(ctx, b); err != nil || i.Status != machine.Succeeded {
@@ -71,8 +75,9 @@ func (r *run) undoInDoubt(ctx context.Context) (anyFailed bool, err error) {
 	return len(failures) > 0, nil
 }
 
-// RetryInDoubt repeats the failed undos of the steps in doubt of a saga that has succeeded, unless its instance has changed
-// since it was seen. The instance stays ended: its caller has been told of the success, which stands.
+// RetryInDoubt retries the failed undos of steps in doubt, for a saga that has succeeded. It does nothing if the
+// instance has changed since the caller read it as seen. The saga stays ended and successful, because that result has
+// already been returned to its caller.
 func (e *Engine) RetryInDoubt(ctx context.Context, seen *machine.Instance) error {
 	_, err := e.TakeUp(ctx, seen.ID, func(life context.Context, log *machine.Log, d sagalog.Definition) (*driver.Run, *driver.Saga, error) {
 		if !log.Instance.Updated.Equal(seen.Updated) {
@@ -85,7 +90,7 @@ func (e *Engine) RetryInDoubt(ctx context.Context, seen *machine.Instance) error
 		if err := r.findRoot(life); err != nil {
 			return nil, nil, err
 		}
-		if err := r.checkReplay(life); err != nil { // which gives the commands their undos
+		if err := r.checkReplay(life); err != nil { // The replay recreates the commands' undo functions.
 			return nil, nil, err
 		}
 		_, err := r.undoInDoubt(life)
@@ -94,8 +99,11 @@ func (e *Engine) RetryInDoubt(ctx context.Context, seen *machine.Instance) error
 	return err
 }
 
-// writeUndoStart writes the batch in which an undo begins. If the saga has ended, no node owns it, and several may try this at
-// once. The batch then restarts the instance and ends it again, which changes its time, so that only one of them succeeds.
+// writeUndoStart writes the batch that begins an undo.
+//
+// If the saga has already ended, no node owns it, and several nodes may try to start the same undo at once. The batch
+// then restarts the instance and ends it again. A restart is a compare-and-swap on the instance's Updated time, so only
+// one node succeeds.
 func (r *run) writeUndoStart(ctx context.Context, b *machine.Batch) error {
 	if r.inst.Live {
 		return r.write(ctx, b)
@@ -107,12 +115,13 @@ func (r *run) writeUndoStart(ctx context.Context, b *machine.Batch) error {
 	return r.Log().Write(ctx, b)
 }
 
-// keyAttemptAt is the key in the input of a reused undo row that holds the start of its present attempt, in milliseconds
-// since 1970. The row's own start stays that of its first attempt.
+// keyAttemptAt is a key in the input of an undo row that is reused for another attempt. It holds the start of the
+// current attempt, in Unix milliseconds. The row's Started field keeps the time of the row's first attempt.
 const keyAttemptAt = "attemptAt"
 
-// undoInProgress reports whether another node may still be calling the undo of a step in doubt. A second attempt would
-// finish the same row, so StopRetries could return while the first still runs. After InvokeTimeout that node counts as dead.
+// undoInProgress reports whether another node may still be running the undo of a step in doubt. No second attempt may
+// start then: it would finish the same row, and StopRetries could return while the first attempt is still running. An
+// attempt that began more than InvokeTimeout ago is presumed dead.
 func (r *run) undoInProgress() bool {
 	return slices.ContainsFunc(r.h.InDoubt(), func(step *machine.Row) bool {
 		undo := r.h.Undo(step)
@@ -127,7 +136,8 @@ func (r *run) undoInProgress() bool {
 	})
 }
 
-// findRoot gives the run of a nested saga the transaction of the outermost one, when no outer run does that.
+// findRoot sets the transaction of a nested saga's run to that of the outermost saga. A nested run normally inherits it
+// from its parent's run, but RetryInDoubt runs without a parent.
 func (r *run) findRoot(ctx context.Context) error {
 	for i := r.inst; i.ParentID != ""; {
 		outer, _, err := r.Load(ctx, i.ParentID[:max(strings.LastIndexByte(i.ParentID, ':'), 0)])

@@ -13,7 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// returned ends the instance after its function has.
+// returned ends the saga after its function has returned err. The saga succeeds if err is nil, halts if err is from
+// Halt, and is otherwise undone. A saga that was already being undone continues its undo, whatever err is.
 func (r *run) returned(ctx context.Context, err error) error {
 	i := r.inst
 	switch {
@@ -34,13 +35,13 @@ func (r *run) returned(ctx context.Context, err error) error {
 	return r.fail(ctx)
 }
 
-// interrupted undoes an instance whose function has not returned.
+// interrupted undoes a saga whose function has not returned, for example after a timeout or an undo request.
 func (r *run) interrupted(ctx context.Context) error {
 	r.unwind()
 	if err := r.flush(ctx); err != nil {
 		return err
 	}
-	for r.calls > 0 { // each tells how it ended: that is what is undone
+	for r.calls > 0 { // Wait for the calls in flight and log their results, which determine the steps that must be undone.
 		end := <-r.results
 		r.calls--
 		if ctx.Err() != nil {
@@ -59,7 +60,7 @@ func (r *run) interrupted(ctx context.Context) error {
 	return r.fail(ctx)
 }
 
-// fail undoes an instance that has failed.
+// fail marks the saga as failed, undoes its steps, and ends it.
 func (r *run) fail(ctx context.Context) error {
 	i := r.inst
 	i.Status = machine.Failed
@@ -74,7 +75,8 @@ func (r *run) fail(ctx context.Context) error {
 	return r.undo(ctx, i)
 }
 
-// toUndo returns what is undone, the last first. A step that never had an undo is left out.
+// toUndo returns the commands that must be undone, in reverse order of their start. It omits steps that never had an
+// undo function. It returns a ChangedError if the code no longer has a logged step or that step's undo.
 func (r *run) toUndo() ([]*command, error) {
 	var todo []*command
 	for _, row := range r.h.ToUndo() {
@@ -91,8 +93,9 @@ func (r *run) toUndo() ([]*command, error) {
 	return todo, nil
 }
 
-// undo runs the compensations. note is the instance, if the log does not know yet
-// that it is being undone.
+// undo runs the compensations in reverse order, stops at the first failure, and ends the saga. If the log does not yet
+// say that the saga is being undone, the caller passes the instance as note, and it is written with the first
+// compensation. Otherwise note is nil.
 func (r *run) undo(ctx context.Context, note *machine.Instance) error {
 	todo, err := r.toUndo()
 	if err != nil {
@@ -118,11 +121,14 @@ func (r *run) undo(ctx context.Context, note *machine.Instance) error {
 	return r.finish(ctx)
 }
 
-// beginUndo returns the row of a compensation: a new one, one that had begun, or after many failures the last again.
+// beginUndo logs the start of cmd's compensation, and returns the compensation's row. Normally that is a new row. An
+// unfinished row from an earlier run is continued instead. After machine.MaxAttemptRows attempts, the last row is
+// reused, so that the log does not keep growing.
 func (r *run) beginUndo(ctx context.Context, cmd *command, note *machine.Instance) (*machine.Row, error) {
 	switch last := r.h.Undo(cmd.row); {
 	case last == nil:
-	case !last.Finished() && note != nil: // the undo of a step in doubt had begun, and now the whole saga is undone
+	case !last.Finished() && note != nil:
+		// The undo of a step in doubt had already begun, and now the whole saga is being undone.
 		return last, r.write(ctx, &machine.Batch{Note: note})
 	case !last.Finished():
 		return last, nil
@@ -149,19 +155,23 @@ func reopen(row *machine.Row) {
 	row.Output = nil
 	row.Failure = nil
 	if history.Kind(row.Type) == history.Step {
-		row.Input = nil // the count of its attempts
+		row.Input = nil // resets the retry count
 	}
 }
 
-// fatal wraps an error of the engine, not of the undo: the run stops where it is.
+// fatal wraps an error of the engine, to distinguish it from a failure of an undo function. It stops the run without
+// ending the saga.
 type fatal struct{ error }
 
 func (e fatal) Unwrap() error { return e.error }
 
+// endUndo calls cmd's undo function and logs the outcome in row. failed reports that the undo function has failed. err
+// is an error of the engine.
 func (r *run) endUndo(ctx context.Context, cmd *command, row *machine.Row) (failed bool, err error) {
 	result := make(chan error)
 	driver.Go(result, driver.ErrBrokeOff, func() error {
-		if history.Kind(row.Type) == history.Child { // which has limits of its own
+		if history.Kind(row.Type) == history.Child {
+			// A nested saga applies timeouts to each of its own undos, so it needs no Guard.
 			return cmd.undo(ctx)
 		}
 		return r.Guard(ctx, driver.CallOf(r.inst.ID, row.Name, cmd.row.ID, true), "step "+row.Name, cmd.undo)
@@ -182,16 +192,18 @@ func (r *run) endUndo(ctx context.Context, cmd *command, row *machine.Row) (fail
 	return why != nil, r.write(ctx, &machine.Batch{Done: []*machine.Row{row}})
 }
 
-// finish writes the instance's end.
+// finish logs the end of the saga.
 func (r *run) finish(ctx context.Context) error { return r.writeEnd(ctx, r.endBatch()) }
 
-// writeEnd writes the batch of an end. Unless the saga has only halted, its unread signals are looked for afterwards.
+// writeEnd writes the batch that ends the saga, and queues a check for unread signals. It skips the check if the saga
+// has only halted and can still receive signals, or if an earlier run has already ended the saga.
 func (r *run) writeEnd(ctx context.Context, b *machine.Batch) error {
 	if !refusesSignals(r.inst) || r.endedBefore {
 		return r.write(ctx, b)
 	}
 	notice := machine.EndNotice(machine.CheckSignals, r.inst)
-	if r.program.OnUnreadSignal != nil { // which must be called even after a crash
+	if r.program.OnUnreadSignal != nil {
+		// The handler must be called even after a crash, so store a notice in the same batch.
 		r.PostWith(b, notice)
 	}
 	if err := r.write(ctx, b); err != nil {
@@ -201,7 +213,8 @@ func (r *run) writeEnd(ctx context.Context, b *machine.Batch) error {
 	return nil
 }
 
-// finishUnlessUndone writes an end that leaves the steps standing. If the saga is to be undone, it does that instead.
+// finishUnlessUndone writes b, which ends the saga without compensation. If the log refuses b because an undo has been
+// requested, it undoes the saga instead.
 func (r *run) finishUnlessUndone(ctx context.Context, b *machine.Batch) error {
 	r.UnlessUndoRequested(b)
 	if err := r.writeEnd(ctx, b); !errors.Is(err, sagalog.ErrUndoRequested) {
@@ -214,13 +227,14 @@ func (r *run) finishUnlessUndone(ctx context.Context, b *machine.Batch) error {
 	return r.fail(ctx)
 }
 
+// endBatch marks the instance as ended in memory, and returns the batch that logs the end.
 func (r *run) endBatch() *machine.Batch {
 	r.inst.Live = false
 	r.inst.Ended = time.Now().UTC().Truncate(time.Millisecond)
 	return &machine.Batch{Finish: r.inst}
 }
 
-// runInner runs a nested saga, or continues it.
+// runInner runs the nested saga of cmd to its end. It starts the saga, or resumes it if an earlier run has started it.
 func (r *run) runInner(ctx context.Context, cmd *command, key, in string) completion {
 	inner, err := r.loadInner(ctx, cmd, key)
 	if err == nil && inner == nil {
@@ -234,7 +248,7 @@ func (r *run) runInner(ctx context.Context, cmd *command, key, in string) comple
 			inner = r.inner(p, inst, nil)
 			inner.first = true
 			err = inner.run(ctx)
-		} else if errors.Is(err, sagalog.ErrValue) { // it has not begun
+		} else if errors.Is(err, sagalog.ErrValue) { // The log has rejected a value, so the nested saga has certainly not begun.
 			return completion{status: machine.Failed, failure: r.FailureOf(err)}
 		}
 	} else if err == nil {
@@ -258,7 +272,8 @@ func (r *run) runInner(ctx context.Context, cmd *command, key, in string) comple
 	return end
 }
 
-// resumeInner resumes an inner saga that had begun. One that has halted continues, as the outer one does.
+// resumeInner resumes a nested saga that an earlier run has started. A nested saga that has halted is continued as by
+// Forward, because its parent is being continued. Any other saga that has ended is returned unchanged.
 func (r *run) resumeInner(ctx context.Context, inner *run) (*run, error) {
 	i := inner.inst
 	if i.Live {
@@ -279,7 +294,7 @@ func (r *run) resumeInner(ctx context.Context, inner *run) (*run, error) {
 	return r.rerun(ctx, inner, b)
 }
 
-// rerun resumes a nested saga with b, and runs it to its end.
+// rerun restarts a nested saga by writing b, and runs it to its end.
 func (r *run) rerun(ctx context.Context, inner *run, b *machine.Batch) (*run, error) {
 	if err := r.Log().Write(ctx, b); err != nil {
 		return nil, err
@@ -288,17 +303,19 @@ func (r *run) rerun(ctx context.Context, inner *run, b *machine.Batch) (*run, er
 	return inner, inner.run(ctx)
 }
 
-// undoInner undoes the saga that a command has run.
+// undoInner undoes the nested saga that cmd has started.
 func (r *run) undoInner(ctx context.Context, cmd *command, key string) error {
 	inner, err := r.loadInner(ctx, cmd, key)
 	if err != nil {
 		return fatal{err}
 	}
-	if inner == nil || inner.inst.Compensation == machine.Succeeded { // it had not begun, or is undone
+	if inner == nil || inner.inst.Compensation == machine.Succeeded { // The nested saga never began, or is already undone.
 		return nil
 	}
 	i := inner.inst
-	if i.Live && i.Compensation == "" { // nobody else runs it: its outer saga is ours
+	if i.Live && i.Compensation == "" {
+		// The log shows the nested saga as running. No other process can be running it, because this run owns its
+		// parent.
 		i.Status = machine.Failed
 	}
 	i.Compensation = machine.Running
@@ -311,7 +328,8 @@ func (r *run) undoInner(ctx context.Context, cmd *command, key string) error {
 	return nil
 }
 
-// loadInner reads the saga that a command has begun, or returns nil.
+// loadInner loads the nested saga that cmd has started, and returns a run for it. It returns nil if the saga has not
+// started.
 func (r *run) loadInner(ctx context.Context, cmd *command, key string) (*run, error) {
 	ids, err := r.Log().Children(ctx, driver.ChildOf(cmd.row))
 	if err != nil || len(ids) == 0 {
@@ -331,7 +349,7 @@ func (r *run) loadInner(ctx context.Context, cmd *command, key string) (*run, er
 	return r.inner(p, log.Instance, log.Rows), nil
 }
 
-// inner returns a run within this one.
+// inner returns a run for a nested saga, which inherits the transaction, the deadline and the undo requests of r.
 func (r *run) inner(p *Program, i *machine.Instance, rows []*machine.Row) *run {
 	inner := r.e.newRun(p, i, rows)
 	inner.XID = r.XID

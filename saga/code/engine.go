@@ -18,19 +18,21 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// Engine runs sagas in code. It may be used concurrently.
+// Engine holds the registered programs (sagas written as Go functions), and starts, resumes and undoes their instances.
+// An instance is one saga in the log. Engine is safe for concurrent use.
 type Engine struct {
 	*driver.Driver
 
 	mu       sync.Mutex
 	programs map[string]*Program // by name@version
-	// waiting are the instances that wait for a signal.
+	// waiting holds the runs that are waiting for a signal, by instance ID.
 	waiting map[string]listener
-	// watching starts the poller for signals from other processes.
+	// watching starts the background checks for signals from other processes and for unread signals, at the first
+	// Register.
 	watching sync.Once
-	// ended are the sagas whose unread signals have yet to be looked for, by their ids.
+	// ended holds the ended sagas that still have to be checked for unread signals, by ID.
 	ended map[string]signalCheck
-	// warnedWaits has the waits that were reported as too long, by program and name.
+	// warnedWaits records the waits that checkDeadline has already warned about, by program and name.
 	warnedWaits sync.Map
 }
 
@@ -39,24 +41,26 @@ func New(d *driver.Driver) *Engine {
 	return &Engine{Driver: d, programs: map[string]*Program{}, waiting: map[string]listener{}, ended: map[string]signalCheck{}}
 }
 
-// Program is a function in one version.
+// Program is one version of a saga's function. It is the form of a saga.Flow without type parameters.
 type Program struct {
 	Name, Version string
-	// Timeout bounds an instance. Zero means Config.Timeout.
+	// Timeout limits the duration of each instance. Zero means Config.Timeout.
 	Timeout time.Duration
-	// Input is the type of its input.
+	// Input is the type of the function's input.
 	Input reflect.Type
-	// Run takes a pointer to an Input and returns JSON. It is nil if this process does not have the function.
+	// Run calls the function with a pointer to a value of type Input, and returns its result as JSON. It is nil if the
+	// function is not registered in this process.
 	Run func(c *Context, in any) (string, error)
-	// OnUnreadSignal is that of saga.Flow.
+	// OnUnreadSignal is the handler from saga.Flow.OnUnreadSignal, or nil.
 	OnUnreadSignal func(ctx context.Context, s sagalog.Signal) error
-	id             string
+	// id is the ID of the program's definition in the store.
+	id string
 }
 
-// Key is the name with the version.
+// Key returns "name@version", which identifies the program.
 func (p *Program) Key() string { return p.Name + "@" + p.Version }
 
-// Register makes a program known to the engine, and to the store.
+// Register adds a program to the engine, and stores its definition in the log.
 func (e *Engine) Register(ctx context.Context, p *Program) error {
 	switch {
 	case p.Name == "" || p.Version == "" || len(p.Key()) > 100 || strings.ContainsAny(p.Key(), "#:"):
@@ -98,7 +102,8 @@ func (e *Engine) program(key string) *Program {
 	return e.programs[key]
 }
 
-// defined returns the program of a definition, which this process may not have.
+// defined returns the program for a stored definition. If the program is not registered in this process, it returns a
+// placeholder whose Run is nil.
 func (e *Engine) defined(d sagalog.Definition) *Program {
 	if p := e.program(d.Name); p != nil {
 		return p
@@ -110,10 +115,10 @@ func (e *Engine) defined(d sagalog.Definition) *Program {
 // Able returns an error if this process does not have the code of a definition.
 func (e *Engine) Able(d sagalog.Definition) error { return e.checkRegistered(e.defined(d), d.ID) }
 
-// TimeoutOf returns the time-out of a definition's sagas.
+// TimeoutOf returns the timeout of a definition's sagas.
 func (e *Engine) TimeoutOf(d sagalog.Definition) time.Duration { return e.defined(d).Timeout }
 
-// checkRegistered fails if the code is not there.
+// checkRegistered returns ErrNotRegistered if p is a placeholder without code. id names the saga in the error's text.
 func (e *Engine) checkRegistered(p *Program, id string) error {
 	if p.Run != nil {
 		return nil
@@ -130,14 +135,14 @@ func (e *Engine) checkRegistered(p *Program, id string) error {
 		id, p.Name, p.Version, versions, driver.ErrNotRegistered)
 }
 
-// Keys of the parameters in the log.
+// Keys in an instance's start and end parameters: the saga's input and result as JSON, and its start time.
 const (
 	codeIn   = "in"
 	codeOut  = "out"
 	codeTime = "at" // milliseconds since 1970
 )
 
-// Shown returns a saga as its log has it.
+// Shown converts a saga's log to the driver.Saga that is returned to the application.
 func (e *Engine) Shown(log *machine.Log, d sagalog.Definition) *driver.Saga {
 	return outcome(log.Instance, log.Rows, e.defined(d))
 }
@@ -147,7 +152,8 @@ func outcome(i *machine.Instance, rows []*machine.Row, p *Program) *driver.Saga 
 		Failure: i.Failure, Variables: i.EndParams, States: history.New(rows).Rows(), Running: i.Live}
 }
 
-// Start begins a saga; it is in the log when Start returns.
+// Start starts a saga of the program with the given key, with the JSON input in. It returns when the start is in the
+// log, and the saga continues in the background.
 func (e *Engine) Start(ctx context.Context, key, in string, o driver.StartOptions) (*driver.Run, error) {
 	fail := func(err error) error { return fmt.Errorf("saga: start %s: %w", key, err) }
 	p := e.program(key)
@@ -186,6 +192,8 @@ func (e *Engine) newInstance(p *Program, id, in string) *machine.Instance {
 	return inst
 }
 
+// launch executes r in the background. unanswered is the error of the saga's first write if the outcome of that write
+// is unknown, and otherwise nil.
 func (e *Engine) launch(life context.Context, r *run, unanswered error) *driver.Run {
 	run := e.Run(life, r.inst.ID, unanswered, func() error { return r.run(life) },
 		func() *driver.Saga { return outcome(r.inst, r.h.Rows(), r.program) })
@@ -193,17 +201,19 @@ func (e *Engine) launch(life context.Context, r *run, unanswered error) *driver.
 	return run
 }
 
-// Resume is the driver.Resume for recovery. The Run is settled when the replay has reached the end of the log.
+// Resume restarts a saga during recovery. It implements driver.Resume. The Run's Settled channel is closed when the
+// replay has reached the end of the log, so Recover does not have to wait for the saga to end.
 func (e *Engine) Resume(life context.Context, log *machine.Log, d sagalog.Definition) (*driver.Run, *driver.Saga, error) {
 	return e.resume(func(log *machine.Log, _ *Program) (*machine.Batch, error) { return restartBatch(log.Instance), nil })(life, log, d)
 }
 
-// Forward runs the step of a saga that failed last again, and continues.
+// Forward continues a saga. If the saga has halted, the step that failed last runs again.
 func (e *Engine) Forward(ctx context.Context, id string) (*driver.Saga, error) {
 	return e.TakeUp(ctx, id, e.resume(func(log *machine.Log, p *Program) (*machine.Batch, error) { return e.forwardBatch(ctx, log, p) }))
 }
 
-// Commit is Forward for a coordinator. It returns a saga that is in its rollback as it is.
+// Commit handles a coordinator's commit request. It is like Forward, except that a saga whose rollback has begun is
+// returned unchanged.
 func (e *Engine) Commit(ctx context.Context, id string) (*driver.Saga, error) {
 	return e.TakeUp(ctx, id, e.resume(func(log *machine.Log, p *Program) (*machine.Batch, error) {
 		if driver.InRollback(log.Instance) {
@@ -213,8 +223,9 @@ func (e *Engine) Commit(ctx context.Context, id string) (*driver.Saga, error) {
 	}))
 }
 
-// forwardBatch is operationBatch for Forward. It fails if the function has acted on the failure of the step to retry;
-// the saga then stays as it is, and can be undone.
+// forwardBatch returns the batch that restarts a saga for Forward (see operationBatch). It fails if the function has
+// already reacted to the failure of the step to retry, for example by running a fallback step. The saga is then left
+// unchanged, and can still be undone.
 func (e *Engine) forwardBatch(ctx context.Context, log *machine.Log, p *Program) (*machine.Batch, error) {
 	b, err := e.operationBatch(log, p, false)
 	if err != nil || b == nil || len(b.Again) == 0 {
@@ -226,7 +237,8 @@ func (e *Engine) forwardBatch(ctx context.Context, log *machine.Log, p *Program)
 	return b, nil
 }
 
-// replayTo replays a saga up to the step that is to run again.
+// replayTo replays a saga up to the step again, which has been reopened to run once more. It fails if the log has later
+// actions that the function reaches only after that step's failure.
 func (e *Engine) replayTo(ctx context.Context, log *machine.Log, p *Program, again *machine.Row) (*run, error) {
 	r := e.newRun(p, log.Instance, log.Rows)
 	if err := r.checkReplay(ctx); err != nil {
@@ -235,7 +247,8 @@ func (e *Engine) replayTo(ctx context.Context, log *machine.Log, p *Program, aga
 	return r, nil
 }
 
-// Compensate undoes a saga, also one that is running, if it may be undone.
+// Compensate undoes a saga. If this process is running the saga, Compensate interrupts it. Otherwise it restarts the
+// saga to undo it, provided that may returns true for the instance.
 func (e *Engine) Compensate(ctx context.Context, id string, may driver.Undoable) (*driver.Saga, error) {
 	if e.UndoRunning(id, driver.RollbackRequested()) {
 		if err := e.Ended(ctx, id); err != nil {
@@ -247,7 +260,7 @@ func (e *Engine) Compensate(ctx context.Context, id string, may driver.Undoable)
 		}
 		if log.Instance.Compensation != "" {
 			return e.Shown(log, d), nil
-		} // it has ended before it heard of it
+		} // Otherwise the run ended before it saw the request.
 	}
 	return e.TakeUp(ctx, id, e.resume(func(log *machine.Log, p *Program) (*machine.Batch, error) {
 		if !may(log.Instance) {
@@ -257,8 +270,8 @@ func (e *Engine) Compensate(ctx context.Context, id string, may driver.Undoable)
 	}))
 }
 
-// CompensateExcept undoes a saga of which an operator has undone a step by hand whose compensation had failed. The step
-// is named by the id of its row.
+// CompensateExcept continues undoing a saga after an operator has undone one step by hand. step is the ID of that
+// step's row, and the step's last compensation must have failed. That compensation is logged as successful.
 func (e *Engine) CompensateExcept(ctx context.Context, id, step string) (*driver.Saga, error) {
 	return e.TakeUp(ctx, id, e.resume(func(log *machine.Log, p *Program) (*machine.Batch, error) {
 		undone := history.New(log.Rows).Undo(&machine.Row{ID: step})
@@ -274,8 +287,8 @@ func (e *Engine) CompensateExcept(ctx context.Context, id, step string) (*driver
 	}))
 }
 
-// resume returns a driver.Resume that writes the batch of begin and runs the saga. A nil batch means that nothing is to
-// be done.
+// resume returns a driver.Resume that calls begin, writes the restart batch that begin returns, and runs the saga. If
+// begin returns a nil batch, there is nothing to do, and the saga is returned unchanged.
 func (e *Engine) resume(begin func(*machine.Log, *Program) (*machine.Batch, error)) driver.Resume {
 	return func(life context.Context, log *machine.Log, d sagalog.Definition) (*driver.Run, *driver.Saga, error) {
 		id, p := log.Instance.ID, e.defined(d)
@@ -300,7 +313,8 @@ func (e *Engine) resume(begin func(*machine.Log, *Program) (*machine.Batch, erro
 	}
 }
 
-// restart writes the batch that restarts an instance. One that would go forward is undone instead if that was requested.
+// restart writes the batch that restarts an instance. If the instance was to continue forward, but the log has a
+// request to undo it, restart changes the batch so that the instance is undone instead.
 func (e *Engine) restart(ctx context.Context, p *Program, b *machine.Batch) error {
 	i := b.Restart
 	if i.Compensation == "" {
@@ -319,8 +333,9 @@ func (e *Engine) restart(ctx context.Context, p *Program, b *machine.Batch) erro
 	return e.Log().Write(ctx, b)
 }
 
-// operationBatch returns the batch that restarts an instance to go forward or to be undone, or nil if nothing is to be
-// done.
+// operationBatch returns the batch that restarts an instance, either to continue it or, if undo is true, to undo it. It
+// updates log in memory accordingly. For a halted saga that continues, the batch reopens the step that failed last. The
+// batch is nil if there is nothing to do.
 func (e *Engine) operationBatch(log *machine.Log, p *Program, undo bool) (*machine.Batch, error) {
 	i := log.Instance
 	if err := e.Busy(i, p.Timeout); err != nil {
@@ -352,7 +367,8 @@ func (e *Engine) operationBatch(log *machine.Log, p *Program, undo bool) (*machi
 	return b, nil
 }
 
-// restartBatch gives an instance a new Updated, which fences off the writes of any earlier run.
+// restartBatch marks the instance as running, gives it a later Updated time, and returns the batch that logs this.
+// Updated serves as a fencing token: once the batch is written, the log rejects the writes of any earlier run.
 func restartBatch(i *machine.Instance) *machine.Batch {
 	b := &machine.Batch{Restart: i, Before: i.Updated}
 	i.Updated, i.Live = time.Now().UTC().Truncate(time.Millisecond), true

@@ -13,11 +13,15 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// A signal for a saga that has not started is stored in the mailbox of its business key, and is later passed on to the saga
-// as an ordinary signal. The sender writes the mailbox and then looks for the saga again; the saga is stored, and then
-// reads the mailbox whenever it reads its signals. So at least one of the two sees the other.
+// This file handles signals that are sent by business key to a saga that has not started yet. Such a signal is stored
+// in a mailbox, which is a pseudo instance ID derived from the key. It is later moved to the saga as an ordinary
+// signal.
+//
+// A saga may start while the signal is being sent. The sender writes the mailbox first, and then looks for the saga
+// again. The saga is stored first, and then reads the mailbox whenever it reads its signals. So either the sender finds
+// the saga, or the saga finds the signal.
 
-// SignalByKey gives a signal to the saga with a business key, which need not have started.
+// SignalByKey sends a signal to the saga with the given business key. The saga need not have started yet.
 func (e *Engine) SignalByKey(ctx context.Context, key, name string, payload any, o SignalOptions) error {
 	id, err := e.signalByKey(ctx, key, name, payload, o)
 	if err != nil {
@@ -27,7 +31,7 @@ func (e *Engine) SignalByKey(ctx context.Context, key, name string, payload any,
 	return nil
 }
 
-// signalByKey returns the id of the saga, or "" if it has not started.
+// signalByKey stores the signal, and returns the ID of its saga, or "" if the saga has not started.
 func (e *Engine) signalByKey(ctx context.Context, key, name string, payload any, o SignalOptions) (string, error) {
 	if key == "" {
 		return "", errors.New("the business key is empty")
@@ -72,13 +76,14 @@ func (e *Engine) signalByKey(ctx context.Context, key, name string, payload any,
 	return log.Instance.ID, e.checkStillOpen(ctx, addressedTo(log.Instance, row), isNew)
 }
 
-// hasMailboxes reports whether the store takes signals for an instance that does not exist.
+// hasMailboxes reports whether the store can keep signals for a saga that has not started.
 func (e *Engine) hasMailboxes() bool {
 	_, ok := e.Store.(sagalog.Lister)
 	return ok
 }
 
-// signalAddresses returns the ids under which an instance's signals can be stored: its own, and that of its mailbox.
+// signalAddresses returns the instance IDs under which signals for i may be stored: i.ID, and the ID of its mailbox if
+// it has one.
 func (e *Engine) signalAddresses(i *machine.Instance) []string {
 	if i.BusinessKey == "" || !e.hasMailboxes() {
 		return []string{i.ID}
@@ -86,13 +91,13 @@ func (e *Engine) signalAddresses(i *machine.Instance) []string {
 	return []string{i.ID, sagalog.Mailbox(i.Tenant, i.BusinessKey)}
 }
 
-// earlyOf returns those of an instance's signals that are still in its mailbox.
+// earlyOf returns the subset of signals that is still in the mailbox of i.
 func earlyOf(i *machine.Instance, signals []*machine.Row) []*machine.Row {
 	return slices.DeleteFunc(slices.Clone(signals), func(s *machine.Row) bool { return s.InstanceID == i.ID })
 }
 
-// passOn moves signals from a mailbox to their saga. A signal keeps the id of its row, so the saga gets it once, even if
-// several processes move it, or if the sender has repeated it with the same key.
+// passOn moves signals from a mailbox to their saga. A moved signal keeps its row ID, so the saga receives it only
+// once. That holds even if several processes move it, or if the sender has repeated it with the same idempotency key.
 func (e *Engine) passOn(i *machine.Instance, early []*machine.Row, write func(*machine.Batch) error) error {
 	for _, s := range early {
 		moved := *s
@@ -109,7 +114,7 @@ func (e *Engine) passOn(i *machine.Instance, early []*machine.Row, write func(*m
 	return nil
 }
 
-// addressedTo returns the row that a signal from a mailbox gets in its saga's log.
+// addressedTo returns a copy of a mailbox signal's row, to be inserted into the log of the saga i.
 func addressedTo(i *machine.Instance, early *machine.Row) *machine.Row {
 	own := *early
 	own.InstanceID = i.ID

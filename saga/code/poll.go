@@ -9,26 +9,30 @@ import (
 	"github.com/qiao-tx/qiao/saga/driver"
 )
 
-// pollChunk is how many instances share a query, and with it the names of their signals.
+// pollChunk is the maximum number of instances whose signals are read in one query. The query selects the signal names
+// that any of these instances waits for.
 const pollChunk = 100
 
-// signalPoller finds the signals from other processes that have no notice. As long as all have one, it only reads one
-// chunk of the waiting instances in each round, so that its cost does not grow with their number.
+// signalPoller polls the log for signals that other processes have sent to this engine's waiting sagas.
+//
+// It is a fallback. A sender normally also stores a notice, which makes the driver wake the saga, but earlier releases
+// store none. While every signal is known to have a notice, the poller reads only one chunk of the waiting instances in
+// each round, so its cost does not grow with their number. Otherwise it reads all of them.
 type signalPoller struct {
 	e *Engine
-	// queue has the instances that the present pass has yet to read.
+	// queue lists the instances that the current chunk-by-chunk pass has not read yet.
 	queue []string
-	// checked is when all signals were last known to be found or to have a notice.
+	// checked is the time up to which every signal is known to have been found, or to have a notice.
 	checked time.Time
-	// behind: a pass over all instances is due.
+	// behind is true if a read of all instances has failed, and must be repeated in the next round.
 	behind bool
 }
 
-// watchSignals looks for signals until the engine closes.
+// watchSignals starts a signalPoller, which runs until the engine closes.
 func (e *Engine) watchSignals(ctx context.Context) {
 	p := &signalPoller{e: e, checked: time.Now()}
 	e.Every(ctx, driver.PollInterval, func(ctx context.Context) bool {
-		_ = e.Poll(ctx, "signals from other processes", func() error { return p.poll(ctx) }) // which logs the error
+		_ = e.Poll(ctx, "signals from other processes", func() error { return p.poll(ctx) }) // Poll logs the error.
 		return true
 	})
 }
@@ -66,7 +70,7 @@ func (p *signalPoller) readAll(ctx context.Context, began time.Time) error {
 	return nil
 }
 
-// read wakes those of the instances that have a signal.
+// read queries the signals of the given instances, and wakes each instance that has a signal that it waits for.
 func (p *signalPoller) read(ctx context.Context, ids []string) error {
 	names := p.e.awaited(ids)
 	if len(names) == 0 {
@@ -91,7 +95,7 @@ func (e *Engine) listWaiting() []string {
 	return slices.Collect(maps.Keys(e.waiting))
 }
 
-// awaited returns the names of the signals that some instances wait for.
+// awaited returns the names of the signals that the given instances wait for, sorted and without duplicates.
 func (e *Engine) awaited(ids []string) (names []string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

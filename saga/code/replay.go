@@ -11,10 +11,11 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// errEndOfLog ends a dry run where a real one would write or call something.
+// errEndOfLog ends a dry run at the point where a real run would write to the log or make a call.
 var errEndOfLog = errors.New("the end of the log")
 
-// Check returns why this engine could not continue or undo a saga, or nil. It calls no step and writes nothing.
+// Check replays a saga in a dry run, and returns an error if this engine could not continue or undo it. It calls no
+// step and writes nothing.
 func (e *Engine) Check(ctx context.Context, log *machine.Log, d sagalog.Definition) error {
 	p := e.defined(d)
 	if err := e.checkRegistered(p, log.Instance.ID); err != nil {
@@ -23,6 +24,8 @@ func (e *Engine) Check(ctx context.Context, log *machine.Log, d sagalog.Definiti
 	return e.newRun(p, log.Instance, log.Rows).dryRun(ctx)
 }
 
+// dryRun replays the function to the end of the log. It then checks that the pending signals can be decoded, and that
+// every step and nested saga could still be undone.
 func (r *run) dryRun(ctx context.Context) error {
 	defer r.unwind()
 	r.dry = true

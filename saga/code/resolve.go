@@ -17,8 +17,9 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// ForwardExcept continues a halted saga after the failed step that an operator has done by hand. The step is named by
-// the id of its row, and returns result, which is JSON.
+// ForwardExcept continues a halted saga after an operator has done its failed step by hand. step is the ID of the
+// step's row. The step is logged as successful, and the saga's function receives result, which is JSON, as the step's
+// result.
 func (e *Engine) ForwardExcept(ctx context.Context, id, step, result string) (*driver.Saga, error) {
 	resume := e.resume(func(log *machine.Log, p *Program) (*machine.Batch, error) {
 		b, err := e.operationBatch(log, p, false)
@@ -52,10 +53,12 @@ func (e *Engine) ForwardExcept(ctx context.Context, id, step, result string) (*d
 	})
 }
 
-// resolveWait is how long the operator waits for the end of a resolved saga, which may take days.
+// resolveWait limits how long ForwardExcept waits for the saga to end. The saga may run for days, and the operator
+// should not have to wait for that.
 const resolveWait = 2 * time.Second
 
-// checkSupplied refuses a result that the function would not read as the operator wrote it, as after a typing mistake.
+// checkSupplied validates the step result that an operator has supplied. It returns an error if a required result is
+// missing, or if decoding would drop or alter a part of it, for example because a field name is misspelled.
 func (r *run) checkSupplied(row *machine.Row, result string) error {
 	form := r.resultForm(row)
 	if result == "" && form != "" {
@@ -72,7 +75,9 @@ func (r *run) checkSupplied(row *machine.Row, result string) error {
 	return nil
 }
 
-// resultForm returns the zero result of a replayed step as JSON, or "" if its type holds nothing.
+// resultForm returns a template that shows an operator which result to supply for a replayed step. That is the zero
+// value of the result type as JSON, or a description of the type if that JSON would not help. It returns "" if the type
+// is an empty struct.
 func (r *run) resultForm(row *machine.Row) string {
 	t := r.all[row.ServiceMethod].result
 	if t.Kind() == reflect.Pointer {
@@ -82,7 +87,8 @@ func (r *run) resultForm(row *machine.Row) string {
 		return ""
 	}
 	var form string
-	_ = r.Protect(r.inst.ID, "encoding "+t.String(), func() (err error) { // its name will do, too
+	_ = r.Protect(r.inst.ID, "encoding "+t.String(), func() (err error) {
+		// Ignore a failure: the type's name is used instead.
 		form, err = JSON(reflect.New(t).Interface())
 		return err
 	})
@@ -92,7 +98,8 @@ func (r *run) resultForm(row *machine.Row) string {
 	return form
 }
 
-// Inquire reports what an operator can do with a saga that is not running. It changes log, and writes nothing.
+// Inquire reports which step of a stopped saga an operator could do or undo by hand. It modifies log in memory, but
+// writes nothing to the store.
 func (e *Engine) Inquire(ctx context.Context, log *machine.Log, d sagalog.Definition) (report ext.Report, err error) {
 	p, h := e.defined(d), history.New(log.Rows)
 	if err := e.checkRegistered(p, log.Instance.ID); err != nil {
@@ -123,8 +130,11 @@ func (e *Engine) Inquire(ctx context.Context, log *machine.Log, d sagalog.Defini
 	return report, nil
 }
 
-// describe describes a step or its compensation. A step is a closure, so its input is all that it can be computed from:
-// the saga's input and the results so far. The latest come first, as a long text is cut.
+// describe returns the description of a step, or of its compensation if undo is true, for an operator.
+//
+// A step is a closure, so its arguments are not logged. The description's Input instead has all the data that they can
+// be computed from: the saga's input and the results so far. The latest results come first, because a long text is
+// truncated.
 func describe(i *machine.Instance, h *history.History, step *machine.Row, undo bool) ext.Step {
 	in, _ := i.StartParams[codeIn].(string)
 	known := struct {
@@ -137,7 +147,7 @@ func describe(i *machine.Instance, h *history.History, step *machine.Row, undo b
 			known.Results = append(known.Results, map[string]json.RawMessage{row.Name: json.RawMessage(value)})
 		}
 	}
-	input, _ := json.Marshal(known) // the parts were written as JSON
+	input, _ := json.Marshal(known) // cannot fail: the parts were logged as valid JSON
 	s := ext.Step{
 		Branch: step.ID, Undo: undo, Nested: history.Kind(step.Type) == history.Child,
 		Name: step.Name, Key: driver.CallOf(i.ID, step.Name, step.ID, undo).Key, Input: string(input),

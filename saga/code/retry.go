@@ -13,11 +13,12 @@ import (
 
 // RetryPolicy says how a step is repeated after an error. The zero value makes five attempts within about 15 seconds.
 type RetryPolicy struct {
-	// MaxAttempts counts the first call too. Default 5. The saga's time-out also ends the retries, and undoes the saga.
+	// MaxAttempts is the number of attempts, including the first. Default 5. The saga's timeout also ends the retries,
+	// and undoes the saga.
 	MaxAttempts int
-	// FirstDelay is the pause after the first failure. It doubles after each further one. Default 1 s.
+	// FirstDelay is the delay after the first failure. It doubles after each further failure. Default 1 s.
 	FirstDelay time.Duration
-	// MaxDelay bounds the pause. Default 1 min, or FirstDelay if that is longer.
+	// MaxDelay limits the delay. Default 1 min, or FirstDelay if that is longer.
 	MaxDelay time.Duration
 }
 
@@ -26,7 +27,7 @@ type permanent struct{ error }
 
 func (e permanent) Unwrap() error { return e.error }
 
-// Permanent is saga.Permanent.
+// Permanent implements saga.Permanent.
 func Permanent(err error) error {
 	if err == nil {
 		return nil
@@ -34,7 +35,7 @@ func Permanent(err error) error {
 	return permanent{err}
 }
 
-// StepWithRetry is saga.StepWithRetry.
+// StepWithRetry implements saga.StepWithRetry.
 func StepWithRetry[T any](c *Context, name string, p RetryPolicy, do func(ctx context.Context) (T, error), undo func(ctx context.Context, result T) error) (T, error) {
 	if p.MaxAttempts < 0 || p.FirstDelay < 0 || p.MaxDelay < 0 {
 		panic(fmt.Sprintf("saga: the RetryPolicy %+v of the step %q: want no negative values", p, name))
@@ -45,8 +46,9 @@ func StepWithRetry[T any](c *Context, name string, p RetryPolicy, do func(ctx co
 	return step(c, name, &retryState{policy: p}, do, undo)
 }
 
-// retryState tracks the attempts of a step. All of them share the step's row, which stays unfinished until the last, so
-// they have one idempotency key and a replay sees one result. A nil *retryState allows no retry.
+// retryState tracks the attempts of a step. All attempts share the step's row, which stays unfinished until the last
+// attempt ends. So they have the same idempotency key, and a replay sees only one result. A nil *retryState allows no
+// retry.
 type retryState struct {
 	policy RetryPolicy
 	// failed counts the attempts that have failed, and next is when the next one is due.
@@ -54,7 +56,7 @@ type retryState struct {
 	next   time.Time
 }
 
-// The keys of the row's input that hold a retryState, and the last error for people to read.
+// The keys under which a step's row stores its retryState in its input. The last error is stored only for diagnosis.
 const (
 	keyFailedAttempts = "failedAttempts"
 	keyRetryAt        = "retryAt" // milliseconds since 1970
@@ -75,7 +77,7 @@ func (s *retryState) restore(row *machine.Row) {
 // backsOff reports whether the next attempt is not yet due.
 func (s *retryState) backsOff() bool { return s != nil && time.Now().Before(s.next) }
 
-// allows reports whether a call that has ended in this way is to be repeated.
+// allows reports whether a step should be retried after an attempt with the outcome end.
 func (s *retryState) allows(end completion) bool {
 	return s != nil && end.failure != nil && !end.permanent && s.failed+1 < s.policy.MaxAttempts
 }
@@ -86,7 +88,8 @@ func (r *run) scheduleRetry(ctx context.Context, end completion) error {
 	s.next = time.Now().Add(backoff.Delay(s.failed, s.policy.FirstDelay, s.policy.MaxDelay))
 	s.failed++
 	cmd.launched = false
-	cmd.repeats = cmd.repeats || end.status == machine.Unknown // later attempts cannot prove that this one did nothing
+	// If this attempt may have done its work, a later NotDone must not mark the step as not done.
+	cmd.repeats = cmd.repeats || end.status == machine.Unknown
 	cmd.row.Input = map[string]any{keyFailedAttempts: int64(s.failed), keyRetryAt: s.next.UnixMilli(),
 		keyLastError: clip.Ellipsis(end.failure.Message, 500)}
 	r.Logger.Debug("saga: a step has failed, and will be retried", "saga", r.inst.ID, "step", cmd.place.Name, "attempt", s.failed, "at", s.next)

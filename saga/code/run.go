@@ -17,66 +17,87 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// run is one run of a saga in code: from its start, or from what the log has of it, to its end. One goroutine owns it,
-// and lets its coroutines run by turns.
+// run is one execution of a saga in code. It lasts from the saga's start, or from a restart, until the saga ends or is
+// stopped.
+//
+// One goroutine owns the run and executes this loop (see advance):
+//
+//   - Run the coroutines until they all wait for commands (steps, nested sagas, timers, waits or version lookups).
+//   - Match the issued commands to rows of the log, and write rows for the new commands.
+//   - Get the next result, and make the coroutine that waits for it ready.
+//
+// After a restart, the results first come from the log, which is called the replay. When the log is used up, the run
+// makes real calls.
 type run struct {
 	driver.Transaction
 	e       *Engine
 	program *Program
 	inst    *machine.Instance
-	h       *history.History
+	// h holds the saga's rows, and tracks how far the replay has come.
+	h *history.History
 	// deadline is when the saga times out.
 	deadline time.Time
-	// timeout is the time-out of the outermost saga.
+	// timeout is the timeout of the outermost saga.
 	timeout time.Duration
-	// held is the last result, if it has yet to be written.
+	// held is the last result if it has not been written to the log yet, and otherwise nil. See write.go.
 	held *heldResult
-	// endedBefore: an earlier run has ended with a failed compensation.
+	// endedBefore is true if an earlier run has already ended the saga with a failed compensation.
 	endedBefore bool
 	// replayed is closed when the replay has reached the end of the log.
 	replayed     chan struct{}
 	markReplayed func()
 
+	// coroutines lists all coroutines of the run, and ready is the queue of coroutines that can continue.
 	coroutines, ready []*coroutine
 	current           atomic.Pointer[coroutine]
-	yielded           chan struct{}
-	unwinding         bool
-	// now is the time of the last event that the function knows.
-	now      time.Time
+	// yielded returns control from the current coroutine to the run's goroutine.
+	yielded   chan struct{}
+	unwinding bool
+	// now is the time of the last event that was delivered to the function. Context.Now returns it.
+	now time.Time
+	// versions caches the results of Context.Version, by the name of the change.
 	versions map[string]int
-	// issued are the commands since the last event; open are the unfinished ones, by path; all are those that the
-	// function has reached, by path.
-	issued    []*command
+	// issued lists the commands that the coroutines have issued and that begin has not processed yet.
+	issued []*command
+	// open holds the unfinished commands, and all holds every command that the function has reached. Both are keyed by
+	// path.
 	open, all map[string]*command
-	// refused is why the function cannot be run.
+	// refused is a ChangedError that a coroutine has found, and that stops the run. See refuse.
 	refused error
-	out     string
-	// undoRequested is closed to interrupt and undo the saga; undoNested passes that on to its nested sagas.
+	// out is the function's result, as JSON.
+	out string
+	// undoRequested is closed to interrupt the saga and undo it.
 	undoRequested <-chan struct{}
-	undoNested    chan struct{}
-	// undoing: the saga is undone as soon as the function is where the log is.
+	// undoNested is the undoRequested channel of this saga's nested sagas. The run closes it when it is interrupted.
+	undoNested chan struct{}
+	// undoing is true if the saga is being undone. The function is then replayed only to recreate its undo functions,
+	// and is stopped at the end of the log.
 	undoing bool
-	// undone is the row whose compensation is under way.
+	// undone is the row of the step whose compensation is in progress.
 	undone *machine.Row
-	// first: the run has started the saga, so that this code wrote all of its log.
+	// first is true if this run has started the saga. The current code then wrote the whole log, so the input needs no
+	// check for changed types.
 	first bool
-	// dry: the run stops at the end of the log.
+	// dry is true for a dry run, which stops at the end of the log and neither writes nor calls anything.
 	dry bool
-	// suspect is a possible change of the code. Only a dry run fails for it, as the code may well be unchanged.
+	// suspect describes a sign that the code may have changed. Only a dry run fails because of it, since the code may
+	// just as well be unchanged.
 	suspect error
-	// hint is a possible reason for the function to depart from the log.
+	// hint is a possible cause to add to the ChangedError if the function later departs from the log.
 	hint string
-	// warned has the names of the places that warn has reported.
+	// warned holds the names of the actions that warn has already reported.
 	warned map[string]bool
 	// inbox has the signals that were read and not yet delivered, by name, oldest first.
 	inbox map[string][]*machine.Row
 
-	// calls are steps and inner sagas under way.
+	// results receives the outcomes of the steps and nested sagas that are in flight.
 	results chan completion
-	calls   int
+	// calls is the number of steps and nested sagas in flight.
+	calls int
 }
 
-// newRun returns a run of an instance that the engine has activated.
+// newRun returns a run for the instance i, whose log has the given rows. To receive undo requests, the instance must
+// already be active in the driver.
 func (e *Engine) newRun(p *Program, i *machine.Instance, rows []*machine.Row) *run {
 	r := &run{Transaction: e.TransactionOf(i, p.Key(), true), e: e, program: p, inst: i, h: history.New(rows),
 		replayed: make(chan struct{}), yielded: make(chan struct{}), versions: map[string]int{}, undoNested: make(chan struct{}),
@@ -84,7 +105,8 @@ func (e *Engine) newRun(p *Program, i *machine.Instance, rows []*machine.Row) *r
 		deadline: time.Now().Add(p.Timeout), warned: map[string]bool{}, inbox: map[string][]*machine.Row{}}
 	r.timeout = p.Timeout
 	r.endedBefore = slices.ContainsFunc(rows, func(row *machine.Row) bool {
-		// A crash can come between the failure and the end, so the row alone does not prove that the saga has ended.
+		// A crash can happen after the failed compensation is logged and before the end is. So the row alone does not
+		// prove that the saga has ended.
 		return row.IsCompensation() && row.Status == machine.Failed && !i.Ended.Before(row.Ended)
 	})
 	r.markReplayed = sync.OnceFunc(func() { close(r.replayed) })
@@ -96,15 +118,16 @@ func (e *Engine) newRun(p *Program, i *machine.Instance, rows []*machine.Row) *r
 	return r
 }
 
-// errUndo ends the function of a saga that is to be undone where it is.
+// errUndo makes play stop the saga's function before it has returned, so that the saga can be undone.
 var errUndo = errors.New("the saga is undone")
 
-// run takes the instance to its end. An error leaves it where the log has it.
+// run executes the saga until it has ended, including any compensation. If run returns an error, the saga has not
+// ended, and can be resumed from its log.
 func (r *run) run(ctx context.Context) error {
 	ctx, stop := context.WithCancel(ctx)
 	calls, stopCalls := context.WithCancel(ctx)
 	defer stopCalls()
-	// Strands, calls and inner sagas must not outlive the run.
+	// Coroutines, calls and nested sagas must not outlive the run.
 	defer func() {
 		r.unwind()
 		stop()
@@ -125,7 +148,8 @@ func (r *run) run(ctx context.Context) error {
 	return r.returned(ctx, main.err)
 }
 
-// checkReplay returns an error unless the function reaches every action in the log. It writes and calls nothing.
+// checkReplay replays the function, and returns an error unless it reaches every action in the log. It writes nothing
+// and makes no calls.
 func (r *run) checkReplay(ctx context.Context) error {
 	defer r.unwind()
 	r.undoing = true
@@ -135,10 +159,13 @@ func (r *run) checkReplay(ctx context.Context) error {
 	return nil
 }
 
-// play runs the function until it returns.
+// play runs the saga's function until it returns, and returns its coroutine. Steps run with the context calls, so that
+// they can be canceled separately from ctx. play returns errUndo if the function must be stopped to undo the saga.
 func (r *run) play(ctx, calls context.Context) (*coroutine, error) {
 	in, _ := r.inst.StartParams[codeIn].(string)
-	if !r.first && (!r.undoing || r.h.Behind()) { // a saga that has done nothing can always be undone
+	if !r.first && (!r.undoing || r.h.Behind()) {
+		// Check that the current code can still decode the logged input. Skip the check when undoing a saga that has
+		// done nothing, which must always be possible.
 		if err := r.checkValue(history.Place{}, in, r.program.Input, r.inst.StartParams); err != nil {
 			return nil, err
 		}
@@ -159,8 +186,8 @@ func (r *run) play(ctx, calls context.Context) (*coroutine, error) {
 	return main, r.changed(r.h.Complete())
 }
 
-// advance lets the function run until it waits, makes durable what it has begun, and
-// gives it the next result.
+// advance runs one iteration of the main loop. It runs the coroutines until they all wait, logs the commands that they
+// have issued, and delivers the next result.
 func (r *run) advance(ctx, calls context.Context, main *coroutine) error {
 	r.runReady()
 	if r.refused != nil {
@@ -182,15 +209,15 @@ func (r *run) advance(ctx, calls context.Context, main *coroutine) error {
 	return err
 }
 
-// begin compares the commands that the function gave with the log, and writes those
-// that are new, all at once.
+// begin processes the issued commands. A command that is already in the log is matched to its row, and a mismatch is a
+// ChangedError. The rows of all new commands are written in one batch.
 func (r *run) begin(ctx context.Context) error {
 	var b machine.Batch
 	for _, cmd := range r.issued {
-		if r.undoing && !r.h.Has(cmd.place.Path) { // the request to undo came before this
+		if r.undoing && !r.h.Has(cmd.place.Path) { // The saga was interrupted for an undo before it reached this command.
 			continue
 		}
-		if first := r.open[cmd.place.Path]; first != nil { // branches that ask for one version share its row
+		if first := r.open[cmd.place.Path]; first != nil { // Branches that look up the same version share one row.
 			cmd.row, first.waiting = first.row, append(first.waiting, cmd.waiting...)
 			continue
 		}
@@ -207,7 +234,7 @@ func (r *run) begin(ctx context.Context) error {
 			if row.ForUpdate && cmd.undo == nil {
 				r.warn(r.undoIsGone(cmd))
 			}
-			if until := untilOf(row); !until.IsZero() { // the log knows
+			if until := untilOf(row); !until.IsZero() { // Keep the due time that was originally logged.
 				cmd.due = until
 			}
 			cmd.retry.restore(row)
@@ -230,7 +257,7 @@ func (r *run) begin(ctx context.Context) error {
 		return nil
 	}
 	for _, row := range b.Begun {
-		if cmd := r.open[row.ServiceMethod]; cmd.value != "" { // versions
+		if cmd := r.open[row.ServiceMethod]; cmd.value != "" { // A version lookup completes immediately.
 			r.h.End(row, time.Now(), cmd.value)
 			row.Status = machine.Succeeded
 			b.Done = append(b.Done, row)
@@ -239,7 +266,8 @@ func (r *run) begin(ctx context.Context) error {
 	return r.writeBegun(ctx, &b)
 }
 
-// writeBegun writes the rows of new commands. If the log refuses them, the saga is undone.
+// writeBegun writes the rows of new commands. If the log refuses them because of an undo request or an invalid value,
+// it returns errUndo, so that the saga is undone.
 func (r *run) writeBegun(ctx context.Context, b *machine.Batch) error {
 	r.UnlessUndoRequested(b)
 	err := r.write(ctx, b)
@@ -262,13 +290,14 @@ func (r *run) writeBegun(ctx context.Context, b *machine.Batch) error {
 	return err
 }
 
-// acceptUndo makes a request to undo the reason of the instance's failure, and passes it to the rest of the saga.
+// acceptUndo handles an undo request that was found in the log. It passes the request to the outermost saga, so that
+// all nested sagas stop too, and records the request as this instance's failure.
 func (r *run) acceptUndo() {
 	r.UndoRunning(r.Root, driver.RollbackRequested())
 	r.inst.Failure = r.undoCause()
 }
 
-// undoCause is the failure of an instance that is undone from outside.
+// undoCause returns the failure to log for an instance that is undone on request, and not because of its own error.
 func (r *run) undoCause() *machine.Failure {
 	if r.inst.ParentID != "" {
 		return &machine.Failure{Class: "Compensate", Message: "the outer saga is undone"}
@@ -276,7 +305,8 @@ func (r *run) undoCause() *machine.Failure {
 	return r.UndoCause(r.Root)
 }
 
-// assignID gives a new row its id. Steps and nested sagas get that of a branch.
+// assignID gives a new row its ID. For a step or a nested saga, this is the ID of its branch in the global transaction,
+// if there is one.
 func (r *run) assignID(ctx context.Context, row *machine.Row) (err error) {
 	if kind := history.Kind(row.Type); kind != history.Step && kind != history.Child {
 		row.ID = r.RowID()
@@ -286,7 +316,7 @@ func (r *run) assignID(ctx context.Context, row *machine.Row) (err error) {
 	return err
 }
 
-// abortStep makes the saga undo itself since a step cannot begin.
+// abortStep records that cmd cannot begin because of err, and returns errUndo, so that the saga is undone.
 func (r *run) abortStep(err error, cmd *command) error {
 	f := r.FailureOf(err)
 	f.Message = fmt.Sprintf("%s cannot begin: %s", cmd.place.Name, f.Message)
@@ -295,6 +325,7 @@ func (r *run) abortStep(err error, cmd *command) error {
 	return errUndo
 }
 
+// untilOf returns the logged due time of a timer or wait, or the zero time if the row has none.
 func untilOf(row *machine.Row) time.Time {
 	text, _ := entry[string](row.Input, "until")
 	t, err := time.Parse(time.RFC3339Nano, text)
@@ -304,8 +335,8 @@ func untilOf(row *machine.Row) time.Time {
 	return t
 }
 
-// nextResults returns the rows that end next: from the log during a replay, and afterwards by making the calls and
-// waiting.
+// nextResults returns the rows of the commands that end next. During a replay they come from the log. After the replay,
+// nextResults makes the pending calls, waits for one command to end, and records its result.
 func (r *run) nextResults(ctx, calls context.Context) ([]*machine.Row, error) {
 	rows, err := r.h.NextEnds()
 	if err != nil {
@@ -339,16 +370,19 @@ func (r *run) nextResults(ctx, calls context.Context) ([]*machine.Row, error) {
 	return []*machine.Row{end.command.row}, nil
 }
 
-// nextCompletion makes the calls that are due, and waits until a command has ended for good.
+// nextCompletion starts the calls that are due, and waits until a command has its final outcome. Failed attempts that
+// can be retried are handled here, and are not returned.
 func (r *run) nextCompletion(ctx, calls context.Context) (completion, error) {
-	if err := r.flush(ctx); err != nil { // the function has issued no command whose batch could carry the result
+	if err := r.flush(ctx); err != nil {
+		// If a result is still held, the function has issued no new command whose batch could carry it. Write it now.
 		return completion{}, err
 	}
 	for {
 		for _, cmd := range r.open {
 			switch {
 			case cmd.launched || cmd.do == nil || cmd.retry.backsOff():
-			case cmd.place.Kind == history.Child: // which hears of an undo by itself
+			case cmd.place.Kind == history.Child:
+				// A nested saga is not canceled through its context. It learns of an undo through undoNested.
 				r.launch(ctx, cmd)
 			default:
 				r.launch(calls, cmd)
@@ -369,7 +403,7 @@ func (r *run) nextCompletion(ctx, calls context.Context) (completion, error) {
 	}
 }
 
-// launch makes a call in a goroutine of its own.
+// launch starts cmd's call in a new goroutine, which sends the outcome to r.results.
 func (r *run) launch(ctx context.Context, cmd *command) {
 	cmd.launched = true
 	r.calls++
@@ -381,20 +415,23 @@ func (r *run) launch(ctx context.Context, cmd *command) {
 	})
 }
 
-// record adds the end of a command to the history, and to the log.
+// record adds the outcome of a command to the history and to the log. Under preset 2, the write may be deferred (see
+// hold).
 func (r *run) record(ctx context.Context, end completion) error {
 	if end.fatal != nil {
 		return end.fatal
 	}
 	cmd, row := end.command, end.command.row
-	if cmd.place.Kind == history.Child && cmd.repeats && end.status == machine.Succeeded { // it may have ended earlier
+	if cmd.place.Kind == history.Child && cmd.repeats && end.status == machine.Succeeded {
+		// The nested saga may have ended in an earlier run, so its result may have been logged by older code.
 		if err := r.checkValue(cmd.place, end.value, cmd.result, nil); err != nil {
 			return err
 		}
 	}
 	row.Status, row.Failure = end.status, end.failure
 	r.h.End(row, time.Now(), end.value)
-	if err := r.Log().Takes(row.Output); err != nil { // it is in doubt, and undone as such
+	if err := r.Log().Takes(row.Output); err != nil {
+		// The log cannot store the result. Treat the step as in doubt, so that its undo gets the zero value.
 		row.Status, row.Failure = machine.Unknown, r.FailureOf(err)
 		r.h.End(row, time.Now(), "")
 	}
@@ -413,7 +450,8 @@ func (r *run) record(ctx context.Context, end completion) error {
 	if !cmd.repeats || cmd.do == nil || row.Status != machine.Succeeded || r.ReportSuccess {
 		return r.hold(ctx, rows)
 	}
-	// An earlier run may have reported the step's branch as failed.
+	// A repeated call has succeeded. An earlier run may have reported its branch to the coordinator as failed, so
+	// correct that report.
 	if err := r.write(ctx, &machine.Batch{Done: rows}); err != nil {
 		return err
 	}
@@ -421,7 +459,9 @@ func (r *run) record(ctx context.Context, end completion) error {
 	return nil
 }
 
-// await waits until a call, timer or wait ends. It returns no command if the back-off of a step has passed first.
+// await waits until a call, timer or wait ends. If a step's backoff expires first, it returns a completion without a
+// command. It returns errUndo after the saga's timeout or an undo request, and driver.ErrClosed if the engine stops the
+// run.
 func (r *run) await(ctx context.Context) (completion, error) {
 	limit := time.NewTimer(time.Until(r.deadline))
 	defer limit.Stop()
@@ -434,13 +474,15 @@ func (r *run) await(ctx context.Context) (completion, error) {
 			return end, err
 		}
 		var park <-chan struct{}
-		if r.calls == 0 { // nothing is lost by parking it
+		if r.calls == 0 { // With no call in flight, nothing is lost by stopping as soon as the engine begins to close.
 			park = r.Parked()
 		}
 		select {
 		case end = <-r.results:
 			r.calls--
-			if errors.Is(end.fatal, driver.ErrClosed) { // an inner saga is parked, and the steps beside it may still end
+			if errors.Is(end.fatal, driver.ErrClosed) {
+				// A nested saga has stopped because the engine is closing. Keep waiting, as parallel steps may still
+				// finish.
 				end = completion{}
 			}
 		case <-time.After(wait):
@@ -458,7 +500,8 @@ func (r *run) await(ctx context.Context) (completion, error) {
 		case <-ctx.Done():
 			err = driver.ErrClosed
 		}
-		if err == nil && ctx.Err() != nil { // what a call said while it was being stopped says nothing
+		if err == nil && ctx.Err() != nil {
+			// Discard the result of a call that was canceled: it does not show the step's real outcome.
 			err = driver.ErrClosed
 		}
 		if err != nil || end.command != nil {

@@ -17,17 +17,17 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// ErrEnded: the saga has ended or is being undone, so a signal to it reaches nobody.
+// ErrEnded means that the saga has ended or is being undone, so it cannot receive the signal.
 var ErrEnded = errors.New("the saga has ended")
 
-// SignalOptions are for one signal.
+// SignalOptions holds the options for sending one signal.
 type SignalOptions struct {
 	// Key is an idempotency key: a saga gets only one signal of the same name and key, so a Signal with an unknown
 	// outcome can be retried.
 	Key string
 }
 
-// Signal gives a signal to an instance.
+// Signal stores a signal for the saga with the given ID, and wakes the saga if it is waiting in this process.
 func (e *Engine) Signal(ctx context.Context, id, name string, payload any, o SignalOptions) error {
 	if err := e.signal(ctx, id, name, payload, o); err != nil {
 		return fmt.Errorf("saga: signal %q to %s: %w", name, id, err)
@@ -48,7 +48,8 @@ func (e *Engine) signal(ctx context.Context, id, name string, payload any, o Sig
 	return e.send(ctx, i, row, o)
 }
 
-// newSignal returns the row of a signal, without its instance.
+// newSignal returns the log row for a signal. The caller must set its InstanceID. If o has a key, the row's ID is
+// derived from the name and the key, so that the log rejects a duplicate.
 func newSignal(name string, payload any, o SignalOptions) (*machine.Row, error) {
 	if name == "" || len(name) > 100 {
 		return nil, errors.New("want a name of 1 to 100 bytes")
@@ -99,7 +100,8 @@ func (e *Engine) send(ctx context.Context, i *machine.Instance, row *machine.Row
 	return e.checkStillOpen(ctx, row, isNew)
 }
 
-// storeSignal writes the row of a signal, and reports whether it is new. One with the same key may be there already.
+// storeSignal writes the row of a signal together with its notices. isNew is false if a signal with the same
+// idempotency key is already stored. It first checks that the payload will fit into the log as the result of a wait.
 func (e *Engine) storeSignal(ctx context.Context, row *machine.Row, notices []machine.Notice, o SignalOptions) (isNew bool, err error) {
 	delivered := &machine.Row{}
 	history.New(nil).End(delivered, row.Started, row.Input.(string))
@@ -113,12 +115,13 @@ func (e *Engine) storeSignal(ctx context.Context, row *machine.Row, notices []ma
 	return err == nil, err
 }
 
-// checkStillOpen returns ErrEnded if the saga has ended without a signal that was just stored. If the saga is still open,
-// it will either receive the signal or find it unread after its end.
+// checkStillOpen is called after a signal has been stored. It returns ErrEnded if the saga has ended in the meantime
+// without receiving the signal. If the saga is still open, it will either receive the signal or find it unread after
+// its end.
 func (e *Engine) checkStillOpen(ctx context.Context, row *machine.Row, isNew bool) error {
 	id := row.InstanceID
 	i, err := e.Instance(ctx, id)
-	if err != nil { // the signal counts as sent, because a repetition without a key would be a second one
+	if err != nil { // Report success anyway. If the caller retried without an idempotency key, it would send a second signal.
 		e.Logger.Warn("saga: a signal is stored, but whether its saga is still running is unknown; "+
 			"`qiao saga list --unread-signals` shows it if it came too late", "saga", id, "signal", row.Name, "error", err)
 		return nil
@@ -128,8 +131,9 @@ func (e *Engine) checkStillOpen(ctx context.Context, row *machine.Row, isNew boo
 	}
 	err = e.undelivered(ctx, id, row.ID)
 	if errors.Is(err, ErrEnded) && isNew {
-		// The sender deals with this signal, so it must not be listed as unread too. The row stays unfinished, because a
-		// finished one counts as delivered. If the write fails, it is merely listed.
+		// The sender gets ErrEnded and handles this signal, so mark it as failed to keep it from also being listed as
+		// unread. The row stays unfinished, because a finished row counts as delivered. If the write fails, the only
+		// effect is that the signal is listed.
 		refused := *row
 		refused.Status = machine.Failed
 		_ = e.Store.Write(ctx, &machine.Batch{Again: []*machine.Row{&refused}})
@@ -137,7 +141,8 @@ func (e *Engine) checkStillOpen(ctx context.Context, row *machine.Row, isNew boo
 	return err
 }
 
-// undelivered returns ErrEnded unless a saga that has ended has got the signal with this row.
+// undelivered checks a signal for a saga that no longer accepts signals. It returns nil if the saga has received the
+// signal with this row ID, and otherwise ErrEnded.
 func (e *Engine) undelivered(ctx context.Context, id, rowID string) error {
 	log, err := e.Store.Load(ctx, id)
 	if err != nil {
@@ -149,18 +154,21 @@ func (e *Engine) undelivered(ctx context.Context, id, rowID string) error {
 	return ErrEnded
 }
 
-// refusesSignals reports whether an instance takes no more signals: it has ended, or is being undone.
+// refusesSignals reports whether an instance no longer accepts signals, because it has ended or is being undone. A
+// halted saga still accepts them, since it may be continued.
 func refusesSignals(i *machine.Instance) bool {
 	return i.Compensation != "" || !i.Live && i.Status != machine.Unknown
 }
 
-// sentPrefix and the milliseconds since 1970 are the ServiceType of a signal: the tables' times are local, and
-// ambiguous when summer time ends. The prefix keeps history.Begun from reading them as a position.
+// sentPrefix starts the ServiceType column of a signal's row, which holds the time of sending in Unix milliseconds, as
+// in "t1700000000000". The tables' time columns cannot be used, because they are in local time and ambiguous when
+// daylight saving time ends. The prefix keeps history.Begun from reading the value as a sequence number.
 const sentPrefix = "t"
 
+// sentAt returns the time at which a signal was sent.
 func sentAt(signal *machine.Row) time.Time {
 	if ms, err := strconv.ParseInt(strings.TrimPrefix(signal.ServiceType, sentPrefix), 10, 64); err == nil {
 		return time.UnixMilli(ms)
 	}
-	return signal.Started // an earlier release has sent it
+	return signal.Started // sent by an earlier release
 }

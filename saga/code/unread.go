@@ -15,30 +15,33 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// A saga can end with signals that it has accepted and never waited for. The sender of a signal checks afterwards that the
-// saga is still open, so every accepted signal is stored before the end, and one read after the end finds them all. That
-// read is made about once a second for all sagas that have ended, and so does not delay any of them.
+// This file finds unread signals: signals that were accepted for a saga that then ended without waiting for them.
+//
+// After storing a signal, the sender checks that the saga is still open. So every accepted signal is stored before the
+// saga ends, and a single read after the end finds them all. The engine makes that read in the background, about once a
+// second for all sagas that have ended, so it delays none of them.
 
-// signalCheck is an ended saga whose unread signals have yet to be looked for.
+// signalCheck is a queued check for the unread signals of an ended saga.
 type signalCheck struct {
 	// instance has only the fields that identify the saga.
 	instance *machine.Instance
 	program  *Program
-	// notice is in the log if the program has a handler. It makes another node do the check if this one dies.
+	// notice is stored in the log if the program has an OnUnreadSignal handler. It makes another node do the check if
+	// this node dies.
 	notice machine.Notice
 	// notBefore delays the check after a failure.
 	notBefore time.Time
 }
 
-// checkInterval is the pause between two checks. It differs from the interval of the other polls, because the simulator
-// tells polls apart by their intervals.
+// checkInterval is the interval between rounds of checks. It must differ from the intervals of the other polls, because
+// the simulator identifies polls by their intervals.
 const checkInterval = 900 * time.Millisecond
 
 // handlerRetryDelay is the pause before a handler that has failed is called again.
 const handlerRetryDelay = 5 * time.Second
 
-// keySignalRow is the key in the output of a wait that has the id of the signal's row. It is written only for a program with
-// a handler.
+// keySignalRow is a key in the logged output of a wait. Its value is the row ID of the received signal, for
+// giveBackSignals. It is written only if the program has an OnUnreadSignal handler.
 const keySignalRow = "signalRow"
 
 // giveBackSignals marks signals as unread again when a saga is interrupted before it could act on them. For example, it has
@@ -70,7 +73,8 @@ func (r *run) giveBackSignals(ctx context.Context) error {
 	return r.write(ctx, &machine.Batch{Again: signals, Note: r.inst})
 }
 
-// CheckSignals queues the check that an overdue notice asks for.
+// CheckSignals queues a check for the unread signals of an ended saga. The driver calls it for an overdue notice, for
+// example when the node that ended the saga has died.
 func (e *Engine) CheckSignals(ctx context.Context, i *machine.Instance, notice machine.Notice) {
 	e.mu.Lock()
 	_, queued := e.ended[i.ID]
@@ -78,7 +82,8 @@ func (e *Engine) CheckSignals(ctx context.Context, i *machine.Instance, notice m
 	if queued {
 		return
 	}
-	// After an error the notice stays, and a later round comes here again. A build without the handler leaves it to others.
+	// After an error, the notice stays in the log, and the driver calls CheckSignals again later. A process that lacks
+	// the handler leaves the notice to other nodes.
 	log, d, err := e.Load(ctx, i.ID)
 	if p := e.defined(d); err == nil && p.OnUnreadSignal != nil {
 		e.queueSignalCheck(log.Instance, p, notice)
@@ -91,7 +96,7 @@ func (e *Engine) queueSignalCheck(i *machine.Instance, p *Program, notice machin
 	e.ended[i.ID] = signalCheck{instance: &machine.Instance{ID: i.ID, Tenant: i.Tenant, BusinessKey: i.BusinessKey}, program: p, notice: notice}
 }
 
-// watchEnded checks the signals of ended sagas until the engine closes.
+// watchEnded starts the background loop that runs the queued checks until the engine closes.
 func (e *Engine) watchEnded(ctx context.Context) {
 	e.Every(ctx, checkInterval, func(ctx context.Context) bool {
 		e.checkEnded(ctx, func(c signalCheck) bool { return !time.Now().Before(c.notBefore) })
@@ -99,18 +104,18 @@ func (e *Engine) watchEnded(ctx context.Context) {
 	})
 }
 
-// lastCheckTimeout bounds ReportUnread.
+// lastCheckTimeout is the timeout of ReportUnread.
 const lastCheckTimeout = 250 * time.Millisecond
 
-// ReportUnread logs the unread signals of the sagas that have ended in the engine's last second. Call it after Close. Those
-// with a handler are left to other nodes.
+// ReportUnread runs the checks that are still queued when the engine closes, and logs the unread signals that they
+// find. Call it after Close. Sagas that have an OnUnreadSignal handler are left to other nodes.
 func (e *Engine) ReportUnread(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, lastCheckTimeout)
 	defer cancel()
 	e.checkEnded(ctx, func(c signalCheck) bool { return c.program.OnUnreadSignal == nil && ctx.Err() == nil })
 }
 
-// checkEnded makes the queued checks that due selects. One that fails stays in the queue.
+// checkEnded runs the queued checks for which due returns true. A check that fails stays in the queue.
 func (e *Engine) checkEnded(ctx context.Context, due func(signalCheck) bool) {
 	e.mu.Lock()
 	checks := slices.Collect(maps.Values(e.ended))
@@ -132,7 +137,8 @@ func (e *Engine) checkEnded(ctx context.Context, due func(signalCheck) bool) {
 	}
 }
 
-// readUnread returns the signals that some ended sagas have not received, by the id under which they are stored.
+// readUnread returns the unread signals of the sagas in checks, keyed by the instance or mailbox ID under which they
+// are stored.
 func (e *Engine) readUnread(ctx context.Context, checks []signalCheck) (map[string][]*machine.Row, error) {
 	var addresses []string
 	for _, c := range checks {
@@ -149,6 +155,8 @@ func (e *Engine) readUnread(ctx context.Context, checks []signalCheck) (map[stri
 	return unread, err
 }
 
+// finishCheck removes a successful check from the queue, together with its notice. If err is not nil, it schedules a
+// retry instead.
 func (e *Engine) finishCheck(ctx context.Context, c signalCheck, err error) {
 	if c.program.OnUnreadSignal != nil && (err != nil || !c.notBefore.IsZero()) && ctx.Err() == nil {
 		e.TrackFollowUp(ctx, c.instance, "saga: an unread signal could not be handled; trying again", err)
@@ -171,7 +179,7 @@ func (e *Engine) handleUnread(ctx context.Context, c signalCheck, signals []*mac
 	i := c.instance
 	if early := earlyOf(i, signals); len(early) > 0 {
 		err := e.passOn(i, early, func(b *machine.Batch) error {
-			b.Post = nil // nobody is left to wake
+			b.Post = nil // The saga has ended, so it needs no notice to wake it.
 			return e.Store.Write(ctx, b)
 		})
 		if err != nil {

@@ -21,16 +21,21 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// This file checks that the present code reads logged values as the code that wrote them did.
+// This file detects changes of Go types that would make the current code misread logged values. For example,
+// encoding/json silently decodes a renamed field as zero.
 //
-// An input or result was written from the type that read it, so the value alone shows a change: data that no field
-// takes, together with a field that gets no data, is a rename or a move. Either alone is a removed or an added field.
-// A MarshalJSON method may add members that were never read, so a value of such a type logs which these are.
-// A signal is written by its sender, and may never have matched. So a wait also logs which fields it reads.
+// An input or a step result was encoded from the same type that decodes it, so the value alone reveals a change. Data
+// that no field reads, together with a field that gets no data, indicates a renamed or moved field. Either of the two
+// alone is only a removed or an added field.
+//
+// Two cases need extra information in the log. A MarshalJSON method may write members that its type never reads, so
+// such members are listed with the value. A signal is encoded by its sender, and may never have matched the receiver's
+// type, so a wait logs the fields that it reads.
 
 // Keys in the input and output of a row. Earlier releases neither write nor read them.
 const (
-	// keyFields has fieldsOf a wait's type: in the input as of its begin, in the output as of the delivery.
+	// keyFields holds the field names of a wait's payload type (see fieldsOf). The row's input has the names from when
+	// the wait began, and its output has the names from when the signal was delivered.
 	keyFields = "fields"
 	// keyUnreadable marks a value that the code could not decode when it was logged.
 	keyUnreadable = "unreadable"
@@ -38,13 +43,16 @@ const (
 	keyWriteOnly = "writeOnly"
 )
 
-// maxFields bounds keyFields, in bytes.
+// maxFields is the maximum length of the value under keyFields, in bytes.
 const maxFields = 4000
 
+// fieldsOf returns the JSON field names of t as a comma-separated list, truncated to maxFields.
 func fieldsOf(t reflect.Type) string {
 	return clip.Bytes(strings.Join(exactjson.Fields(t), ","), maxFields)
 }
 
+// mainPackage returns the import path of the main package, so that typeID can distinguish the main packages of
+// different programs.
 var mainPackage = sync.OnceValue(func() string {
 	if info, ok := debug.ReadBuildInfo(); ok {
 		return info.Path
@@ -73,13 +81,15 @@ func typeID(t reflect.Type) string {
 	return "type " + hex.EncodeToString(sum[:8])
 }
 
+// entry returns the value under key in a row's input or output map. It returns false if there is no value of type T.
 func entry[T any](params any, key string) (T, bool) {
 	m, _ := params.(map[string]any)
 	v, ok := m[key].(T)
 	return v, ok
 }
 
-// diff decodes a logged value as t. The type's JSON methods are application code.
+// diff decodes a logged value as type t, and compares the result with the logged JSON. It recovers from panics, because
+// the type's JSON methods are application code. id is the saga's ID.
 func (e *Engine) diff(id, text string, t reflect.Type) (d exactjson.Difference, err error) {
 	err = e.Protect(id, "decoding "+t.String(), func() error {
 		v := reflect.New(t).Interface()
@@ -92,6 +102,7 @@ func (e *Engine) diff(id, text string, t reflect.Type) (d exactjson.Difference, 
 	return d, err
 }
 
+// moved reports whether d looks like a renamed or moved field: some data is not read, and some field gets no data.
 func moved(d exactjson.Difference) bool { return len(d.Unread) > 0 && len(d.Unset) > 0 }
 
 func (r *run) misread(at history.Place, t reflect.Type, d exactjson.Difference) *ChangedError {
@@ -109,7 +120,9 @@ func valueAt(at history.Place) string {
 	return "the logged result of " + at.String()
 }
 
-// checkValue checks an input or a result that an earlier run has logged. params were logged with it.
+// checkValue checks that type t decodes an input or result that an earlier run has logged. It returns a ChangedError if
+// decoding fails, alters a value, or shows a renamed field. For data that is merely no longer read, it logs a warning.
+// params is the map that was logged with the value, which may list write-only members.
 func (r *run) checkValue(at history.Place, text string, t reflect.Type, params any) error {
 	d, err := r.e.diff(r.inst.ID, text, t)
 	writeOnly, known := entry[string](params, keyWriteOnly)
@@ -148,28 +161,35 @@ func (r *run) checkLogged(cmd *command) error {
 	if _, wasRead := entry[string](row.Output, keyFields); wasRead {
 		return changed
 	}
-	r.hint = changed.Reason // an earlier release delivered it, and Await may have failed then, too
+	// An earlier release delivered the signal, and logged no fields. Await may have failed to decode it then too, so
+	// only warn.
+	r.hint = changed.Reason
 	r.warn(changed)
 	return nil
 }
 
-// checkPending checks a signal that is about to be delivered. One of a wrong type is an error of Await instead.
+// checkPending checks a signal that is about to be delivered, and returns a ChangedError if the payload's type has
+// changed. A signal that was simply sent with the wrong type passes this check, and Await returns the decoding error.
 func (r *run) checkPending(cmd *command, signal *machine.Row) error {
 	cmd.choose(signal.Name)
 	text, _ := signal.Input.(string)
 	d, err := r.e.diff(r.inst.ID, text, cmd.result)
-	sameType := signal.ServiceMethod != "" && signal.ServiceMethod == typeID(cmd.result) // perhaps of another build
+	// The sender used the same named type, but perhaps from a different build.
+	sameType := signal.ServiceMethod != "" && signal.ServiceMethod == typeID(cmd.result)
 	if sameType && moved(d) && !d.MayBeWriteOnly() {
 		return r.misread(cmd.place, cmd.result, d)
 	}
-	// Other errors, such as those of a type that validates itself, occur within one build, too.
+	// Only a type mismatch proves a change. Other decoding errors, such as from a type that validates itself, can also
+	// occur within one build.
 	if wrong := new(json.UnmarshalTypeError); sameType && errors.As(err, &wrong) && wrong.Type.Kind() != reflect.Interface {
 		return r.unreadable(cmd.place, cmd.result, err)
 	}
 	return r.checkFields(cmd, d)
 }
 
-// checkFields checks a signal against the fields that its wait has logged.
+// checkFields checks a signal that seems to have a renamed field against the field names that its wait has logged. It
+// returns a ChangedError if data that the old type read is no longer read, and a new field gets no data. If the log
+// cannot prove a change, it logs a warning at most.
 func (r *run) checkFields(cmd *command, d exactjson.Difference) error {
 	if !moved(d) {
 		return nil
@@ -188,13 +208,15 @@ func (r *run) checkFields(cmd *command, d exactjson.Difference) error {
 	if !known || d.LooksRenamed() {
 		r.warn(changed)
 	}
-	if !known && d.LooksRenamed() { // an earlier release logged the wait: the code may or may not have changed
+	if !known && d.LooksRenamed() {
+		// An earlier release logged the wait without its fields, so the code may or may not have changed.
 		r.suspect, cmd.suspect = changed, true
 	}
 	return nil
 }
 
-// noteReading adds to a command's new result how the present code reads it, if the log has space for that.
+// noteReading records, in the output of a command that has just succeeded, how the current code decodes the result.
+// Later runs compare against that record. It is omitted if the log has no space for it.
 func (r *run) noteReading(cmd *command) {
 	if cmd.result == nil || cmd.suspect || cmd.row.Status != machine.Succeeded {
 		return
@@ -214,7 +236,7 @@ func (r *run) noteReading(cmd *command) {
 	}
 }
 
-// noteInput is noteReading for the input of a new instance.
+// noteInput records the write-only members of a new instance's input, as noteReading does for a result.
 func (e *Engine) noteInput(i *machine.Instance, in string, t reflect.Type) {
 	if t == nil || !exactjson.HasLossy(t) {
 		return

@@ -12,9 +12,12 @@ import (
 // maxWait is the longest sleep between two calls of pollWaits.
 const maxWait = time.Hour
 
-// pollWaits returns a timer or a wait that has ended, or how long to wait for one.
+// pollWaits checks the open timers and waits without blocking on them. If a wait has a signal, or a timer or wait has
+// expired, it returns that command's completion. Otherwise it returns an empty completion, and how long to sleep until
+// the next expiry.
 func (r *run) pollWaits(ctx context.Context) (end completion, wait time.Duration, err error) {
-	now := time.Now() // before the read, which then has every signal that came in time
+	// Take the time before reading the signals, so that the read sees every signal that was sent before an expiry.
+	now := time.Now()
 	if err := r.fillInbox(ctx); err != nil {
 		return end, 0, err
 	}
@@ -63,8 +66,9 @@ func (r *run) nextSignal(cmd *command) (next *machine.Row) {
 	return next
 }
 
-// cameAfter reports whether a timer or wait would have ended before a signal, had a node been running the saga. One
-// that begins after its due time still finds the signals that are there.
+// cameAfter reports whether a signal was sent after the timer or wait cmd expired. The expiry must then be delivered
+// first, even if no node was running the saga at that time. A wait that starts after its due time still receives the
+// signals that were sent before it started.
 func cameAfter(signal *machine.Row, cmd *command) bool {
 	sent := sentAt(signal)
 	return sent.After(cmd.due) && sent.After(cmd.row.Started)
@@ -83,6 +87,8 @@ func (r *run) missing() (names []string) {
 	return slices.Compact(names)
 }
 
+// fillInbox reads the awaited signals from the log into r.inbox. Signals that are still in the saga's mailbox are moved
+// to the saga first.
 func (r *run) fillInbox(ctx context.Context) error {
 	names := r.missing()
 	if len(names) == 0 {
@@ -96,7 +102,7 @@ func (r *run) fillInbox(ctx context.Context) error {
 		return r.fillInbox(ctx)
 	}
 	seen := map[string]bool{}
-	for _, row := range rows { // the store may return more, as MySQL compares names in any case
+	for _, row := range rows { // The store may return extra rows, because MySQL compares names without regard to case.
 		if _, wanted := slices.BinarySearch(names, row.Name); wanted && !seen[row.ID] {
 			r.inbox[row.Name], seen[row.ID] = append(r.inbox[row.Name], row), true
 		}
@@ -104,7 +110,8 @@ func (r *run) fillInbox(ctx context.Context) error {
 	return err
 }
 
-// listener is a run that waits for signals.
+// listener is the registration of a run that waits for signals: the names of those signals, and the channel that wakes
+// the run.
 type listener struct {
 	names []string
 	wake  chan struct{}
@@ -119,7 +126,8 @@ func (e *Engine) notify(id, name string) {
 	}
 }
 
-// Wake makes an instance read its signals, and reports whether it waits for one.
+// Wake makes a waiting saga read its signals from the log. It reports whether the saga is waiting for a signal in this
+// process.
 func (e *Engine) Wake(id string) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -135,7 +143,8 @@ func (l listener) notify() {
 	}
 }
 
-// listen returns the channel on which notify wakes the run, or nil if it waits for no signal.
+// listen registers the run as waiting for signals, and returns the channel on which notify wakes it. It returns nil if
+// the run waits for no signal.
 func (r *run) listen() chan struct{} {
 	names := r.missing()
 	if len(names) == 0 {

@@ -11,24 +11,31 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// Under preset 2, the function gets the result of a command before that result is in the log. This is safe because the
-// function is deterministic and has no effects: its next call waits for a write, and that write carries the result too.
-// So a step costs one write instead of two. Without the preset the result is written first, because earlier releases have
-// promised that, and a function with effects of its own may rely on it.
+// This file writes a run's batches to the log.
+//
+// Under preset 2, the saga's function gets the result of a command before that result is in the log. The result is
+// "held", and written in the same batch as the function's next command, so a step costs one write instead of two. This
+// is safe because the function is deterministic and has no side effects outside of steps, and its next step starts only
+// after that batch is written.
+//
+// Without the preset, the result is written first. Earlier releases promised that, and a function with side effects may
+// rely on it.
 
-// maxHold is how long a result waits for the next write. That comes within microseconds, unless the function blocks or the
-// coordinator is slow to register a branch. A crash during such a delay should not repeat the step.
+// maxHold limits how long a held result waits for the next write. That write normally comes within microseconds, unless
+// the function blocks or the coordinator is slow to register a branch. The limit keeps a crash during such a delay from
+// repeating the step.
 const maxHold = 100 * time.Millisecond
 
-// heldResult has rows that have ended, and are not yet in the log.
+// heldResult holds the rows of a finished command that have not been written to the log yet.
 type heldResult struct {
 	rows []*machine.Row
-	// timer writes the rows after maxHold, and sends the outcome to written. It is nil if they wait without a limit.
+	// timer writes the rows after maxHold, and sends the outcome to written. It is nil if the rows wait for the next
+	// write without a time limit.
 	timer   *time.Timer
 	written chan error
 }
 
-// hold keeps the rows of a result for the next write, or writes them now.
+// hold keeps the rows of a result for the next write. Without preset 2, it writes them immediately instead.
 func (r *run) hold(ctx context.Context, rows []*machine.Row) error {
 	if !r.SettlesSagas() {
 		return r.write(ctx, &machine.Batch{Done: rows})
@@ -37,13 +44,14 @@ func (r *run) hold(ctx context.Context, rows []*machine.Row) error {
 		return err
 	}
 	h := &heldResult{rows: rows, written: make(chan error, 1)}
-	guard := *r.inst // the run may change its instance while the timer's goroutine writes
+	guard := *r.inst // Copy the instance, because the run may change it while the timer's goroutine writes.
 	h.timer = time.AfterFunc(maxHold, func() { h.written <- r.writeBatch(ctx, &machine.Batch{Guard: &guard, Done: rows}) })
 	r.held = h
 	return nil
 }
 
-// takeHeld returns the rows that the next write has to carry. If the timer has begun to write them, it waits for that.
+// takeHeld returns the held rows, which the caller must include in its write. If the timer has already begun to write
+// them, takeHeld waits for that write and returns no rows.
 func (r *run) takeHeld() ([]*machine.Row, error) {
 	h := r.held
 	r.held = nil
@@ -59,7 +67,7 @@ func (r *run) takeHeld() ([]*machine.Row, error) {
 // flush writes the held result, if there is one.
 func (r *run) flush(ctx context.Context) error { return r.write(ctx, &machine.Batch{}) }
 
-// write makes a batch durable together with the held result, and tells the coordinator.
+// write writes a batch to the log together with the held result, and reports the progress to the coordinator.
 func (r *run) write(ctx context.Context, b *machine.Batch) error {
 	held, err := r.takeHeld()
 	if err != nil {
@@ -67,17 +75,22 @@ func (r *run) write(ctx context.Context, b *machine.Batch) error {
 	}
 	all := *b
 	all.Done = slices.Concat(held, b.Done)
-	if all.Note == nil && all.Finish == nil { // a run that has lost the instance begins nothing
+	if all.Note == nil && all.Finish == nil {
+		// The guard makes the write fail if another run has taken over the instance, so that this run starts no further
+		// call.
 		all.Guard = r.inst
 	}
 	err = r.writeBatch(ctx, &all)
-	// After these two refusals the run goes on to undo the saga, and still has to log the result.
+	// After these two errors, the run continues by undoing the saga. It still has to log the result, so hold the rows
+	// again.
 	if len(held) > 0 && (errors.Is(err, sagalog.ErrUndoRequested) || errors.Is(err, sagalog.ErrValue)) {
 		r.held = &heldResult{rows: held}
 	}
 	return err
 }
 
+// writeBatch writes b through the driver. Its callback maps each row to the row whose branch is reported to the
+// coordinator: a compensation maps to its step, and timers, waits and signals have no branch.
 func (r *run) writeBatch(ctx context.Context, b *machine.Batch) error {
 	return r.Write(ctx, b, r.program.Timeout, func(row *machine.Row) *machine.Row {
 		if kind := history.Kind(row.Type); kind != history.Step && kind != history.Child {

@@ -14,58 +14,61 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// Config says how an Engine works.
+// Config configures a saga engine. Applications know it as saga.Config.
 type Config struct {
-	// Store keeps the log. Required. The engine does not close it.
+	// Store holds the saga log. It is required. The engine does not close it.
 	Store sagalog.Store
-	// Tenant separates machines and instances of one store. Default "000001", as
-	// in Seata.
+	// Tenant separates the definitions and sagas of several users of one store. The default is "000001", as in Seata.
 	Tenant string
-	// Application is stored with the definitions. Default: that of the Coordinator.
+	// Application is the application name that is stored with each definition. The default is the Coordinator's
+	// application.
 	Application string
-	// Coordinator makes each saga a global transaction. It is client.Client.Saga(). Its phase-two requests reach any
-	// engine of the same application and group, so all of them need the same store.
+	// Coordinator, if set, makes each saga a global transaction. Use the result of client.Client.Saga(). A phase-two
+	// request may reach any engine of the same application and group, so all these engines must use the same store.
 	Coordinator Coordinator
-	// Timeout bounds a saga from its start, or from where it was resumed. Default 30 min.
+	// Timeout limits the duration of a saga, measured from its start or from the last time it was resumed. The default
+	// is 30 minutes.
 	Timeout time.Duration
-	// InvokeTimeout bounds one call of a service. Default 5 min.
+	// InvokeTimeout limits the duration of one call of a service. The default is 5 minutes.
 	InvokeTimeout time.Duration
-	// RetryUpdate and CompensateUpdate: a retry, or a repeated compensation, uses
-	// the row of the one before, in machines that do not say
-	// (client.rm.sagaRetryPersistModeUpdate, …sagaCompensatePersistModeUpdate).
+	// RetryUpdate makes the retry of a state update the log row of the previous attempt instead of adding a row.
+	// CompensateUpdate does the same for a repeated compensation. A state machine's definition can override both.
+	// Seata's settings are client.rm.sagaRetryPersistModeUpdate and client.rm.sagaCompensatePersistModeUpdate.
 	RetryUpdate, CompensateUpdate bool
-	// NoBranches: states are not registered as branches
-	// (client.rm.sagaBranchRegisterEnable, whose default is false; here the
-	// default is to register, so that the coordinator's console shows them).
+	// NoBranches stops the engine from registering states as branches. By default they are registered, so that the
+	// coordinator's console shows them. Seata's setting, client.rm.sagaBranchRegisterEnable, has the opposite default.
 	NoBranches bool
-	// ReportSuccess: branches that succeeded are reported too
-	// (client.rm.reportSuccessEnable).
+	// ReportSuccess makes the engine report successful branches to the coordinator, in addition to failed branches.
+	// Seata's setting is client.rm.reportSuccessEnable.
 	ReportSuccess bool
-	// MaxResult bounds the result of a service, as JSON in bytes: a longer one is an
-	// error of the class ResultTooLong. Default 65,535, what Seata's tables take on
-	// MySQL.
+	// MaxResult is the maximum size of a service's result, in bytes of JSON. A longer result becomes an error of the
+	// class ResultTooLong. The default is 65,535, which is the capacity of Seata's tables on MySQL.
 	MaxResult int
-	// Parallel is how many instances are recovered at once. Default 256.
+	// Parallel is the maximum number of sagas that are recovered concurrently. The default is 256.
 	Parallel int
-	// Invokers call services by the ServiceType of their states. The types "" and
-	// "SpringBean" are functions of this process (Engine.Func, Engine.Service).
+	// Invokers maps the ServiceType of a state to the Invoker that calls its service. The types "" and "SpringBean"
+	// refer to functions of this process, which are registered with Engine.Func and Engine.Service.
 	Invokers map[string]Invoker
-	// Scripts run a ScriptTask by its ScriptType. "groovy" is there already.
+	// Scripts maps the ScriptType of a ScriptTask to the function that runs its script. The type "groovy" is built in.
 	Scripts map[string]ScriptRunner
-	// ErrorNames give errors the names that Catch, Retry and $Exception{…} use: an
-	// error that wraps the value goes by the key.
+	// ErrorNames gives Go errors the names that Catch, Retry and $Exception{…} use. For example, with {"OutOfStock":
+	// ErrOutOfStock}, every error that wraps ErrOutOfStock matches the name "OutOfStock".
 	ErrorNames map[string]error
-	// Logger gets the errors and warnings that have no caller to return to. Default slog.Default().
+	// Logger receives the errors and warnings that cannot be returned to a caller. The default is slog.Default().
 	Logger *slog.Logger
-	// FloatNumbers decodes each number in an any as a float64, as encoding/json does, which
-	// loses digits beyond 2^53. By default an integer is an int64. The variables of state
-	// machines keep their types.
+	// FloatNumbers makes the engine decode every JSON number into an any as a float64, as encoding/json does. That
+	// loses digits beyond 2^53. By default an integer is decoded as an int64. The setting does not change the types of
+	// a state machine's variables.
 	FloatNumbers bool
-	// Preset selects a set of safe defaults. Use 2: the engine then undoes the steps in doubt when their saga succeeds,
-	// retries failed undos without a coordinator too, and refuses a wait that is not shorter than its saga's time-out.
-	// It also logs the result of a step together with the start of the next one, which saves round trips.
-	// The retries need a Store that keeps notices, which sagalog.Memory does not. Preset 1 does none of these.
-	// Default: the preset of the Coordinator's client, or none.
+	// Preset selects a set of safe defaults. Use 2, under which the engine:
+	//
+	//   - undoes the steps in doubt (failed steps that may have done their work) when their saga succeeds;
+	//   - retries failed undos even without a coordinator, provided that the Store supports notices, which
+	//     sagalog.Memory does not;
+	//   - refuses a wait that is not shorter than its saga's timeout;
+	//   - logs the result of a step together with the start of the next step, which saves round trips.
+	//
+	// Preset 1 does none of these. The default is the preset of the Coordinator's client, or no preset.
 	Preset int
 	// CompensateOnce limits Engine.Compensate to a single attempt within the call, as in release 0.4.0. It then returns
 	// ErrRunning for a saga that another process runs, instead of storing a request to undo it, and the engine does not
@@ -73,7 +76,8 @@ type Config struct {
 	CompensateOnce bool
 }
 
-// settlesSagas reports whether the engine has the safeguard of preset 2.
+// settlesSagas reports whether the configured preset includes the safeguard preset.SettledSagas, which preset 2
+// introduces. See Config.Preset.
 func (c *Config) settlesSagas() (bool, error) {
 	safeguards, err := preset.Numbered(c.Preset)
 	if err != nil {
@@ -110,49 +114,50 @@ func (c *Config) applyDefaults() error {
 	return nil
 }
 
-// Coordinator is what an engine asks of the transaction coordinator.
+// Coordinator is the engine's interface to the transaction coordinator.
 type Coordinator interface {
 	rm.Coordinator
 	// Identity returns the application and the group of the client.
 	Identity() (application, group string)
 	// Begin starts a global transaction and returns its XID.
 	Begin(ctx context.Context, name string, timeout time.Duration) (string, error)
-	// Report sends the saga's status and returns the transaction's.
+	// Report sends the saga's final status, and returns the status of the global transaction.
 	Report(ctx context.Context, xid string, status protocol.GlobalStatus) (protocol.GlobalStatus, error)
 }
 
 // Invoker calls services of one type. Its methods are called concurrently.
 type Invoker interface {
-	// Invoke calls the service and returns its result: a value that encoding/json
-	// can write, or nil. An error that is an *Exception has the class and the rest
-	// that it says; any other is classified by what it wraps.
+	// Invoke calls the service and returns its result, which must be nil or a value that encoding/json can encode. If
+	// the error is an *Exception, its fields determine how the state machine sees it. Any other error is classified by
+	// the errors that it wraps.
 	Invoke(ctx context.Context, r Request) (any, error)
 }
 
-// Request is a call of a service.
+// Request describes one call of a service to an Invoker.
 type Request struct {
-	// Service, Method, Type and ParameterTypes are copied from the state.
+	// Service, Method, Type and ParameterTypes are copied from the definition of the state.
 	Service, Method, Type string
 	ParameterTypes        []string
-	// Input are the arguments, made of JSON's values.
+	// Input holds the arguments, as decoded JSON values: nil, booleans, numbers, strings, lists and maps.
 	Input []any
 	Call  Call
 }
 
-// Call identifies a call to its service.
+// Call tells a service which saga and step are calling it, so that the service can recognize a repeated call.
 type Call struct {
-	// Instance is the saga's id, which is its XID under a coordinator; for a nested machine it is the inner instance's.
+	// Instance is the id of the saga, which is also its XID if there is a coordinator. Within a nested state machine,
+	// it is the id of the nested instance.
 	Instance string
-	// XID is the global transaction, or empty.
+	// XID is the id of the global transaction, or empty if there is none.
 	XID string
-	// State is the state's name.
+	// State is the name of the state or step.
 	State string
 	// Key is the idempotency key: the same for all retries of a call, also after a crash, and different for every other
 	// call.
 	Key string
-	// Compensates is the Key of the run that this one undoes, or empty.
+	// Compensates is the Key of the call that this call undoes. It is empty unless this call is a compensation.
 	Compensates string
-	// Attempt counts from 1.
+	// Attempt is the number of this attempt, starting at 1.
 	Attempt int
 }
 
@@ -161,7 +166,7 @@ type ScriptRunner func(ctx context.Context, source string, variables map[string]
 
 type callKey struct{}
 
-// FromContext returns the Call that a service function serves.
+// FromContext returns the Call that the engine has put into the context of a service function.
 func FromContext(ctx context.Context) (Call, bool) {
 	c, ok := ctx.Value(callKey{}).(Call)
 	return c, ok

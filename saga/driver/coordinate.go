@@ -17,12 +17,15 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// namePrefix tells the coordinator that a transaction is a saga before it has a
-// branch (org.apache.seata.common.Constants.SAGA_TRANS_NAME_PREFIX).
+// namePrefix begins the name of a saga's global transaction. It lets the coordinator recognize a saga even before the
+// saga has a branch. See org.apache.seata.common.Constants.SAGA_TRANS_NAME_PREFIX.
 const namePrefix = "$Saga_"
 
-// Begin activates a new instance. known is whether it will be logged; only then does it become a global transaction, whose
-// XID is its id.
+// Begin chooses the id of a new saga and activates the saga. It returns the id and the context of the run, as Claim
+// does.
+//
+// known is true if the saga will be written to the log. Only a logged saga becomes a global transaction, and its id is
+// then the XID.
 func (d *Driver) Begin(ctx context.Context, name string, known bool, timeout time.Duration) (id string, life context.Context, err error) {
 	id = sagalog.NewID(time.Now())
 	if d.Coordinator != nil && known {
@@ -40,8 +43,8 @@ func (d *Driver) Begin(ctx context.Context, name string, known bool, timeout tim
 	return id, life, nil
 }
 
-// rootID is the XID of an instance: its own id, or for one inside another the part
-// of ParentID that names the outer one.
+// rootID returns the id of the saga that an instance belongs to, which is the XID under a coordinator. For a top-level
+// instance, that is the instance's id. For a nested instance, it is ParentID without the row id at the end.
 func rootID(i *machine.Instance) string {
 	if i.ParentID == "" {
 		return i.ID
@@ -49,30 +52,33 @@ func rootID(i *machine.Instance) string {
 	return i.ParentID[:max(strings.LastIndexByte(i.ParentID, ':'), 0)]
 }
 
-// RowID returns the id for a run without a branch. It is unique within its instance, ascending, and numeric, as a Java
-// engine that continues the saga may report it as a branch.
+// RowID returns the id for a log row that has no branch at the coordinator. The ids ascend, and are unique within an
+// instance. They are numeric because a Java engine that continues the saga may report a row's id as a branch id.
 func (d *Driver) RowID() string {
 	const counterBits = 21
 	n := d.rows.Add(1) & (1<<counterBits - 1)
 	return strconv.FormatUint(uint64(time.Now().UnixMilli())<<counterBits|n, 10)
 }
 
-// Transaction is what the coordinator knows of an instance.
+// Transaction is a Driver bound to one saga instance. An engine uses it to register the instance's branches, write its
+// batches, call its services and report its end. It also works without a coordinator, in which case XID is empty.
 type Transaction struct {
 	*Driver
-	// XID is the global transaction of the outermost saga, or empty.
+	// XID is the id of the outermost saga's global transaction, or empty if there is none.
 	XID string
-	// Machine names the branches.
+	// Machine is the name of the saga's definition. The resource id of a branch is "<Machine>#<state>".
 	Machine string
 	// Root is the id of the outermost saga.
 	Root string
-	// Repeated marks an instance within a nested machine that has started so often that more branches would show nothing new.
+	// Repeated is set for a nested instance whose parent has already started it many times. The instance registers no
+	// branches, because they would show nothing new.
 	Repeated bool
 }
 
 func (t Transaction) hasBranches() bool { return t.XID != "" && !t.NoBranches && !t.Repeated }
 
-// TransactionOf returns the Transaction of an instance. known is as for Begin.
+// TransactionOf returns the Transaction of an instance, whose definition has the given name. known is true if the
+// instance is written to the log.
 func (d *Driver) TransactionOf(i *machine.Instance, name string, known bool) Transaction {
 	t := Transaction{Driver: d, Machine: name, Root: rootID(i)}
 	if d.Coordinator != nil && known {
@@ -81,8 +87,8 @@ func (d *Driver) TransactionOf(i *machine.Instance, name string, known bool) Tra
 	return t
 }
 
-// branchPause is how long no branches are registered or reported after the coordinator was unavailable. Otherwise each
-// step would wait for it, until the saga timed out.
+// branchPause is how long the driver stops registering and reporting branches after it has found the coordinator
+// unavailable. Without the pause, every step would wait for the coordinator, until the saga timed out.
 const branchPause = time.Minute
 
 func (d *Driver) branchesPaused() bool {
@@ -90,7 +96,7 @@ func (d *Driver) branchesPaused() bool {
 	return until != nil && time.Now().Before(*until)
 }
 
-// pauseIfUnavailable begins a branchPause if err means that no coordinator has answered, and reports whether it did.
+// pauseIfUnavailable starts a branchPause if err means that no coordinator has responded. It reports whether it did.
 func (d *Driver) pauseIfUnavailable(err error) bool {
 	if !errors.Is(err, rm.ErrUnavailable) {
 		return false
@@ -100,8 +106,11 @@ func (d *Driver) pauseIfUnavailable(err error) bool {
 	return true
 }
 
-// Branch returns the id for a new run of a state: under a coordinator, that of a new branch with the data. Branches
-// only show progress, so the saga continues without one if the coordinator is unavailable or accepts no more.
+// Branch returns the id for the log row of a state that is about to run. Under a coordinator, it registers a branch
+// with the given application data and returns the branch id. Otherwise it returns a RowID.
+//
+// Branches only show the saga's progress. So if the coordinator is unavailable or accepts no more branches, Branch
+// returns a RowID too, and the saga continues.
 func (t Transaction) Branch(ctx context.Context, state, data string) (string, error) {
 	life := t.Life(t.XID)
 	if !t.hasBranches() || t.branchesPaused() || life != nil && life.atMaxBranches.Load() {
@@ -127,8 +136,8 @@ func (t Transaction) Branch(ctx context.Context, state, data string) (string, er
 	return strconv.FormatInt(id, 10), nil
 }
 
-// Write makes a batch durable and reports what it means to the coordinator. branch
-// returns the row that has the branch of a row that has ended, or nil.
+// Write stores a batch in the log, and then reports the finished rows and the end of the saga to the coordinator. See
+// Tell for the other parameters.
 func (t Transaction) Write(ctx context.Context, b *machine.Batch, timeout time.Duration, branch func(r *machine.Row) *machine.Row) error {
 	if b.Empty() {
 		return nil
@@ -141,15 +150,17 @@ func (t Transaction) Write(ctx context.Context, b *machine.Batch, timeout time.D
 	return nil
 }
 
-// PostWith adds a notice to a batch, if the store keeps notices.
+// PostWith adds a notice to a batch. It does nothing if the store does not support notices, or if the batch already
+// contains the notice.
 func (d *Driver) PostWith(b *machine.Batch, n machine.Notice) {
 	if d.board != nil && !slices.Contains(b.Post, n) {
 		b.Post = append(b.Post, n)
 	}
 }
 
-// AddNotices adds the follow-up work to a batch that ends a saga: the report to the coordinator, or else the retry of a
-// failed compensation. It also removes the request to undo that the run has carried out. Write calls it.
+// AddNotices adds notices for follow-up work to a batch that ends a top-level saga. With a coordinator, that work is to
+// report the end. Without one, it is to retry a failed compensation. If the run has carried out a request to undo the
+// saga, the batch also removes that request. Write calls AddNotices.
 func (t Transaction) AddNotices(b *machine.Batch, timeout time.Duration) {
 	i := b.Finish
 	if t.board == nil || i == nil || i.ParentID != "" {
@@ -166,7 +177,11 @@ func (t Transaction) AddNotices(b *machine.Batch, timeout time.Duration) {
 	}
 }
 
-// Tell reports what a written batch means to the coordinator.
+// Tell reports a batch that is already in the log to the coordinator: the status of each finished row, and the end of
+// the saga if the batch contains it.
+//
+// timeout is the saga's timeout. branch maps a finished row to the row whose id is the branch id, such as the first
+// attempt of a retried state. It returns nil if there is no branch to report.
 func (t Transaction) Tell(ctx context.Context, b *machine.Batch, timeout time.Duration, branch func(r *machine.Row) *machine.Row) {
 	if t.hasBranches() {
 		for _, r := range b.Done {
@@ -180,25 +195,28 @@ func (t Transaction) Tell(ctx context.Context, b *machine.Batch, timeout time.Du
 	}
 }
 
-// reportBranch reports how a run r ended; first is the one that has the branch.
+// reportBranch reports the outcome of the finished row r as the status of its branch. first is the row whose id is the
+// branch id.
 func (t Transaction) reportBranch(ctx context.Context, r, first *machine.Row) {
 	status := branchStatus(r)
-	if status == protocol.BranchPhaseTwoCommitted && !t.ReportSuccess && r.RetriedFor == "" && r.Failure == nil { // else it was reported as failed
+	if status == protocol.BranchPhaseTwoCommitted && !t.ReportSuccess && r.RetriedFor == "" && r.Failure == nil {
+		// A success needs no report, unless an earlier failure was reported for the branch.
 		return
 	}
 	t.report(ctx, first.ID, first.Name, status)
 }
 
-// ReportCorrected reports the success of a step, or of a compensation, that may have been reported as failed.
+// ReportCorrected reports the success of a step or compensation whose branch may have been reported as failed before.
 func (t Transaction) ReportCorrected(ctx context.Context, r *machine.Row) {
 	if t.hasBranches() {
 		t.report(ctx, cmp.Or(r.CompensatedFor, r.ID), r.Name, branchStatus(r))
 	}
 }
 
+// report sends the status of a branch to the coordinator. Branches only show progress, so an error is merely logged.
 func (t Transaction) report(ctx context.Context, branch, state string, status protocol.BranchStatus) {
 	id, err := strconv.ParseInt(branch, 10, 64)
-	if err != nil || t.branchesPaused() { // it began without a coordinator, or there is none
+	if err != nil || t.branchesPaused() { // The row was begun without a coordinator, or the coordinator is unavailable.
 		return
 	}
 	err = t.Coordinator.ReportBranch(ctx, rm.Report{Status: status,
@@ -206,7 +224,8 @@ func (t Transaction) report(ctx context.Context, branch, state string, status pr
 	if err == nil {
 		return
 	}
-	level := slog.LevelDebug // a step that began without a branch is refused at each retry
+	// If the step began without a branch, the coordinator refuses the report of each retry, so log quietly.
+	level := slog.LevelDebug
 	if t.pauseIfUnavailable(err) {
 		level = slog.LevelInfo
 	}

@@ -15,20 +15,25 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// Driver keeps the sagas that run in this process. It may be used concurrently.
+// Driver keeps track of the sagas that run in this process. Each saga.Engine has one Driver, which its two engines
+// share. It is safe for concurrent use.
+//
+// A saga is active while this process runs it, and then has a [Life]. If its run stops before the saga has ended, the
+// driver either resumes it later or releases it, so that another node can adopt it.
 type Driver struct {
 	Config
-	// settles is whether the safeguard SettledSagas of preset 2 is on.
+	// settles is true if the safeguard SettledSagas of preset 2 is on. See Config.Preset.
 	settles bool
-	// rows counts the runs of states.
+	// rows is the counter that makes the ids from RowID unique.
 	rows atomic.Uint64
-	// needsRescan: errors of the log may have left sagas of this node that nobody runs.
+	// needsRescan is set when this node may own sagas that are not running, for example after an error of the log. The
+	// next search then lists the node's own sagas too.
 	needsRescan atomic.Bool
-	// branchesPausedUntil is when coordinators are asked about branches again; nil if they have always answered.
+	// branchesPausedUntil is the end of the latest branchPause. It is nil if the coordinator has always responded.
 	branchesPausedUntil atomic.Pointer[time.Time]
-	// board is the Store, if it keeps notices.
+	// board is the Store if it supports notices, and nil otherwise.
 	board sagalog.NoticeBoard
-	// noticesMissed: notices of signals may have expired unread.
+	// noticesMissed is set when the notices of signals may have expired before this node read them.
 	noticesMissed atomic.Bool
 	failures      failures
 	reports       reports
@@ -37,42 +42,51 @@ type Driver struct {
 	stopObserving func()
 
 	mu sync.Mutex
-	// definitions never change once they are in the log.
+	// definitions caches definitions by id. A definition never changes once it is in the log.
 	definitions map[string]sagalog.Definition
-	running     map[string]*Life
-	// stopAdopting ends the search for sagas of nodes that die; nil if there is none.
-	stopAdopting    context.CancelFunc
+	// running holds the active sagas, by id.
+	running map[string]*Life
+	// stopAdopting stops the background search for the sagas of dead nodes. It is nil until Recover starts the search.
+	stopAdopting context.CancelFunc
+	// closing is set when Close is called. closed is set when Close has stopped waiting for the running sagas.
 	closing, closed bool
-	// refused is why this process could not continue sagas that have not ended.
+	// refused maps the id of each unfinished saga that this process could not continue to the error that stopped it.
 	refused map[string]error
-	// idle has Life.ownedAt of this node's sagas that have stopped without an end.
+	// idle holds the sagas that this node owns but that have stopped before their end. It maps each id to the saga's
+	// last Life.ownedAt.
 	idle map[string]time.Time
-	// releasing is the lock of releaseIdle.
+	// releasing is a semaphore that serializes the calls of releaseIdle.
 	releasing chan struct{}
-	// park is closed when closing begins.
+	// park is closed when Close is called. See Parked.
 	park chan struct{}
-	// work are the goroutines of the driver and its engines.
+	// work counts the active sagas and the background goroutines, for which Close waits.
 	work sync.WaitGroup
 }
 
-// Life is the state of a saga while it is active: while this process runs it.
+// Life holds the in-memory state of an active saga, that is, of a saga that this process is running. Claim creates it,
+// and it is removed when the run stops. A nested saga has no Life of its own.
 type Life struct {
-	// Undo is closed when the saga is to be undone from where it is, because of Cause.
+	// Undo is closed when the saga is asked to stop going forward and to undo its steps. Cause is the reason for that
+	// request.
 	Undo  chan struct{}
 	Cause *machine.Failure
-	stop  context.CancelFunc
-	done  chan struct{}
-	// unlogged: nobody could continue it.
+	// stop cancels the context of the run.
+	stop context.CancelFunc
+	// done is closed when the saga stops being active.
+	done chan struct{}
+	// unlogged is set if the saga is not written to the log, so that no other run could continue it.
 	unlogged bool
-	// missed: Recover has found the sagan active. Whoever has activated it may not continue it.
+	// missed is set if recovery skipped the saga because it was already active. The caller that activated the saga may
+	// fail to continue it, and the driver must then search for it again.
 	missed bool
-	// ownedAt is the Instance.Updated with which this node got the saga; zero if it has not.
+	// ownedAt is the value of Instance.Updated with which this node became the saga's owner. It is zero if the node has
+	// not become the owner.
 	ownedAt time.Time
-	// released: TakeUp found that no node runs it.
+	// released is set if TakeUp found that the saga is released, which means that no node runs it.
 	released bool
-	// atMaxBranches: its transaction takes no more branches.
+	// atMaxBranches is set once the coordinator has refused a branch because the transaction has too many.
 	atMaxBranches atomic.Bool
-	// err is why the saga has stopped without an end.
+	// err is the error that stopped the run, or nil. It may be read after done is closed.
 	err error
 }
 
@@ -100,8 +114,9 @@ func New(ctx context.Context, cfg Config) (*Driver, error) {
 	d.failures = newFailures(d.Logger)
 	d.reports = reports{unsent: map[string]report{}}
 	d.stopObserving = func() {}
-	d.rows.Store(uint64(rand.Uint32())) // apart from other drivers
-	// A driver that has just ended may have given ids of this millisecond to rows of the sagas that this one continues.
+	d.rows.Store(uint64(rand.Uint32())) // A random start keeps the row ids apart from the ids of other drivers.
+	// Wait for the next millisecond. Row ids contain the time, and a driver that has just closed may have used ids of
+	// this millisecond in the sagas that this driver will continue.
 	for opened := time.Now().UnixMilli(); time.Now().UnixMilli() == opened; {
 		if !Sleep(ctx, 100*time.Microsecond) {
 			return nil, context.Cause(ctx)
@@ -110,15 +125,15 @@ func New(ctx context.Context, cfg Config) (*Driver, error) {
 	return d, nil
 }
 
-// SettlesSagas reports whether the engine behaves as preset 2 says. See Config.Preset.
+// SettlesSagas reports whether the behaviour of preset 2 is enabled. See Config.Preset.
 func (d *Driver) SettlesSagas() bool { return d.settles }
 
 // closeGrace is how long Close waits for cancelled calls to return, and for their sagas to be released.
 const closeGrace = time.Second
 
-// Close refuses new sagas and waits for those that run, and for the work of Background.
-// When ctx ends first, they are stopped where they are. Each unfinished saga is released
-// as soon as it has no call in flight.
+// Close refuses new sagas, and waits for the running sagas and for the functions passed to Background. If ctx ends
+// first, Close cancels the sagas at their current step. Each unfinished saga is released to other nodes as soon as it
+// has no call in flight.
 func (d *Driver) Close(ctx context.Context) error {
 	d.mu.Lock()
 	if !d.closing {
@@ -154,7 +169,8 @@ func (d *Driver) Close(ctx context.Context) error {
 	return err
 }
 
-// Parked is closed when the driver begins to close: a saga that only waits stops then.
+// Parked returns a channel that is closed when the driver begins to close. A saga that is only waiting for a timer or
+// signal stops at that point, so that it does not delay Close.
 func (d *Driver) Parked() <-chan struct{} { return d.park }
 
 func (d *Driver) isClosing() bool {
@@ -170,7 +186,8 @@ func (d *Driver) Closed() bool {
 	return d.closed
 }
 
-// Background runs f, which ends when the driver closes.
+// Background runs f in a goroutine for which Close waits, so f must return when the driver closes. If the driver is
+// already closing, f is not run.
 func (d *Driver) Background(f func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -179,12 +196,13 @@ func (d *Driver) Background(f func()) {
 	}
 }
 
-// Every calls f at an interval until the driver begins to close, or f returns false. Each call is bounded in time.
+// Every calls f periodically in the background, until f returns false or the driver begins to close. Each call has a
+// timeout of maxRound.
 func (d *Driver) Every(ctx context.Context, interval time.Duration, f func(ctx context.Context) bool) {
 	d.Background(func() {
 		ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
 		defer stop()
-		go func() { // also ends a read that hangs
+		go func() { // Cancelling the context on Close also interrupts a read that hangs.
 			select {
 			case <-d.park:
 				stop()
@@ -200,10 +218,10 @@ func (d *Driver) Every(ctx context.Context, interval time.Duration, f func(ctx c
 	})
 }
 
-// maxRound bounds a round of background work, so that it outlives no dead connection.
+// maxRound is the timeout for one round of background work. It keeps a dead connection from blocking that work forever.
 const maxRound = 5 * time.Minute
 
-// Unmarshal decodes JSON for application code, as Config.FloatNumbers says.
+// Unmarshal decodes JSON for application code. Config.FloatNumbers determines how numbers are decoded.
 func (d *Driver) Unmarshal(data []byte, into any) error {
 	if d.FloatNumbers {
 		return exactjson.UnmarshalFloats(data, into)
@@ -211,7 +229,7 @@ func (d *Driver) Unmarshal(data []byte, into any) error {
 	return exactjson.Unmarshal(data, into)
 }
 
-// Definition reads what a saga runs.
+// Definition returns the definition with the given id, from the cache or else from the log.
 func (d *Driver) Definition(ctx context.Context, id string) (sagalog.Definition, error) {
 	d.mu.Lock()
 	known, ok := d.definitions[id]
@@ -229,7 +247,7 @@ func (d *Driver) Definition(ctx context.Context, id string) (sagalog.Definition,
 	return found, nil
 }
 
-// Load reads an instance and what it runs.
+// Load reads an instance, its rows and its definition from the log.
 func (d *Driver) Load(ctx context.Context, id string) (*machine.Log, sagalog.Definition, error) {
 	log, err := d.Store.Load(ctx, id)
 	if err != nil {
@@ -239,16 +257,17 @@ func (d *Driver) Load(ctx context.Context, id string) (*machine.Log, sagalog.Def
 	return log, definition, err
 }
 
-// DefinitionOf reads what an instance runs.
+// DefinitionOf returns the definition that an instance runs.
 func (d *Driver) DefinitionOf(ctx context.Context, i *machine.Instance) (sagalog.Definition, error) {
 	definition, err := d.Definition(ctx, i.MachineID)
-	if errors.Is(err, sagalog.ErrNotFound) { // which would say that there is no such saga
+	if errors.Is(err, sagalog.ErrNotFound) { // Callers would take ErrNotFound to mean that the saga does not exist.
 		err = fmt.Errorf("saga %s: %w: %s", i.ID, errUndefined, i.MachineID)
 	}
 	return definition, err
 }
 
-// Instance is that of sagalog.SignalReader, for any store.
+// Instance reads an instance from the log. If the store is a sagalog.SignalReader, Instance avoids loading the rows,
+// and only the fields that this interface promises are certain to be set.
 func (d *Driver) Instance(ctx context.Context, id string) (*machine.Instance, error) {
 	if store, ok := d.Store.(sagalog.SignalReader); ok && store.ReadsSignalsFor(d.Store) {
 		return store.Instance(ctx, id)
@@ -260,7 +279,8 @@ func (d *Driver) Instance(ctx context.Context, id string) (*machine.Instance, er
 	return log.Instance, nil
 }
 
-// Signals returns the pending signals of instances: at least those with the given names.
+// Signals returns the undelivered signals of the given instances that have one of the given names. Depending on the
+// store, it may return signals with other names too.
 func (d *Driver) Signals(ctx context.Context, ids, names []string) ([]*machine.Row, error) {
 	if store, ok := d.Store.(sagalog.SignalReader); ok && store.ReadsSignalsFor(d.Store) {
 		return store.SignalsNamed(ctx, ids, names)
@@ -270,8 +290,11 @@ func (d *Driver) Signals(ctx context.Context, ids, names []string) ([]*machine.R
 
 var errUndefined = errors.New("its definition is not in the log")
 
-// Claim activates an instance, so that it is driven once in this process. The context is
-// the run's: it has the values of ctx, such as a trace, and ends with the driver.
+// Claim activates a saga by giving it a Life, so that this process runs the saga only once at a time. It fails with
+// ErrRunning if the saga is already active, and with ErrClosed if the driver is closing.
+//
+// It returns the context for the run. That context has the values of ctx, such as a trace, but not its cancellation: it
+// ends when the driver stops the saga.
 func (d *Driver) Claim(ctx context.Context, id string) (context.Context, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -287,7 +310,7 @@ func (d *Driver) Claim(ctx context.Context, id string) (context.Context, error) 
 	return of, nil
 }
 
-// dropLife makes a saga inactive.
+// dropLife makes a saga inactive, wakes the callers of Ended, and returns the saga's Life.
 func (d *Driver) dropLife(id string) *Life {
 	d.mu.Lock()
 	defer d.work.Done()
@@ -299,7 +322,8 @@ func (d *Driver) dropLife(id string) *Life {
 	return l
 }
 
-// Explain adds to an ErrRunning why this process could not continue the saga itself, if it has tried.
+// Explain adds detail to an ErrRunning. If this process has tried and failed to continue the saga, the result also
+// wraps the error of that attempt. Other errors are returned unchanged.
 func (d *Driver) Explain(id string, err error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -316,8 +340,8 @@ func (d *Driver) Life(id string) *Life {
 	return d.running[id]
 }
 
-// Ended waits until this process has stopped running a saga. The error is why it has
-// stopped without an end.
+// Ended waits until this process has stopped running a saga, and returns the error of the run. It returns nil at once
+// if the saga is not active.
 func (d *Driver) Ended(ctx context.Context, id string) error {
 	l := d.Life(id)
 	if l == nil {

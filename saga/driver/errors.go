@@ -15,35 +15,36 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// Errors of an Engine. Match them with errors.Is; those of saga/sagalog and
-// saga/machine come through as well.
+// Errors of a saga engine. Match them with errors.Is. An engine also returns the errors of saga/sagalog and
+// saga/machine.
 var (
-	// ErrRunning: the instance is running, here or in another process.
+	// ErrRunning means that the saga is already running, in this process or in another.
 	ErrRunning = phasetwo.ErrSagaRunning
-	// ErrClosed: the engine is closing. Its unfinished sagas continue when an engine recovers them.
+	// ErrClosed means that the engine is closing. Its unfinished sagas continue when an engine recovers them.
 	ErrClosed = errors.New("the saga engine is closed")
-	// ErrNoService: a state names a service that this engine does not have.
+	// ErrNoService means that a state names a service that this engine does not have.
 	ErrNoService = errors.New("no such service")
-	// ErrFault: the state machine has a mistake, such as an expression that cannot be evaluated. The saga has ended.
+	// ErrFault means that the state machine has a mistake, such as an expression that cannot be evaluated. The saga has
+	// ended.
 	ErrFault = errors.New("the state machine has a mistake")
-	// ErrChanged: the code does not match the saga's log. The saga stays where it is. For a saga in code the error is a
-	// *ChangedError.
+	// ErrChanged means that the code does not match the saga's log. The saga stays at its current step. For a saga in
+	// code, the error is a *ChangedError.
 	ErrChanged = errors.New("the code of the saga has changed")
-	// ErrNotRegistered: this engine does not have the code of the saga, or not in
-	// its version.
+	// ErrNotRegistered means that this engine does not have the saga's code, or does not have the version that the saga
+	// needs.
 	ErrNotRegistered = errors.New("the saga's code is not registered")
 )
 
-// Exception is an error that state machines know by its class.
+// Exception is an error with a class name, like a Java exception. A service or Invoker returns it to control which
+// Catch, Retry and Status rules of a state machine match.
 type Exception struct {
-	// Class is the name that Catch, Retry and $Exception{…} use; Also are further
-	// ones, such as a base class. Every error goes by java.lang.Throwable and
-	// java.lang.Exception.
+	// Class is the name that Catch, Retry and $Exception{…} use. Also lists further names, such as a base class. In
+	// addition, every error matches java.lang.Throwable and java.lang.Exception.
 	Class   string
 	Also    []string
 	Message string
-	// NotSent: the service was not reached, so it did nothing. NoAnswer: it may
-	// have done its work.
+	// NotSent means that the service was not reached, so it did nothing. NoAnswer means that no response arrived, so
+	// the service may have done its work.
 	NotSent, NoAnswer bool
 	Cause             error
 }
@@ -57,7 +58,7 @@ func (e *Exception) Error() string {
 
 func (e *Exception) Unwrap() error { return e.Cause }
 
-// Classes that errors of Go go by.
+// The Java classes under which Go errors appear to a state machine.
 const (
 	runtimeException = "java.lang.RuntimeException"
 	socketTimeout    = "java.net.SocketTimeoutException"
@@ -65,7 +66,9 @@ const (
 	ioException      = "java.io.IOException"
 )
 
-// FailureOf classifies an error of a service.
+// FailureOf converts the error of a service to the form that is logged and that state machines match. The class names
+// come from an Exception or a script's exception in the error's chain, from Config.ErrorNames, and from the kind of
+// network error, in that order. RuntimeException and the name of the Go type are always added.
 func (d *Driver) FailureOf(err error) *machine.Failure {
 	f := &machine.Failure{Message: errdoc.Strip(err.Error())}
 	var known *machine.Failure
@@ -107,17 +110,18 @@ func (d *Driver) FailureOf(err error) *machine.Failure {
 	return javaerror.Fit(f, maxFailure)
 }
 
-// SaysNotSent reports whether err is an Exception with NotSent. Nothing else proves that a local function did nothing:
-// it may have done some work before a connection of its own failed.
+// SaysNotSent reports whether err is an Exception with NotSent set. Only that flag proves that a local function did
+// nothing. A plain connection error does not, because the function may have done some work before it tried to connect.
 func SaysNotSent(err error) bool {
 	var e *Exception
 	return errors.As(err, &e) && e.NotSent
 }
 
-// maxFailure bounds an error in the log, in bytes: a little less than Seata's columns
-// take on MySQL. People read its text, so it is cut.
+// maxFailure is the maximum size of an encoded error in the log, in bytes. It is a little less than the capacity of
+// Seata's columns on MySQL. The message is meant for people, so it is truncated to fit.
 const maxFailure = 60_000
 
+// networkClasses sets f.Network and adds the matching Java class names to f, if err is a network error or a timeout.
 func networkClasses(f *machine.Failure, err error) {
 	var dial *net.OpError
 	var timeout net.Error
@@ -134,7 +138,8 @@ func networkClasses(f *machine.Failure, err error) {
 	}
 }
 
-// NotUndone names the run that could not be undone last, and says why; empty if there is none.
+// NotUndone describes the most recent failed compensation among the rows, as in "charge could not be undone: connection
+// refused". It returns "" if no compensation has failed.
 func NotUndone(rows []*machine.Row) string {
 	name, why := notUndone(rows)
 	if why == nil {
@@ -143,10 +148,13 @@ func NotUndone(rows []*machine.Row) string {
 	return name + " could not be undone: " + why.Message
 }
 
+// notUndone finds the most recent failed compensation. It returns the name of the step that was to be undone, and the
+// compensation's error.
 func notUndone(rows []*machine.Row) (name string, why *machine.Failure) {
 	for _, row := range slices.Backward(rows) {
 		if row.IsCompensation() && row.Status != machine.Succeeded && row.Failure != nil {
-			name := row.Name // in a state machine that of the compensation
+			// In a state machine this is the name of the compensating state, so look for the row that it undoes.
+			name := row.Name
 			for _, undone := range rows {
 				if undone.ID == row.CompensatedFor {
 					name = undone.Name

@@ -15,12 +15,17 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// failures are what keeps sagas from their end, for the metrics and for summaries in the log.
+// failures tracks the ongoing failures that keep sagas from finishing. They appear in the metrics, and as summaries in
+// the process's log output.
 type failures struct {
+	// log tracks failing reads and writes of the saga log. reports tracks sagas whose end could not be reported to the
+	// coordinator. compensations tracks sagas that could not be undone.
 	log, reports, compensations *backlog.Failures
-	// followUps are ended sagas for which the undo of a step in doubt, or the handler of an unread signal, keeps failing.
+	// followUps tracks ended sagas for which the undo of a step in doubt, or the handler of an unread signal, keeps
+	// failing.
 	followUps *backlog.Failures
-	// takeovers are sagas that this node cannot run or get. Whether another one has them, only the log tells.
+	// takeovers tracks sagas that this node cannot run or cannot take over. They are logged but not counted in the
+	// metrics, because only the saga log knows whether another node runs them.
 	takeovers *backlog.Failures
 }
 
@@ -43,7 +48,8 @@ func (f failures) clear() {
 // stallAfter is how long a read or write of the log may take before it counts as failing.
 const stallAfter = 10 * time.Second
 
-// unlessStalled calls f, and counts the item among the log's failures if that takes too long. The caller ends that.
+// unlessStalled calls f and returns its error. If f takes longer than stallAfter, the item is recorded in failures.log
+// while f keeps running. The caller must clear that record with Done.
 func (d *Driver) unlessStalled(ctx context.Context, item string, f func() error) error {
 	counted := make(chan struct{})
 	timer := time.AfterFunc(stallAfter, func() {
@@ -57,7 +63,8 @@ func (d *Driver) unlessStalled(ctx context.Context, item string, f func() error)
 	return err
 }
 
-// Poll does one round of a recurring task on the log, and tracks whether it fails. It returns f's error.
+// Poll runs f as one round of a recurring task that reads the log, and returns f's error. While the task fails or
+// stalls, it is recorded under its name in failures.log.
 func (d *Driver) Poll(ctx context.Context, task string, f func() error) error {
 	err := d.unlessStalled(ctx, task, f)
 	switch {
@@ -74,7 +81,7 @@ func brief(err error) string { return clip.Prefix(err.Error(), 1000) }
 
 func compensationFailed(s machine.Status) bool { return s == machine.Failed || s == machine.Unknown }
 
-// trackCompensation notes how a saga has ended.
+// trackCompensation records an ended saga as failing if its compensation has failed, and clears that record otherwise.
 func (d *Driver) trackCompensation(ctx context.Context, s *Saga) {
 	if !compensationFailed(s.Compensation) {
 		d.failures.compensations.Done(ctx, d.Application, s.ID)
@@ -86,8 +93,8 @@ func (d *Driver) trackCompensation(ctx context.Context, s *Saga) {
 		"saga", s.ID, "business_key", s.BusinessKey, "step", step, "error", why.Message)
 }
 
-// TrackFollowUp notes the outcome of work that the end of a saga has left behind. A failure is logged with the message, and
-// counts in the metrics until an attempt of any node has succeeded.
+// TrackFollowUp records the outcome of work that remains after a saga has ended, such as handling an unread signal. A
+// failure is logged with the message, and counts in the metrics until an attempt on any node has succeeded.
 func (d *Driver) TrackFollowUp(ctx context.Context, i *machine.Instance, message string, err error) {
 	if err == nil {
 		d.failures.followUps.Done(ctx, d.Application, i.ID)
@@ -96,7 +103,8 @@ func (d *Driver) TrackFollowUp(ctx context.Context, i *machine.Instance, message
 	d.failures.followUps.Failed(ctx, d.Application, i.ID, message, "saga", i.ID, "business_key", i.BusinessKey, "error", err)
 }
 
-// forgetFinished forgets the failed compensations, refusals and stopped runs of sagas that other nodes have finished.
+// forgetFinished removes the sagas that other nodes have finished from this node's records: failures.compensations,
+// Driver.refused and Driver.idle.
 func (d *Driver) forgetFinished(ctx context.Context) error {
 	d.mu.Lock()
 	refused := slices.Collect(maps.Keys(d.refused))
@@ -127,10 +135,11 @@ func (d *Driver) forgetFinished(ctx context.Context) error {
 	return nil
 }
 
-// backlogTimeout bounds the read of the log for one collection of metrics.
+// backlogTimeout is the timeout for reading the log during one collection of metrics.
 const backlogTimeout = 3 * time.Second
 
-// unowned is the backlog.Source of the sagas that no node runs. If the log cannot be read, the polls report that.
+// unowned returns the number and age of the sagas that no node runs. It is a backlog.Source for the metrics. It ignores
+// errors of the log, because the polls already report them.
 func (d *Driver) unowned(ctx context.Context) []backlog.Sample {
 	ctx, cancel := context.WithTimeout(ctx, backlogTimeout)
 	defer cancel()

@@ -12,11 +12,11 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// ErrBrokeOff is the error of a call whose goroutine ended in the middle.
+// ErrBrokeOff is the error of a call whose goroutine exited before the call returned, as with runtime.Goexit.
 var ErrBrokeOff = errors.New("the code of the state ended its goroutine: runtime.Goexit, or a test's FailNow")
 
-// Go makes a call in a goroutine of its own and hands on what it returns, or broken if
-// it ends its goroutine.
+// Go runs call in a new goroutine and sends its result to results. If the goroutine exits before call returns, as with
+// runtime.Goexit, Go sends broken instead, so that the receiver never waits forever.
 func Go[T any](results chan<- T, broken T, call func() T) {
 	go func() {
 		result := broken
@@ -25,7 +25,8 @@ func Go[T any](results chan<- T, broken T, call func() T) {
 	}()
 }
 
-// Protect runs application code, whose panic is an error: what names the code.
+// Protect calls run, which is application code, and turns a panic into an error. The parameter id is the saga's id, and
+// the parameter what describes the code for messages, as in "step charge".
 func (d *Driver) Protect(id, what string, run func() error) (err error) {
 	defer func() {
 		if v := recover(); v != nil {
@@ -36,12 +37,14 @@ func (d *Driver) Protect(id, what string, run func() error) (err error) {
 	return run()
 }
 
-// Guard calls application code: with its Call in the context, with InvokeTimeout, and safe from panics.
+// Guard calls run, which is the application code of a step or compensation. The context of run carries the Call and the
+// XID, and has a timeout of Config.InvokeTimeout. A panic becomes an error, as in Protect.
 func (t Transaction) Guard(ctx context.Context, c Call, what string, run func(ctx context.Context) error) error {
-	if t.Closed() { // Close may have returned
+	if t.Closed() { // Close may already have returned, so no application code may start.
 		return ErrClosed
 	}
-	if c.Compensates != "" { // nothing undoes a compensation
+	if c.Compensates != "" {
+		// A compensation is never undone, so it needs no compensation of its own to make compensable calls.
 		ctx = t.Compensated(ctx)
 	}
 	c.XID = t.XID
@@ -50,7 +53,7 @@ func (t Transaction) Guard(ctx context.Context, c Call, what string, run func(ct
 	if t.XID != "" {
 		ctx = xid.WithBranchType(xid.NewContext(ctx, t.XID), xid.TypeSaga)
 	} else if xid.Owner(ctx) == "" {
-		ctx = xid.NewContext(ctx, "") // a strict data source accepts the step's writes
+		ctx = xid.NewContext(ctx, "") // This makes a strict data source accept the step's writes although there is no XID.
 	}
 	call := func() error { return t.Protect(c.Instance, what, func() error { return run(ctx) }) }
 	if err := callfault.Inject(ctx, kindOf(ctx, c), c.State, func() { _ = call() }); err != nil {
@@ -59,9 +62,10 @@ func (t Transaction) Guard(ctx context.Context, c Call, what string, run func(ct
 	return call()
 }
 
-// compensatedKey holds the XID of the saga whose current step has a compensation.
+// compensatedKey is the context key that marks a step as having a compensation. Its value is the saga's XID.
 type compensatedKey struct{}
 
+// kindOf classifies a call for the fault injection of tests.
 func kindOf(ctx context.Context, c Call) callfault.Kind {
 	switch {
 	case c.Compensates != "":
@@ -72,7 +76,8 @@ func kindOf(ctx context.Context, c Call) callfault.Kind {
 	return callfault.FinalStep
 }
 
-// Compensated marks the context for Guard as that of a step with a compensation, which may make compensable calls.
+// Compensated returns a context that tells Guard that the step has a compensation. Only a step with this mark may make
+// compensable calls.
 func (t Transaction) Compensated(ctx context.Context) context.Context {
 	if t.XID == "" {
 		return ctx
@@ -80,8 +85,10 @@ func (t Transaction) Compensated(ctx context.Context) context.Context {
 	return action.WithCompensation(xid.NewContext(context.WithValue(ctx, compensatedKey{}, t.XID), t.XID))
 }
 
-// CallOf is the Call of a run, whose key is equal for all its repetitions: row is the
-// first of them, or if it undoes something the run that it undoes.
+// CallOf returns the Call for a step or its compensation. The idempotency key is "<instance>:<row>", followed by
+// ":undo" if undoes is true.
+//
+// row is the id of the step's first attempt, also for a compensation, so that all repetitions have the same key.
 func CallOf(instance, state, row string, undoes bool) Call {
 	c := Call{Instance: instance, State: state, Key: instance + ":" + row, Attempt: 1}
 	if undoes {
@@ -91,5 +98,5 @@ func CallOf(instance, state, row string, undoes bool) Call {
 	return c
 }
 
-// ChildOf is the ParentID of the instance inside another that a run has started.
+// ChildOf returns the ParentID of the nested instances that the step with row r starts.
 func ChildOf(r *machine.Row) string { return r.InstanceID + ":" + r.ID }

@@ -10,18 +10,20 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// markOwned notes that the log has an active saga as this node's to run.
+// markOwned records that the log names this node as the owner of an active saga.
 func (d *Driver) markOwned(i *machine.Instance) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if l := d.running[i.ID]; l != nil { // nested sagas have no Life of their own
+	if l := d.running[i.ID]; l != nil { // A nested saga has no Life.
 		l.ownedAt = i.Updated
 		delete(d.idle, i.ID)
 	}
 }
 
-// endLife ends a Life after the saga's last call has returned. If err has stopped the saga, the driver either looks
-// for it again later or releases it to other nodes.
+// endLife makes a saga inactive after its last call has returned. err is the error that stopped the run, or nil.
+//
+// After a transient error, such as an outage of the log, the driver searches for the saga again later. If this process
+// cannot run the saga, or is closing, the driver releases the saga to other nodes.
 func (d *Driver) endLife(id string, err error) {
 	transient := IsOutage(err) || errors.Is(err, sagalog.ErrFenced) || errors.Is(err, ErrClosed)
 	d.mu.Lock()
@@ -48,7 +50,7 @@ func (d *Driver) endLife(id string, err error) {
 	}
 }
 
-// decline releases a saga that the log offers for recovery, without trying to run it.
+// decline releases a saga that was found for recovery, without trying to run it.
 func (d *Driver) decline(i *machine.Instance) {
 	d.mu.Lock()
 	if d.running[i.ID] == nil {
@@ -58,10 +60,12 @@ func (d *Driver) decline(i *machine.Instance) {
 	d.releaseIdle()
 }
 
-// releaseTimeout bounds one attempt to release sagas.
+// releaseTimeout is the timeout for one attempt to release sagas.
 const releaseTimeout = 5 * time.Second
 
-// releaseIdle releases the idle sagas that this process will not resume. Concurrent callers share one write.
+// releaseIdle releases the idle sagas that this process will not resume, so that other nodes can adopt them. These are
+// the refused sagas, or all idle sagas if the driver is closing. The sagas of concurrent callers are released in one
+// write.
 func (d *Driver) releaseIdle() {
 	d.releasing <- struct{}{}
 	defer func() { <-d.releasing }()
@@ -82,7 +86,9 @@ func (d *Driver) releaseIdle() {
 	defer cancel()
 	const task = "release"
 	if err := store.Release(ctx, batch); err != nil {
-		d.needsRescan.Store(true) // the next search finds and declines them; after Close the node's lease expires
+		// The next search finds these sagas and declines them again. After Close, other nodes get them when this node's
+		// lease expires.
+		d.needsRescan.Store(true)
 		d.failures.takeovers.Failed(ctx, d.Application, task, "saga: sagas could not be released; other nodes get them later",
 			"sagas", len(batch), "error", err)
 		return
@@ -90,6 +96,7 @@ func (d *Driver) releaseIdle() {
 	d.failures.takeovers.Done(ctx, d.Application, task)
 }
 
+// hasRefused reports whether this process has tried and failed to continue a saga.
 func (d *Driver) hasRefused(id string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -103,8 +110,9 @@ func (d *Driver) forgetRefusal(ctx context.Context, id string) {
 	d.failures.takeovers.Done(ctx, d.Application, id)
 }
 
-// checkReleased finds out for Busy whether an active saga is released. It must follow the read of the instance, so that
-// Batch.Restart fails if another node takes the saga in between.
+// checkReleased reads whether an active saga is released, and stores the result in its Life for Busy. It must be called
+// after the instance was read. If another node takes the saga after this check, Batch.Restart then fails, because the
+// instance has changed.
 func (d *Driver) checkReleased(ctx context.Context, i *machine.Instance) (err error) {
 	if store, ok := d.Store.(sagalog.Releaser); ok && i.Live && !d.hasRefused(i.ID) {
 		d.Life(i.ID).released, err = store.Released(ctx, i.ID)
@@ -112,7 +120,8 @@ func (d *Driver) checkReleased(ctx context.Context, i *machine.Instance) (err er
 	return err
 }
 
-// Busy is Taken for the Resume of TakeUp, which may take a released saga at once.
+// Busy is like Taken, but returns nil for a released saga, which may be taken at once. It is meant for the Resume
+// function that is passed to TakeUp.
 func (d *Driver) Busy(i *machine.Instance, timeout time.Duration) error {
 	if l := d.Life(i.ID); l != nil && l.released {
 		return nil
@@ -120,7 +129,8 @@ func (d *Driver) Busy(i *machine.Instance, timeout time.Duration) error {
 	return Taken(i, timeout)
 }
 
-// Taken returns ErrRunning for an instance that another process may be running.
+// Taken returns ErrRunning if another process may be running the instance. That is the case if the instance has not
+// ended, and was started or resumed no longer than timeout ago.
 func Taken(i *machine.Instance, timeout time.Duration) error {
 	if i.Live && time.Since(i.Updated) <= timeout {
 		return fmt.Errorf("%w, in another process or in one that has died", ErrRunning)

@@ -12,22 +12,24 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// Log is the store with retries, for running sagas. Only the read or write is retried: a failure of the log never calls
-// a service twice.
+// Log gives running sagas access to the store, and retries reads and writes that fail with transient errors. Only the
+// access to the store is repeated, so a failure of the log never causes a second call of a service.
 type Log struct{ d *Driver }
 
-// Log returns the log for sagas under way.
+// Log returns the store with retries, for use by running sagas.
 func (d *Driver) Log() Log { return Log{d} }
 
-// The back-off between attempts, and their minimum number. After that a closing engine gives up, and any other after
-// Config.Timeout.
+// The backoff between attempts grows from firstLogWait to maxLogWait. At least logAttempts retries are made. After
+// that, a closing engine gives up at once, and an open engine gives up after Config.Timeout.
 const (
 	firstLogWait = 100 * time.Millisecond
 	maxLogWait   = 5 * time.Second
 	logAttempts  = 10
 )
 
-// retry makes attempts until one succeeds. The first is another function, as it need not look for its own traces.
+// retry calls first, and after a transient error calls again until it succeeds or the retries are exhausted. There are
+// two functions because a repeated write must check whether an earlier attempt took effect, and the first attempt need
+// not. id names the saga in log messages and metrics.
 func (l Log) retry(ctx context.Context, id string, first, again func() error) error {
 	failing := l.d.failures.log
 	defer failing.Done(ctx, l.d.Application, id)
@@ -54,7 +56,7 @@ type outage struct{ error }
 
 func (e outage) Unwrap() error { return e.error }
 
-// IsOutage reports whether an error is the log's, and says nothing of the saga.
+// IsOutage reports whether err is a transient error of the log, as opposed to a problem of the saga itself.
 func IsOutage(err error) bool { return errors.As(err, new(outage)) }
 
 // OutageOf marks an error of the log as an outage, unless it is permanent.
@@ -87,8 +89,10 @@ func (l Log) Write(ctx context.Context, b *machine.Batch) error {
 	return err
 }
 
-// has reports whether a batch with an unknown outcome was written. Two nodes that restart a saga in the same millisecond
-// give it the same time, so for a restart the owner decides.
+// has reports whether the log contains a batch whose write had an unknown outcome.
+//
+// A restart is normally recognized by the instance's new Updated time. But two nodes that restart a saga in the same
+// millisecond write the same time, so for a restart has also checks that this node is the owner.
 func (l Log) has(ctx context.Context, log *machine.Log, b *machine.Batch) (bool, error) {
 	store, hasOwners := l.d.Store.(sagalog.Owner)
 	if !b.In(log) || !hasOwners || b.Restart == nil || b.Restart.ParentID != "" || b.Finish != nil {
@@ -97,8 +101,9 @@ func (l Log) has(ctx context.Context, log *machine.Log, b *machine.Batch) (bool,
 	return store.Owns(ctx, b.Restart.ID)
 }
 
-// confirmInsert finds out whether an instance is in the log whose first write was not answered.
-// The error is sagalog.ErrNotFound if it is not.
+// confirmInsert checks whether an instance is in the log after its first write got no response. unanswered is the error
+// of that write; if it is nil, there is nothing to check. confirmInsert returns sagalog.ErrNotFound if the instance is
+// missing.
 func (l Log) confirmInsert(ctx context.Context, id string, unanswered error) error {
 	if unanswered == nil {
 		return nil
@@ -109,26 +114,27 @@ func (l Log) confirmInsert(ctx context.Context, id string, unanswered error) err
 	})
 }
 
-// Children is Store.Children with retries.
+// Children calls Store.Children with retries.
 func (l Log) Children(ctx context.Context, parentID string) (ids []string, err error) {
 	read := func() error { ids, err = l.d.Store.Children(ctx, parentID); return err }
 	err = l.retry(ctx, parentID, read, read)
 	return ids, err
 }
 
-// Load is Driver.Load with retries.
+// Load calls Driver.Load with retries.
 func (l Log) Load(ctx context.Context, id string) (log *machine.Log, of sagalog.Definition, err error) {
 	read := func() error { log, of, err = l.d.Load(ctx, id); return err }
 	err = l.retry(ctx, id, read, read)
 	return log, of, err
 }
 
-// Signals is Driver.Signals for one instance, with retries.
+// Signals calls Driver.Signals for one instance, with retries.
 func (l Log) Signals(ctx context.Context, id string, names []string) (rows []*machine.Row, err error) {
 	return l.SignalsOf(ctx, []string{id}, names)
 }
 
-// SignalsOf is Driver.Signals with retries, for an instance and then its mailbox.
+// SignalsOf calls Driver.Signals with retries. ids holds the id of an instance, optionally followed by the id of its
+// mailbox, which holds the signals that were sent before the saga started.
 func (l Log) SignalsOf(ctx context.Context, ids, names []string) (rows []*machine.Row, err error) {
 	read := func() error { rows, err = l.d.Signals(ctx, ids, names); return err }
 	err = l.retry(ctx, ids[0], read, read)
@@ -146,13 +152,14 @@ func isPermanent(err error) bool {
 	return false
 }
 
-// Sleep waits, and reports whether the time has passed before ctx ended.
+// Sleep waits for the given duration. It returns false if ctx ends first.
 func Sleep(ctx context.Context, wait time.Duration) bool { return sleep.For(ctx, wait) == nil }
 
-// safeLength is a Length that fits into every log.
+// safeLength is the Length below which a value fits into every log without a check.
 const safeLength = 10_000
 
-// Takes returns an error of the class ResultTooLong if the log does not accept a value as the output of a run.
+// Takes checks that the log can store a value as the output of a step. If it cannot, Takes returns an Exception of the
+// class ResultTooLong.
 func (l Log) Takes(output any) error {
 	store, ok := l.d.Store.(sagalog.Checker)
 	if !ok || Length(output) < safeLength {
@@ -164,7 +171,7 @@ func (l Log) Takes(output any) error {
 	return nil
 }
 
-// ResultTooLong is the class of a result that the log does not accept.
+// ResultTooLong is the class of the error that replaces a result that is too long for the log.
 const ResultTooLong = "ResultTooLong"
 
 // Length estimates the size of a value in JSON.

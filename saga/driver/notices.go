@@ -18,25 +18,26 @@ import (
 const (
 	// PollInterval is how often a node reads the notices for the sagas that it runs.
 	PollInterval = time.Second
-	// reconcileInterval is how often it looks for notices that the node of their saga has not dealt with.
+	// reconcileInterval is how often a node looks for overdue notices, which the saga's own node has not handled.
 	reconcileInterval = 5 * time.Second
-	// signalExpiry is how long the notice of a signal stays at least, if no node takes it.
+	// signalExpiry is the minimum time for which the notice of a signal stays in the log if no node handles it.
 	signalExpiry = time.Minute
-	// forgetInterval is how often a node checks whether others have finished the sagas that failed on it.
+	// forgetInterval is how often a node checks whether other nodes have finished the sagas that failed on this node.
 	forgetInterval = time.Minute
 )
 
-// Engines is what the driver needs of the engines to act on notices.
+// Engines is the interface through which the driver has the saga engines act on notices. A notice is a piece of work
+// that the log holds for any node that can do it, such as a request to undo a saga. See machine.Notice.
 type Engines interface {
 	// CanRun reports whether this process has the code of a definition.
 	CanRun(ctx context.Context, definition string) bool
 	// Undo carries out a request to undo a saga that has ended.
 	Undo(ctx context.Context, request machine.Notice) error
-	// Wake makes an instance read its signals, and reports whether it waits for one here.
+	// Wake makes an instance read its signals. It reports whether the instance is waiting for a signal in this process.
 	Wake(id string) bool
 }
 
-// FollowUps are Engines that also do the work which the end of a saga can leave behind.
+// FollowUps is an optional extension of Engines, for the work that can remain after a saga has ended.
 type FollowUps interface {
 	// RetryUndo repeats the failed compensation of a saga, unless its instance has changed since log was read.
 	RetryUndo(ctx context.Context, log *machine.Log) error
@@ -44,7 +45,9 @@ type FollowUps interface {
 	CheckSignals(ctx context.Context, i *machine.Instance, notice machine.Notice)
 }
 
-// WatchNotices acts on the notices in the log until the driver closes, if the store keeps any.
+// WatchNotices starts two background loops that act on the notices in the log until the driver closes. The fast loop
+// (ownNotices) serves the sagas that run on this node. The slow loop (overdueNotices) handles the remaining notices.
+// WatchNotices does nothing if the store does not support notices.
 func (d *Driver) WatchNotices(ctx context.Context, engines Engines) {
 	if d.board == nil {
 		return
@@ -57,7 +60,8 @@ func (d *Driver) WatchNotices(ctx context.Context, engines Engines) {
 	d.Every(ctx, reconcileInterval, overdue.reconcile)
 }
 
-// SignalNotice returns the notices for the batch of a signal: one, unless this process runs the saga.
+// SignalNotice returns the notice to write together with a signal, so that the node that runs the saga wakes it. It
+// returns nil if this process runs the saga, or if the store does not support notices.
 func (d *Driver) SignalNotice(id string) []machine.Notice {
 	if d.board == nil || d.Life(id) != nil {
 		return nil
@@ -65,7 +69,9 @@ func (d *Driver) SignalNotice(id string) []machine.Notice {
 	return []machine.Notice{{Kind: machine.Signalled, Instance: id, Tag: strconv.FormatUint(rand.Uint64()>>24, 36)}}
 }
 
-// SignalsAreNoticed reports whether every signal since a time has had a notice that this node could read.
+// SignalsAreNoticed reports whether every signal sent since the given time came with a notice that this node could
+// read. If not, the caller must poll the log for the signals themselves. That happens if a node of an earlier release,
+// which writes no notices, was alive, or if notices may have expired unread.
 func (d *Driver) SignalsAreNoticed(ctx context.Context, since time.Time) (bool, error) {
 	if d.board == nil || d.noticesMissed.Swap(false) {
 		return false, nil
@@ -96,12 +102,14 @@ type ownNotices struct {
 	lastRead time.Time
 }
 
-// poll makes one round, and reports whether the store is still open.
+// poll runs one round, and reports whether the store is still open.
 func (o *ownNotices) poll(ctx context.Context) bool {
 	err := o.d.Poll(ctx, "notices", func() error { return o.read(ctx) })
 	return !errors.Is(err, sagalog.ErrClosed)
 }
 
+// read passes the requests to undo and the signals to this node's sagas. It then removes the notices of the delivered
+// signals, and the notices queued in reports.acknowledged.
 func (o *ownNotices) read(ctx context.Context) error {
 	d := o.d
 	var notices []machine.Notice
@@ -121,27 +129,31 @@ func (o *ownNotices) read(ctx context.Context) error {
 		switch {
 		case n.Kind != machine.Signalled:
 			d.UndoRunning(n.Instance, RollbackRequested())
-		case o.engines.Wake(n.Instance), d.Life(n.Instance) != nil: // a saga reads its signals whenever it begins to wait
+		case o.engines.Wake(n.Instance), d.Life(n.Instance) != nil:
+			// A saga that is active here but not waiting needs no wake-up: it reads its signals whenever it begins to
+			// wait.
 			delivered = append(delivered, n)
 		}
 	}
 	return errors.Join(d.board.RemoveNotices(ctx, delivered), d.removeAcknowledged(ctx))
 }
 
-// overdueNotices acts on the notices that have outlasted a round: their saga has ended, or its node is gone.
+// overdueNotices acts on the notices that were already in the log during its previous round. Usually the saga of an
+// overdue notice has ended, or its node is gone.
 type overdueNotices struct {
 	d       *Driver
 	engines Engines
-	// followUps is engines, if it implements that.
+	// followUps is engines if it implements FollowUps, and nil otherwise.
 	followUps FollowUps
-	// seen has when each notice of the last round was first read.
-	seen          map[machine.Notice]time.Time
+	// seen maps each notice of the previous round to the time when it was first read.
+	seen map[machine.Notice]time.Time
+	// lastForgotten is when forgetFinished last ran.
 	lastForgotten time.Time
-	// retrying is the semaphore of the retries in progress.
+	// retrying is a semaphore that limits the number of concurrent retries of compensations.
 	retrying chan struct{}
 }
 
-// reconcile makes one round, and reports whether the store is still open.
+// reconcile runs one round, and reports whether the store is still open.
 func (o *overdueNotices) reconcile(ctx context.Context) bool {
 	var reports []report
 	err := o.d.Poll(ctx, "overdue notices", func() (err error) {
@@ -156,8 +168,8 @@ func (o *overdueNotices) reconcile(ctx context.Context) bool {
 	return !errors.Is(err, sagalog.ErrClosed)
 }
 
-// settle removes the notices that are obsolete, begins to undo the ended sagas that have a request, and returns the
-// reports to make.
+// settle acts on the overdue notices. It removes obsolete notices, starts the requested undos of ended sagas, and
+// starts their follow-up work. It returns the reports that the caller must send to the coordinator.
 func (o *overdueNotices) settle(ctx context.Context) (reports []report, err error) {
 	d := o.d
 	overdue, obsolete, err := o.list(ctx)
@@ -171,7 +183,8 @@ func (o *overdueNotices) settle(ctx context.Context) (reports []report, err erro
 	var retries []machine.Notice
 	for _, n := range overdue {
 		switch i := instances[n.Instance]; {
-		case i == nil, i.Live && n.Kind == machine.Unreported: // the next end has its own notice
+		case i == nil, i.Live && n.Kind == machine.Unreported:
+			// The saga is gone, or was restarted and will write a new notice when it ends again.
 			obsolete = append(obsolete, n)
 		case n.Kind == machine.CheckSignals:
 			if o.followUps != nil && !i.Live && o.engines.CanRun(ctx, i.MachineID) {
@@ -179,14 +192,16 @@ func (o *overdueNotices) settle(ctx context.Context) (reports []report, err erro
 			}
 		case n.Kind == machine.RetryUndo:
 			retries = append(retries, n)
-		case i.Live: // the run meets the request
+		case i.Live: // The saga is running, and its run will find the request to undo.
 		case n.Kind != machine.Unreported:
 			o.undo(ctx, i, n)
 		case failedAfterSuccess(i, n) && time.Since(i.Ended) < maxRetryDelay:
 		case o.mayReport(ctx, i):
 			r := reportOf(ctx, i, n)
 			r.retry = func() {
-				if n == unreported(i) { // not after StopRetries, nor for the notice of an earlier end
+				if n == unreported(i) {
+					// The notice differs after StopRetries, or if it belongs to an earlier end of the saga. Neither
+					// case is retried.
 					o.retry(ctx, i, n)
 				}
 			}
@@ -196,10 +211,16 @@ func (o *overdueNotices) settle(ctx context.Context) (reports []report, err erro
 	return reports, errors.Join(o.retryAll(ctx, retries, instances), d.board.RemoveNotices(ctx, obsolete))
 }
 
-// list reads the notices. Those of signals are never overdue, but expire. Of several ends only the last counts.
+// list reads the notices from the log, and returns the overdue and the obsolete notices. The notice of a signal is
+// never overdue, but becomes obsolete after signalExpiry. If a saga has ended several times, the Unreported and
+// RetryUndo notices of all but its last end are obsolete.
+//
+// list also clears the recorded failures whose notices have disappeared, because another node has done their work.
 func (o *overdueNotices) list(ctx context.Context) (overdue, obsolete []machine.Notice, err error) {
 	d := o.d
-	failing := d.failures.reports.Items(d.Application) // before the read, which then has their notices
+	// Take this list before reading the notices, so that the read includes the notice of every report that is still
+	// pending.
+	failing := d.failures.reports.Items(d.Application)
 	all, err := d.board.Notices(ctx, machine.UndoRequested, machine.TimedOut, machine.Signalled, machine.Unreported,
 		machine.RetryUndo, machine.CheckSignals)
 	if err != nil {
@@ -253,7 +274,8 @@ func instancesOf(notices []machine.Notice) (ids []string) {
 	return ids
 }
 
-// mayReport reports whether a saga is of this application: others may share the tables, but not the coordinator.
+// mayReport reports whether this node may report a saga's end, which it may if the saga belongs to this application.
+// Other applications may share the log's tables but use a different coordinator.
 func (o *overdueNotices) mayReport(ctx context.Context, i *machine.Instance) bool {
 	d := o.d
 	if d.Coordinator == nil {
@@ -263,19 +285,20 @@ func (o *overdueNotices) mayReport(ctx context.Context, i *machine.Instance) boo
 	return err == nil && of.Tenant == d.Tenant && of.App == d.Application || o.engines.CanRun(ctx, i.MachineID)
 }
 
-// undo carries out a request whose saga has ended before its run met it.
+// undo carries out a request to undo a saga that ended before its run saw the request. It works in the background.
 func (o *overdueNotices) undo(ctx context.Context, i *machine.Instance, request machine.Notice) {
 	d := o.d
 	if d.Life(i.ID) != nil || !o.engines.CanRun(ctx, i.MachineID) {
 		return
 	}
 	d.Background(func() {
-		ctx := context.WithoutCancel(ctx) // the run outlasts the round
+		ctx := context.WithoutCancel(ctx) // The undo may last longer than this round.
 		d.trackUndo(ctx, i, o.engines.Undo(ctx, request))
 	})
 }
 
-// trackUndo reports the error of an undo that no caller waits for, unless it only means that someone else is at work.
+// trackUndo records the error of a background undo as a failure. It ignores the errors that need no attention here,
+// such as the errors that mean that another run is working on the saga.
 func (d *Driver) trackUndo(ctx context.Context, i *machine.Instance, err error) {
 	if err != nil && !sqlerr.IsAny(err, ErrFault, ErrRunning, ErrClosed, sagalog.ErrTaken) {
 		d.failures.compensations.Failed(ctx, d.Application, i.ID, "saga: a request to undo could not be carried out; trying again",

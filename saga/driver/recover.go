@@ -14,23 +14,27 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// Resume resumes an active saga from its log. Without a Run there was nothing to do, or it has failed, and the Life
-// ends.
+// Resume is an engine's function that continues a saga from its log. The driver has already activated the saga, and
+// life is the context from Claim.
+//
+// It returns the Run that it has started. If there was nothing to do, or if it fails, it returns a nil Run with the
+// saga's state or the error, and the driver makes the saga inactive.
 type Resume func(life context.Context, log *machine.Log, d sagalog.Definition) (*Run, *Saga, error)
 
-// Undoable reports whether a saga in this state may be undone.
+// Undoable reports whether an instance may be undone in its current state.
 type Undoable func(*machine.Instance) bool
 
-// Always is the Undoable of an explicit rollback.
+// Always is the Undoable for an explicit rollback. It allows the undo of any saga.
 func Always(*machine.Instance) bool { return true }
 
-// UnlessSucceeded is the Undoable of a time-out: the coordinator may have missed a success that the caller has already
-// seen.
+// UnlessSucceeded is the Undoable for a timeout. It protects a saga that has succeeded, because the coordinator may
+// have missed a success that the caller has already seen.
 func UnlessSucceeded(i *machine.Instance) bool {
 	return i.Live || i.Status != machine.Succeeded || i.Compensation != ""
 }
 
-// TakeUp resumes a saga that is not running and returns how it ends. If ctx ends first, it continues.
+// TakeUp activates a saga that is not running in this process, continues it with resume, and waits for its end. If ctx
+// ends first, TakeUp returns an error and the saga keeps running.
 func (d *Driver) TakeUp(ctx context.Context, id string, resume Resume) (*Saga, error) {
 	life, err := d.Claim(ctx, id)
 	if err != nil {
@@ -65,11 +69,12 @@ func inBackground(id string, f func() (*Saga, error)) *Run {
 	return r
 }
 
-// Recover continues all sagas that this node was running when it stopped, and with those of nodes that have died, in
-// parallel, and looks for more of them from then on.
+// Recover resumes the sagas that this node was running when it last stopped, and in parallel adopts the sagas of dead
+// nodes. It returns the number of sagas that it found. It also starts a background search that keeps adopting sagas
+// until the driver closes.
 func (d *Driver) Recover(ctx context.Context, resume Resume) (int, error) {
 	d.mu.Lock()
-	clear(d.refused) // the engine may have got more code since
+	clear(d.refused) // More code may have been registered since these sagas were refused.
 	d.mu.Unlock()
 	d.failures.takeovers.Clear()
 	var own, adopted []*machine.Log
@@ -82,7 +87,7 @@ func (d *Driver) Recover(ctx context.Context, resume Resume) (int, error) {
 			d.needsRescan.Store(true)
 		}
 	})
-	all.Go(func() { // takes a while if there are any
+	all.Go(func() { // Adoption takes a while if there are dead nodes, because it waits for a late heartbeat.
 		adopted, ofDead = d.adopt(ctx)
 		if ofDead != nil {
 			d.needsRescan.Store(true)
@@ -92,12 +97,14 @@ func (d *Driver) Recover(ctx context.Context, resume Resume) (int, error) {
 	})
 	all.Wait()
 	found := map[string]bool{}
-	for _, log := range slices.Concat(own, adopted) { // Interrupted may list one that was just adopted
+	for _, log := range slices.Concat(own, adopted) {
+		// Interrupted may list a saga that was just adopted, so count each id once.
 		found[log.Instance.ID] = true
 	}
 	return len(found), errors.Join(ofOwn, ofDead)
 }
 
+// recoverAll recovers the given sagas, at most Config.Parallel at a time.
 func (d *Driver) recoverAll(ctx context.Context, logs []*machine.Log, resume Resume) error {
 	failed := make([]error, len(logs))
 	var all sync.WaitGroup
@@ -113,6 +120,8 @@ func (d *Driver) recoverAll(ctx context.Context, logs []*machine.Log, resume Res
 	return errors.Join(failed...)
 }
 
+// recoverOne activates and resumes one saga. It releases the saga instead if this process has refused it before, or is
+// closing.
 func (d *Driver) recoverOne(ctx context.Context, log *machine.Log, resume Resume) error {
 	id := log.Instance.ID
 	if d.hasRefused(id) {
@@ -120,7 +129,8 @@ func (d *Driver) recoverOne(ctx context.Context, log *machine.Log, resume Resume
 		return nil
 	}
 	life, err := d.Claim(ctx, id)
-	if errors.Is(err, ErrRunning) { // it has begun since the log was read, or somebody looks whether to resume it
+	if errors.Is(err, ErrRunning) {
+		// The saga was started after the log was read, or another caller is checking whether to resume it.
 		d.markMissed(id)
 		return nil
 	}
@@ -133,7 +143,8 @@ func (d *Driver) recoverOne(ctx context.Context, log *machine.Log, resume Resume
 	return err
 }
 
-// markMissed has the driver look for an active saga again if it is left without an end.
+// markMissed records that recovery has skipped a saga because it was active. If that activation ends with an error, or
+// has already ended, the driver searches for the saga again.
 func (d *Driver) markMissed(id string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -144,13 +155,16 @@ func (d *Driver) markMissed(id string) {
 	}
 }
 
+// recoverActive resumes a saga that recoverOne has activated. It reloads the saga first, because the listed log may be
+// out of date. It returns when the run has stopped, or when Run.Settled is closed.
 func (d *Driver) recoverActive(life context.Context, log *machine.Log, resume Resume) error {
 	id, listed := log.Instance.ID, log.Instance.Updated
 	log, definition, err := d.Load(life, id)
 	err = OutageOf(err)
-	if err == nil && (!log.Instance.Live || !log.Instance.Updated.Equal(listed)) { // it has ended since, or another engine has taken it
+	if err == nil && (!log.Instance.Live || !log.Instance.Updated.Equal(listed)) {
+		// The saga has ended since it was listed, or another engine has taken it.
 		d.dropLife(id)
-		if log.Instance.Live { // the log may still name this node as its owner
+		if log.Instance.Live { // The log may still name this node as the saga's owner.
 			d.needsRescan.Store(true)
 		}
 		return nil
@@ -177,8 +191,8 @@ func (d *Driver) recoverActive(life context.Context, log *machine.Log, resume Re
 	return r.err
 }
 
-// rejoin stops the logged sagas and begins a new epoch, after another node has considered this one dead and fenced it
-// off.
+// rejoin lets this node work again after another node has considered it dead and fenced it off. It stops all logged
+// sagas, because other nodes may have adopted them, and then gets a new epoch from the store.
 func (d *Driver) rejoin(ctx context.Context) error {
 	store, ok := d.Store.(sagalog.Returning)
 	if !ok {
@@ -201,6 +215,8 @@ func (d *Driver) rejoin(ctx context.Context) error {
 // adoptInterval is how often a driver looks for sagas of nodes that have died.
 const adoptInterval = 5 * time.Second
 
+// startAdopting starts the background loop that searches for sagas to resume, unless the loop is already running or the
+// driver is closing.
 func (d *Driver) startAdopting(ctx context.Context, resume Resume) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -212,12 +228,13 @@ func (d *Driver) startAdopting(ctx context.Context, resume Resume) {
 		for Sleep(ctx, adoptInterval) {
 			logs, err := d.search(ctx)
 			if errors.Is(err, sagalog.ErrFenced) {
-				d.failures.log.Failed(ctx, d.Application, searchTask, "saga: this engine is fenced off", "error", err) // for the metrics
+				// This makes the failure visible in the metrics.
+				d.failures.log.Failed(ctx, d.Application, searchTask, "saga: this engine is fenced off", "error", err)
 				d.Logger.Error("saga: this engine can run nothing any more; start it again", "error", err)
 				return
 			}
 			track(ctx, d.failures.log, d.Application, searchTask, err)
-			if len(logs) > 0 { // some may last, and other nodes may die meanwhile
+			if len(logs) > 0 { // Recover in another goroutine: some sagas may take long, and more nodes may die meanwhile.
 				d.work.Go(func() { track(ctx, d.failures.takeovers, d.Application, "recovery", d.recoverAll(ctx, logs, resume)) })
 			}
 		}
@@ -226,7 +243,7 @@ func (d *Driver) startAdopting(ctx context.Context, resume Resume) {
 
 const searchTask = "search"
 
-// track notes the outcome of a task that continues interrupted sagas.
+// track records in f whether a task of recovery has failed or succeeded.
 func track(ctx context.Context, f *backlog.Failures, resource, task string, err error) {
 	switch {
 	case err == nil:
@@ -236,14 +253,14 @@ func track(ctx context.Context, f *backlog.Failures, resource, task string, err 
 	}
 }
 
-// search returns the sagas to resume: those of dead nodes, and this node's own if some may have stopped. The error is
-// sagalog.ErrFenced only if the node cannot rejoin.
+// search returns the sagas to resume. It adopts the sagas of dead nodes, and adds this node's own sagas if needsRescan
+// is set. If the node was fenced off, search tries to rejoin, and returns sagalog.ErrFenced only if that is impossible.
 func (d *Driver) search(ctx context.Context) ([]*machine.Log, error) {
 	logs, err := d.adopt(ctx)
 	if !errors.Is(err, sagalog.ErrFenced) && d.needsRescan.CompareAndSwap(true, false) {
 		own, ownErr := d.Store.Interrupted(ctx)
 		err = cmp.Or(err, ownErr)
-		logs = append(logs, own...) // a saga that is in both is activated once
+		logs = append(logs, own...) // A saga that is in both lists is activated only once.
 	}
 	if err != nil {
 		d.needsRescan.Store(true)
@@ -254,7 +271,8 @@ func (d *Driver) search(ctx context.Context) ([]*machine.Log, error) {
 	return logs, err
 }
 
-// adopt is Store.Adopt. A node that is frozen in a transaction is no error: a later search gets its sagas.
+// adopt calls Store.Adopt, but only logs sagalog.ErrNodeLocked instead of returning it. That error means that a node is
+// frozen inside a database transaction, and a later search will get its sagas.
 func (d *Driver) adopt(ctx context.Context) ([]*machine.Log, error) {
 	const task = "takeover"
 	logs, err := d.Store.Adopt(ctx)

@@ -13,39 +13,47 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// A coordinator that misses the end of a saga would learn of it only at the time-out, which may be years away. So an
-// end is reported until it is acknowledged: by any node, from a notice in the log, or else from this process's memory.
+// This file reports the ends of sagas to the coordinator. A coordinator that missed the end of a saga would learn of it
+// only at the saga's timeout, which may be years away. So the report is repeated until the coordinator acknowledges it.
+// If the log has an Unreported notice for the end, any node can repeat the report. Otherwise this process repeats it
+// from memory.
 
-// report is what a coordinator is told of the end of a saga.
+// report describes the end of one saga for the coordinator.
 type report struct {
 	xid, businessKey string
 	status           protocol.GlobalStatus
 	cause            string
-	// notices are removed after the acknowledgement.
+	// notices are removed from the log once the coordinator has acknowledged the report.
 	notices []machine.Notice
-	// failedAfterSuccess: the coordinator may leave the retry to the nodes. retry, if not nil, is called then.
+	// failedAfterSuccess is set if the saga succeeded, and a later compensation of it failed. The coordinator may then
+	// leave the retries to the nodes (see leavesRetry). In that case retry is called, if it is not nil.
 	failedAfterSuccess bool
 	retry              func()
 }
 
-// reports is the state of the retries.
+// reports holds the reports that must be repeated, and the notices that can be removed.
 type reports struct {
 	mu sync.Mutex
-	// unsent are the failed reports that have no notice, by XID.
+	// unsent holds the failed reports that have no notice in the log, by XID.
 	unsent map[string]report
-	// acknowledged are notices that are yet to be removed. That is done for many at once.
+	// acknowledged holds the notices whose work is done. They are collected so that one write removes many.
 	acknowledged []machine.Notice
-	// last is the XID that was retried last. The next round begins after it, so that no report blocks the others.
+	// last is the XID that was retried last. The next round begins after it, so that a few failing reports cannot block
+	// the rest.
 	last string
-	// retrying starts the loop for unsent.
+	// retrying ensures that the loop that resends the unsent reports is started only once.
 	retrying sync.Once
 }
 
-// unreported is the notice of an instance's end that stays until the coordinator has acknowledged it.
+// unreported returns the notice for the current end of an instance. The notice stays in the log until the coordinator
+// has acknowledged that end.
 func unreported(i *machine.Instance) machine.Notice { return machine.EndNotice(machine.Unreported, i) }
 
-// reportsEnd reports whether the coordinator is told of an end. After the time-out it asks by itself, unless a success
-// has ended the transaction.
+// reportsEnd reports whether the end of an instance must be sent to the coordinator. Only a top-level saga with an XID
+// is reported.
+//
+// After the saga's timeout no report is needed, because the coordinator then asks by itself. The exception is a failed
+// compensation after a success: the success has already ended the global transaction, so the coordinator will not ask.
 func (t Transaction) reportsEnd(i *machine.Instance, timeout time.Duration) bool {
 	if t.XID == "" || i == nil || i.ParentID != "" {
 		return false
@@ -53,10 +61,11 @@ func (t Transaction) reportsEnd(i *machine.Instance, timeout time.Duration) bool
 	return time.Since(i.Updated) <= timeout || failedAfterSuccess(i, unreported(i))
 }
 
-// reportEnd reports the end that a written batch has.
+// reportEnd reports the end of a saga after b, the batch that contains the end, was written.
 func (t Transaction) reportEnd(ctx context.Context, b *machine.Batch) {
 	r := reportOf(ctx, b.Finish, slices.DeleteFunc(slices.Clone(b.Post), func(n machine.Notice) bool { return n.Kind != machine.Unreported })...)
-	if len(r.notices) > 0 { // the log has it, so the saga's caller need not wait for a coordinator that is away
+	if len(r.notices) > 0 {
+		// The notice guarantees a retry, so the saga's caller need not wait long for an unavailable coordinator.
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, reportTimeout)
 		defer cancel()
@@ -69,8 +78,8 @@ func reportOf(ctx context.Context, i *machine.Instance, notices ...machine.Notic
 		notices: notices, failedAfterSuccess: failedAfterSuccess(i, notices...)}
 }
 
-// causeOf says why an instance has failed, unless its engine has put that into ctx. One that may still commit has no
-// cause.
+// causeOf returns the reason for an instance's failure, for the coordinator. A cause that the engine has put into ctx
+// takes precedence over the instance's Failure. The result is empty for an instance that may still commit.
 func causeOf(ctx context.Context, i *machine.Instance) string {
 	if i.Compensation == "" && i.Status != machine.Failed {
 		return ""
@@ -79,8 +88,8 @@ func causeOf(ctx context.Context, i *machine.Instance) string {
 	return cmp.Or(txlabel.Cause.From(ctx), f.Message, f.Class)
 }
 
-// globalStatus is what a coordinator is told of an instance's end
-// (DbAndReportTcStateLogStore.reportTransactionFinished).
+// globalStatus maps the statuses of an ended instance to the status that is reported to the coordinator. It follows
+// Seata's DbAndReportTcStateLogStore.reportTransactionFinished.
 func globalStatus(i *machine.Instance) protocol.GlobalStatus {
 	switch {
 	case i.Compensation == machine.Succeeded:
@@ -99,16 +108,16 @@ func globalStatus(i *machine.Instance) protocol.GlobalStatus {
 	return protocol.StatusUnKnown
 }
 
-// reportTimeout bounds an attempt that will be repeated.
+// reportTimeout is the timeout for one attempt to send a report, if a failed attempt will be repeated.
 const reportTimeout = 5 * time.Second
 
-// abandon ends the global transaction of a saga that did not begin.
+// abandon ends the global transaction of a saga that could not be started. known is as for Begin.
 func (d *Driver) abandon(ctx context.Context, id string, known bool) {
 	if d.Coordinator == nil || !known {
 		return
 	}
 	r := report{xid: id, status: protocol.StatusFinished, cause: "the saga did not start"}
-	if ctx.Err() != nil { // the caller cannot wait
+	if ctx.Err() != nil { // The caller cannot wait, so report in the background.
 		d.retryLater(ctx, r)
 		return
 	}
@@ -117,7 +126,8 @@ func (d *Driver) abandon(ctx context.Context, id string, known bool) {
 	d.send(ctx, r)
 }
 
-// send makes one attempt, and reports whether the coordinator has acknowledged it.
+// send makes one attempt to deliver a report, and returns whether the coordinator has acknowledged it. A failed report
+// that has no notice in the log is queued in memory for a retry.
 func (d *Driver) send(ctx context.Context, r report) bool {
 	_, err := d.Coordinator.Report(txlabel.Cause.With(ctx, r.cause), r.xid, r.status)
 	leavesRetry := false
@@ -142,7 +152,7 @@ func (d *Driver) send(ctx context.Context, r report) bool {
 	return true
 }
 
-// acknowledge ends the retries of a report.
+// acknowledge stops the retries of a report, and queues its notices for removal.
 func (d *Driver) acknowledge(r report) {
 	d.reports.mu.Lock()
 	defer d.reports.mu.Unlock()
@@ -150,6 +160,7 @@ func (d *Driver) acknowledge(r report) {
 	d.reports.acknowledged = append(d.reports.acknowledged, r.notices...)
 }
 
+// retryLater queues a report that has no notice in the log, and starts the loop that resends the queued reports.
 func (d *Driver) retryLater(ctx context.Context, r report) {
 	d.reports.mu.Lock()
 	d.reports.unsent[r.xid] = r
@@ -165,10 +176,12 @@ func (d *Driver) retryLater(ctx context.Context, r report) {
 	})
 }
 
-// maxFailedReports ends a round of retries, so that its cost in an outage does not grow with the number of sagas.
+// maxFailedReports is the number of failures after which a round of retries stops. It keeps the cost of a round during
+// an outage independent of the number of sagas.
 const maxFailedReports = 3
 
-// resend retries reports.
+// resend makes one round of retries. It sends the reports in the order of their XIDs, continuing after the XID at which
+// the previous round stopped.
 func (d *Driver) resend(ctx context.Context, all []report) {
 	slices.SortFunc(all, func(a, b report) int { return cmp.Compare(a.xid, b.xid) })
 	d.reports.mu.Lock()
@@ -190,7 +203,8 @@ func (d *Driver) resend(ctx context.Context, all []report) {
 	}
 }
 
-// forgetReported ends the failures of the reports that other nodes have made. pending has the XIDs with a notice.
+// forgetReported clears the recorded failures of reports that another node has since delivered. failing lists the XIDs
+// with a recorded failure, and pending holds the XIDs that still have an Unreported notice.
 func (d *Driver) forgetReported(ctx context.Context, failing []string, pending map[string]bool) {
 	for _, xid := range failing {
 		d.reports.mu.Lock()
@@ -202,7 +216,8 @@ func (d *Driver) forgetReported(ctx context.Context, failing []string, pending m
 	}
 }
 
-// RemoveLater removes notices whose work is done, together with others, within a second.
+// RemoveLater queues notices whose work is done for removal. The next poll, within a second, removes all queued notices
+// in one write.
 func (d *Driver) RemoveLater(notices ...machine.Notice) {
 	if d.board == nil {
 		return
@@ -212,7 +227,8 @@ func (d *Driver) RemoveLater(notices ...machine.Notice) {
 	d.reports.acknowledged = append(d.reports.acknowledged, notices...)
 }
 
-// removeAcknowledged removes the notices whose work is done. If that fails, the work is done once more.
+// removeAcknowledged removes the queued notices from the log. If that fails, the notices stay in the log and their work
+// is repeated.
 func (d *Driver) removeAcknowledged(ctx context.Context) error {
 	d.reports.mu.Lock()
 	notices := d.reports.acknowledged
@@ -227,5 +243,5 @@ func (d *Driver) removeAcknowledged(ctx context.Context) error {
 func (d *Driver) removeAcknowledgedOnClose() {
 	ctx, cancel := context.WithTimeout(context.Background(), startGrace)
 	defer cancel()
-	_ = d.removeAcknowledged(ctx) // another node reports them again
+	_ = d.removeAcknowledged(ctx) // After an error, another node repeats the reports.
 }

@@ -13,38 +13,43 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// A coordinator retries the failed compensations of its transactions. The nodes retry in three other cases, each for as
-// long as a notice stays in the log:
+// This file retries failed compensations. Normally the coordinator does that for its transactions. The nodes retry by
+// themselves in three cases, each for as long as a notice stays in the log:
 //
-//   - A saga was undone after its success had ended its transaction. The notice is that of the unreported end.
+//   - A saga was being undone after its success had already ended its global transaction. The notice is the Unreported
+//     notice of the saga's end.
 //   - Under preset 2, the engine has no coordinator.
-//   - Under preset 2, a saga has succeeded, and one of its steps in doubt could not be undone.
+//   - Under preset 2, a saga has succeeded, and one of its steps in doubt could not be undone. A step in doubt has
+//     failed, but may have done its work.
 
-// The delay between two attempts doubles from firstRetryDelay to maxRetryDelay, which is the longest of a coordinator with
-// default settings.
+// The delay between two attempts doubles from firstRetryDelay to maxRetryDelay. The maximum is the same as for a
+// coordinator with default settings.
 const (
 	firstRetryDelay = 5 * time.Second
 	maxRetryDelay   = 30 * time.Second
 )
 
-// retriesWithoutCoordinator reports whether the nodes are to retry the compensation of a saga that ends now.
+// retriesWithoutCoordinator reports whether an ending saga has a failed compensation that the nodes must retry because
+// there is no coordinator.
 func (d *Driver) retriesWithoutCoordinator(i *machine.Instance) bool {
 	return d.settles && d.Coordinator == nil && compensationFailed(i.Compensation) && !(d.CompensateOnce && i.Status == machine.Succeeded)
 }
 
-// statusReader is a Coordinator that tells the status of a transaction. The answer to a report does not: for an unknown
-// transaction it repeats the reported status.
+// statusReader is an optional extension of Coordinator that queries the status of a transaction. The response to Report
+// cannot serve that purpose, because for an unknown transaction it just echoes the reported status.
 type statusReader interface {
 	Status(ctx context.Context, xid string) (protocol.GlobalStatus, error)
 }
 
-// failedAfterSuccess reports whether one of the notices is that of a failed compensation after a success.
+// failedAfterSuccess reports whether the saga has succeeded, a later compensation of it has failed, and notices
+// contains the Unreported notice of that end.
 func failedAfterSuccess(i *machine.Instance, notices ...machine.Notice) bool {
 	return i.Status == machine.Succeeded && compensationFailed(i.Compensation) && slices.Contains(notices, unreported(i))
 }
 
-// leavesRetry reports whether the coordinator will not retry the compensation of a reported end. While it has the
-// transaction only it may, since an operator can have stopped it for work by hand.
+// leavesRetry reports whether the coordinator leaves the retries of a failed compensation to the nodes, which it does
+// if the global transaction has already ended. While the transaction is open, only the coordinator may retry, because
+// an operator may have stopped the retries there to repair the data by hand.
 func (d *Driver) leavesRetry(ctx context.Context, r report) (bool, error) {
 	reader, ok := d.Coordinator.(statusReader)
 	if !ok || !r.failedAfterSuccess || d.CompensateOnce {
@@ -54,8 +59,10 @@ func (d *Driver) leavesRetry(ctx context.Context, r report) (bool, error) {
 	return status == protocol.StatusCommitted || status == protocol.StatusFinished, err
 }
 
-// retryAll begins the retries of RetryUndo notices. It reads the notices again first, because StopRetries may have removed
-// one before the instances were read. If it does so later, it changes the instance, and the attempt notices that.
+// retryAll starts the retries for RetryUndo notices.
+//
+// It first reads the notices again, because StopRetries may have removed a notice after the list was read but before
+// the instances were. If StopRetries runs later than that, it changes the instance, and the retry detects the change.
 func (o *overdueNotices) retryAll(ctx context.Context, notices []machine.Notice, instances map[string]*machine.Instance) error {
 	if len(notices) == 0 {
 		return nil
@@ -68,7 +75,8 @@ func (o *overdueNotices) retryAll(ctx context.Context, notices []machine.Notice,
 	for _, n := range current {
 		present[n] = true
 	}
-	if len(notices) > cap(o.retrying) { // the round has no room for all, and must not always pick the same ones
+	if len(notices) > cap(o.retrying) {
+		// This round cannot start all retries. Shuffle them so that no saga is always left out.
 		rand.Shuffle(len(notices), func(a, b int) { notices[a], notices[b] = notices[b], notices[a] })
 	}
 	for _, n := range notices {
@@ -79,8 +87,8 @@ func (o *overdueNotices) retryAll(ctx context.Context, notices []machine.Notice,
 	return nil
 }
 
-// retry begins another attempt at the compensation that a notice stands for, in the background. If too many are in
-// progress, a later round does it.
+// retry starts another attempt at a saga's failed compensation in the background, if the attempt is due and this
+// process can run the saga. If too many attempts are in progress, it leaves the saga to a later round.
 func (o *overdueNotices) retry(ctx context.Context, i *machine.Instance, notice machine.Notice) {
 	d := o.d
 	if o.followUps == nil || i.Live || time.Since(i.Ended) < firstRetryDelay || d.Life(i.ID) != nil || !o.engines.CanRun(ctx, i.MachineID) {
@@ -93,13 +101,13 @@ func (o *overdueNotices) retry(ctx context.Context, i *machine.Instance, notice 
 	}
 	d.Background(func() {
 		defer func() { <-o.retrying }()
-		ctx := context.WithoutCancel(ctx) // the attempt outlasts the round
+		ctx := context.WithoutCancel(ctx) // The attempt may last longer than this round.
 		log, _, err := d.Log().Load(ctx, i.ID)
 		if err != nil || log.Instance.Live || !log.Instance.Updated.Equal(i.Updated) {
-			return // a later round sees what has become of it
+			return // A later round looks at the saga again.
 		}
 		switch due, failed := nextRetry(log); {
-		case !failed: // it has succeeded meanwhile, or has stopped at a state that has no compensation
+		case !failed: // The compensation has succeeded meanwhile, or has stopped at a state that has no compensation.
 			d.RemoveLater(notice)
 		case !time.Now().Before(due):
 			d.trackUndo(ctx, i, o.followUps.RetryUndo(ctx, log))
@@ -107,8 +115,11 @@ func (o *overdueNotices) retry(ctx context.Context, i *machine.Instance, notice 
 	})
 }
 
-// nextRetry reports whether another attempt could undo more of a saga, and when it is due. That is so if the undo of a step has
-// failed, or if the last attempt has made progress and then stopped, as it does at the engine's time-out.
+// nextRetry returns the time when the next attempt to undo a saga is due. The backoff grows with the number of failed
+// attempts.
+//
+// failed is true if another attempt could undo more. That is the case if the undo of a step has failed, or if the last
+// attempt made progress and then stopped, as it does at the engine's timeout.
 func nextRetry(log *machine.Log) (due time.Time, failed bool) {
 	attempts := map[string]int{}
 	var last time.Time

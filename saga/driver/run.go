@@ -11,35 +11,36 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// Saga is the state of one saga.
+// Saga is a snapshot of the state of one saga.
 type Saga struct {
 	ID, Machine, BusinessKey string
-	// Status is the outcome of its steps, and Compensation that of undoing them; empty if nothing was to be undone.
+	// Status is the outcome of the saga's steps. Compensation is the outcome of undoing them, and is empty if nothing
+	// had to be undone.
 	Status, Compensation machine.Status
-	// Failure is the error that ended it, or nil.
+	// Failure is the error that ended the saga, or nil.
 	Failure *machine.Failure
-	// Variables are those at the end, or so far.
+	// Variables holds the saga's variables at its end, or their current values if it is still running.
 	Variables map[string]any
-	// States are the runs of its states in the order of their start. They must not
-	// be changed.
+	// States holds one row for each run of a state, in the order in which the runs started. The caller must not modify
+	// the rows.
 	States []*machine.Row
-	// Running: it has not ended.
+	// Running is true if the saga has not ended.
 	Running bool
 }
 
-// StartOptions are for one saga.
+// StartOptions holds the options for starting one saga.
 type StartOptions struct {
-	// BusinessKey is unique among the sagas of the tenant, if given: a second
-	// start with it fails with sagalog.ErrExists.
+	// BusinessKey is the application's optional name for the saga, such as an order number. It must be unique among the
+	// sagas of the tenant: a second start with the same key fails with sagalog.ErrExists.
 	BusinessKey string
 }
 
-// Run is a saga under way.
+// Run is a handle to a saga that is running in this process.
 type Run struct {
-	// ID is the saga's.
+	// ID is the id of the saga.
 	ID string
-	// Settled is closed when Recover need not wait for the saga any longer; nil if it
-	// waits for the end.
+	// Settled is closed when Recover can stop waiting for the saga. A saga in code closes it when it has replayed its
+	// log. If Settled is nil, Recover waits for the saga's end.
 	Settled <-chan struct{}
 	done    chan struct{}
 	saga    *Saga
@@ -56,8 +57,11 @@ func (r *Run) Wait(ctx context.Context) (*Saga, error) {
 	}
 }
 
-// Run calls run in a new goroutine to drive an active saga to its end, and then shown for its state. If unanswered is
-// not nil, the outcome of the first write is unknown, and run is called only if the saga is in the log.
+// Run drives an active saga in a new goroutine. It calls run, which returns when the saga has ended or stopped. It then
+// calls shown to get the state that Wait returns, and makes the saga inactive.
+//
+// unanswered is the error of the saga's first write if the outcome of that write is unknown, and nil otherwise. If it
+// is set, run is called only if the saga turns out to be in the log.
 func (d *Driver) Run(ctx context.Context, id string, unanswered error, run func() error, shown func() *Saga) *Run {
 	r := &Run{ID: id, done: make(chan struct{})}
 	life := d.Life(id)
@@ -75,7 +79,8 @@ func (d *Driver) Run(ctx context.Context, id string, unanswered error, run func(
 		if r.err != nil && !errors.Is(r.err, ErrChanged) {
 			r.err = fmt.Errorf("saga %s: %w", id, r.err)
 		}
-		if errors.Is(r.err, ErrClosed) && !d.isClosing() { // rejoin has stopped it
+		if errors.Is(r.err, ErrClosed) && !d.isClosing() {
+			// The driver is not closing, so it was rejoin that cancelled the run.
 			r.err = fmt.Errorf("saga %s: %w", id, sagalog.ErrFenced)
 		}
 		life.err = r.err
@@ -87,11 +92,12 @@ func (d *Driver) Run(ctx context.Context, id string, unanswered error, run func(
 	return r
 }
 
-// startGrace is how long a start goes on after its caller's context has ended. A saga outlives that context, so only a
-// log that stalls is a reason to give up.
+// startGrace is how long the start of a saga continues after its caller's context has ended. A saga outlives that
+// context, so the start gives up only if the log stalls.
 const startGrace = 250 * time.Millisecond
 
-// WhileStarting returns a context for the steps before First has returned. It is life, but ends soon after the caller's.
+// WhileStarting returns the context to use until First has returned. It is derived from life, the context of the run,
+// and is also cancelled startGrace after the caller's context ends. Call stop to release it.
 func WhileStarting(life, caller context.Context) (ctx context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(life)
 	unhook := context.AfterFunc(caller, func() {
@@ -105,9 +111,12 @@ func WhileStarting(life, caller context.Context) (ctx context.Context, stop func
 	}
 }
 
-// First makes the first write of an instance. Its caller can repeat it, so it is tried
-// once. After sagalog.ErrUnanswered Run finds out whether the instance has begun; after
-// any other error it has not, and its Life ends.
+// First writes the first batch of a new instance. It does not retry, because the application can repeat the start.
+// known is as for Begin.
+//
+// If the error is sagalog.ErrUnanswered, the outcome is unknown, and the caller passes the error to Run, which checks
+// whether the instance is in the log. After any other error the saga has not started: First ends its global transaction
+// and makes it inactive.
 func (d *Driver) First(ctx context.Context, b *machine.Batch, known bool) error {
 	if b.Empty() {
 		return nil
@@ -115,7 +124,8 @@ func (d *Driver) First(ctx context.Context, b *machine.Batch, known bool) error 
 	d.markOwned(b.Instance())
 	err := d.Store.Write(ctx, b)
 	if err != nil && ctx.Err() != nil && !isPermanent(err) && !sqlerr.IsAny(err, sagalog.ErrNotWritten, sagalog.ErrUnanswered) {
-		err = fmt.Errorf("%w: %w", sagalog.ErrUnanswered, err) // another store's write was cut off
+		// A custom store's write was cancelled, and may have taken effect.
+		err = fmt.Errorf("%w: %w", sagalog.ErrUnanswered, err)
 	}
 	if err != nil && !errors.Is(err, sagalog.ErrUnanswered) {
 		d.abandon(ctx, b.Instance().ID, known)

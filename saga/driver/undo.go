@@ -8,10 +8,11 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// A request to undo a running saga is a notice in the log, so any node can accept it. From then on the log refuses the
-// batches that would take the saga forward, and the run that meets the refusal undoes the saga instead.
+// This file handles requests to undo a running saga. A request is a notice in the log, so any node can accept it. Once
+// the notice is there, the log refuses every batch that would take the saga forward. The run whose batch is refused
+// undoes the saga instead.
 
-// RollbackRequested is the failure of a saga that is undone on request.
+// RollbackRequested returns the Failure that is recorded for a saga that is undone on request.
 func RollbackRequested() *machine.Failure {
 	return &machine.Failure{Class: "Compensate", Message: "a rollback was ordered"}
 }
@@ -29,13 +30,14 @@ func InRollback(i *machine.Instance) bool {
 	return i.Compensation == machine.Running || !i.Live && i.Compensation != ""
 }
 
-// undoRequest is the notice that asks to undo a saga. Both kinds have one tag, so a saga has one of them at most.
+// undoRequest returns the notice that asks to undo a saga. UndoRequested and TimedOut use the same tag, so a saga has
+// at most one request.
 func undoRequest(id string, kind machine.NoticeKind) machine.Notice {
 	return machine.Notice{Kind: kind, Instance: id, Tag: "undo"}
 }
 
-// RequestUndo stores a request to undo a running saga, and reports whether it did. It does not if the store keeps no
-// notices, or if the saga's engine would not read them.
+// RequestUndo stores a request to undo a running top-level saga, and reports whether it did. It returns false if the
+// saga has ended, if the store does not support notices, or if the engine that runs the saga does not read notices.
 func (d *Driver) RequestUndo(ctx context.Context, i *machine.Instance, kind machine.NoticeKind) (bool, error) {
 	if d.board == nil || i.ParentID != "" {
 		return false, nil
@@ -56,11 +58,13 @@ func (d *Driver) RequestUndo(ctx context.Context, i *machine.Instance, kind mach
 
 // RemoveUndoRequest removes a request that has been carried out.
 func (d *Driver) RemoveUndoRequest(ctx context.Context, id string) {
-	// After an error a later round of overdueNotices finds nothing left to undo, and comes here again.
+	// The error can be ignored. A later round of overdueNotices finds nothing left to undo, and calls this method
+	// again.
 	_ = d.board.RemoveNotices(ctx, []machine.Notice{undoRequest(id, machine.UndoRequested)})
 }
 
-// UnlessUndoRequested makes the log refuse a batch with sagalog.ErrUndoRequested if the saga is to be undone.
+// UnlessUndoRequested makes a batch conditional: the log refuses it with sagalog.ErrUndoRequested if there is a request
+// to undo the saga.
 func (t Transaction) UnlessUndoRequested(b *machine.Batch) {
 	if t.board != nil {
 		request := undoRequest(t.Root, machine.UndoRequested)
@@ -68,8 +72,8 @@ func (t Transaction) UnlessUndoRequested(b *machine.Batch) {
 	}
 }
 
-// UndoRunning makes a saga that this process runs undo itself. It reports whether there is one. A state machine goes on
-// until the log refuses its next state.
+// UndoRunning asks a saga that is active in this process to undo itself, and reports whether the saga is active. A
+// state machine does not react at once, but continues until the log refuses its next state.
 func (d *Driver) UndoRunning(id string, cause *machine.Failure) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -11,23 +11,23 @@ import (
 	"github.com/qiao-tx/qiao/internal/backoff"
 )
 
-// endWatch has the callers that wait for the end of sagas which other processes run. They share one poll of the log, so
-// that a thousand waiting requests do not crowd out the reads of the sagas themselves.
+// endWatch tracks the callers of AwaitEnd, which wait for the end of sagas that other processes run. They share one
+// poll of the log, so that a thousand waiting callers do not crowd out the reads of the sagas themselves.
 type endWatch struct {
 	mu sync.Mutex
-	// waiters has the id of each caller's saga, by the channel that wakes the caller.
+	// waiters maps the channel that wakes a caller to the id of the saga for which the caller waits.
 	waiters map[chan struct{}]string
-	// stop ends the poll. It is nil while nobody waits.
+	// stop ends the poll. It is nil while there are no waiters.
 	stop context.CancelFunc
 }
 
-// The pause between two reads doubles from the first value to the second.
+// The delay between two polls doubles from firstEndPoll to longestEndPoll.
 const (
 	firstEndPoll   = 20 * time.Millisecond
 	longestEndPoll = 250 * time.Millisecond
 )
 
-// AwaitEnd waits until the log has the end of a saga that any node may run.
+// AwaitEnd waits until the log shows that a saga has ended, whichever node runs it.
 func (d *Driver) AwaitEnd(ctx context.Context, id string) error {
 	for n := 0; d.mayHaveEnded(ctx, id, n); n++ {
 		if i, err := d.Instance(ctx, id); err != nil || !i.Live {
@@ -37,10 +37,10 @@ func (d *Driver) AwaitEnd(ctx context.Context, id string) error {
 	return fmt.Errorf("saga %s goes on: %w", id, context.Cause(ctx))
 }
 
-// mayHaveEnded waits until it is worth reading a saga again, after some reads that found it running. It returns false if
-// ctx ends first.
+// mayHaveEnded waits until it is worth reading the saga again. reads is the number of earlier reads that found the saga
+// running. It returns false if ctx ends first.
 func (d *Driver) mayHaveEnded(ctx context.Context, id string, reads int) bool {
-	if d.board == nil { // the store cannot read several instances at once
+	if d.board == nil { // The store cannot read several instances at once, so each caller polls by itself.
 		return Sleep(ctx, backoff.Delay(reads, firstEndPoll, longestEndPoll))
 	}
 	wake := d.watchEnd(ctx, id)
@@ -53,6 +53,8 @@ func (d *Driver) mayHaveEnded(ctx context.Context, id string, reads int) bool {
 	}
 }
 
+// watchEnd registers a waiter for a saga, and returns the channel that wakes it. The first waiter starts the shared
+// poll.
 func (d *Driver) watchEnd(ctx context.Context, id string) chan struct{} {
 	w := &d.endWatch
 	w.mu.Lock()
@@ -78,8 +80,8 @@ func (d *Driver) unwatchEnd(wake chan struct{}) {
 	}
 }
 
-// pollEnds wakes the waiters whose sagas are not running. After an error it wakes them all, so each reads for itself, and
-// returns the error if it lasts.
+// pollEnds polls the sagas of all waiters with one query, and wakes the waiters whose sagas are not running. If the
+// query fails, it wakes all waiters. Each waiter then reads its saga itself, and returns the error if it persists.
 func (d *Driver) pollEnds(ctx context.Context) {
 	w := &d.endWatch
 	for n := 0; Sleep(ctx, backoff.Delay(n, firstEndPoll, longestEndPoll)); n++ {

@@ -1,9 +1,13 @@
-// Package expression evaluates the part of Spring's expression language that Seata's state machines use, and the small
-// Groovy scripts of a ScriptTask. A text is parsed into a tree of functions.
+// Package expression evaluates the subset of Spring's expression language (SpEL) that Seata's state machines use, and
+// the small Groovy scripts of a ScriptTask. Package saga/machine uses it for the inputs, outputs and conditions of
+// states. Start reading at [Parse] and [ParseScript], which compile a text into a tree of closures.
 //
-// The prefix of a text decides its kind, as in Seata's DefaultExpressionResolver: $.… and anything without a leading $
-// is an expression, $Sequence.… asks for a new id, and $Exception{…} matches an error by its class.
+// The prefix of a text determines its kind, as in Seata's DefaultExpressionResolver:
 //
-// Values are those of internal/exactjson, so an expression gives the same result on fresh variables and on those read
-// back from the log.
+//   - $.… and any text without a leading $ is a SpEL expression.
+//   - $Sequence.… asks for a new id.
+//   - $Exception{…} matches an error by its class.
+//
+// Values have the types that internal/exactjson decodes to. So an expression gives the same result whether its
+// variables were just computed or were read back from the log.
 package expression

@@ -5,29 +5,30 @@ import (
 	"strings"
 )
 
-// Kind says what an Expression does.
+// Kind distinguishes ordinary expressions from the two special forms, which the caller must evaluate itself.
 type Kind uint8
 
 // The kinds of expressions.
 const (
-	// Evaluated: Eval returns its value.
+	// Evaluated is an ordinary expression, whose value Eval computes.
 	Evaluated Kind = iota
-	// Sequence asks whoever evaluates for a new id of the sequence that Argument names.
+	// Sequence asks the caller for a new id from the sequence that Argument names.
 	Sequence
 	// Exception is true for errors of the class that Argument names.
 	Exception
 )
 
-// Expression is a parsed text. It may be used concurrently.
+// Expression is a parsed expression. It is safe for concurrent use.
 type Expression struct {
-	Text     string
-	Kind     Kind
+	Text string
+	Kind Kind
+	// Argument is the name of the sequence or the class of the exception. It is empty for the kind Evaluated.
 	Argument string
 	tree     node
 }
 
-// Parse reads a text as a state machine holds it. The error says what is wrong
-// and at which character.
+// Parse parses an expression as it is written in a state machine's definition, such as "$.[amount]". A syntax error
+// includes the position of the mistake.
 func Parse(text string) (*Expression, error) {
 	e := &Expression{Text: text}
 	kind, content, err := split(text)
@@ -51,6 +52,8 @@ func Parse(text string) (*Expression, error) {
 	return e, nil
 }
 
+// split separates the prefix of a text from its content. For example, "$Exception{java.io.IOException}" has the kind
+// "Exception" and the content "java.io.IOException". An ordinary expression has an empty kind.
 func split(text string) (kind, content string, err error) {
 	if !strings.HasPrefix(text, "$") {
 		return "", text, nil
@@ -70,8 +73,7 @@ func split(text string) (kind, content string, err error) {
 	return kind, content, nil
 }
 
-// Eval computes the value on root, which is #root. Only an expression of the
-// kind Evaluated has one.
+// Eval computes the value of the expression, with root as #root. It fails unless the expression's kind is Evaluated.
 func (e *Expression) Eval(root any) (any, error) {
 	if e.Kind != Evaluated {
 		return nil, fmt.Errorf("%q has no value of its own", e.Text)
@@ -84,13 +86,13 @@ func (e *Expression) Eval(root any) (any, error) {
 	return v, nil
 }
 
-// True evaluates a condition. As in Seata, what is no boolean is not true.
+// True evaluates the expression as a condition. As in Seata, a value that is not a boolean counts as false.
 func (e *Expression) True(root any) (bool, error) {
 	v, err := e.Eval(root)
 	return Plain(v) == true, err
 }
 
-// compile makes the tree of an expression.
+// compile parses a SpEL expression into a tree of nodes.
 func compile(text string) (node, error) {
 	tokens, err := lex(text, false)
 	if err != nil {
@@ -100,6 +102,7 @@ func compile(text string) (node, error) {
 	return p.whole()
 }
 
+// run evaluates a tree with root as both #root and #this, and charges the work to w.
 func run(tree node, root any, w *work) (any, error) {
 	root = operand(root)
 	v, err := tree(&scope{root: root, this: root, work: w})

@@ -7,7 +7,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 )
 
-// operand is Plain, except that a value which arrived as text remembers that.
+// operand normalizes a value like Plain, but keeps a fromtext.Scalar, so that operators can still use the text from
+// which the value was parsed.
 func operand(v any) any {
 	if isFromText(v) {
 		return v
@@ -20,18 +21,21 @@ func isFromText(v any) bool {
 	return ok
 }
 
-// arrivedAs reports whether v was read from text, apart from the end of its line.
+// arrivedAs reports whether v is a fromtext.Scalar that was parsed from the given text. Line breaks at the end of the
+// text are ignored.
 func arrivedAs(v, text any) bool {
 	scalar, ok := v.(fromtext.Scalar)
 	s, isString := text.(string)
 	return ok && isString && scalar.Text == strings.TrimRight(s, "\r\n")
 }
 
-// equalities are the operators and methods that compare with equal, which looks at both value and text.
+// equalities lists the operators and methods that compare with the function equal. They accept a fromtext.Scalar as it
+// is, because equal checks both its value and its text.
 var equalities = []string{"==", "!=", "equals", "contains", "containsValue", "indexOf"}
 
-// valueOrText returns the operator or method f for arguments that may have arrived as text. It computes with their
-// values, and with their texts if that fails, as startsWith does on a number.
+// valueOrText wraps f, the operator or method with the given name, so that it accepts fromtext.Scalar arguments. The
+// wrapper calls f with their values first, and with their texts if that fails. For example, startsWith fails on the
+// number 42, and is then applied to the text "42".
 func valueOrText(name string, f func(a []any) (any, error)) func(a []any) (any, error) {
 	return func(a []any) (any, error) {
 		if !slices.ContainsFunc(a, isFromText) {

@@ -24,9 +24,9 @@ const (
 type token struct {
 	kind   tokenKind
 	text   string
-	value  any // of a number or text
+	value  any // set for a number or a string literal
 	offset int
-	// line: a line break stands before it, which ends a statement of a script.
+	// line is set if a line break precedes the token. In a script, a line break ends a statement.
 	line bool
 }
 
@@ -37,7 +37,7 @@ func (t token) String() string {
 	return strconv.Quote(t.text)
 }
 
-// maxText bounds an expression or script.
+// maxText is the maximum length of an expression or script, in bytes.
 const maxText = 64 << 10
 
 type lexer struct {
@@ -46,6 +46,7 @@ type lexer struct {
 	groovy bool
 }
 
+// lex splits a SpEL expression, or a script if groovy is set, into tokens. The last token has the kind end.
 func lex(source string, groovy bool) ([]token, error) {
 	if len(source) > maxText {
 		return nil, fmt.Errorf("%d bytes; an expression may have %d at most", len(source), maxText)
@@ -69,7 +70,7 @@ func lex(source string, groovy bool) ([]token, error) {
 	}
 }
 
-// space skips blanks and, in a script, comments. It reports whether a line ended.
+// space skips white space and, in a script, comments. It reports whether it has skipped a line break.
 func (l *lexer) space() (line bool, err error) {
 	for l.at < len(l.source) {
 		rest := l.source[l.at:]
@@ -96,6 +97,7 @@ func (l *lexer) space() (line bool, err error) {
 	return line, nil
 }
 
+// bad returns a syntax error for the byte offset at.
 func (l *lexer) bad(at int, format string, args ...any) error {
 	return fmt.Errorf("%q, character %d: %s", l.source, utf8.RuneCountInString(l.source[:at])+1, fmt.Sprintf(format, args...))
 }
@@ -132,7 +134,7 @@ func (l *lexer) next() (token, error) {
 	return token{kind: sign, text: l.source[start:l.at], offset: start}, nil
 }
 
-// signs are those of several characters, the longer first.
+// signs returns the dialect's operators that have several characters. Longer operators come before their prefixes.
 func (l *lexer) signs() []string {
 	if l.groovy {
 		return []string{"?.", "?:", "==", "!=", "<=", ">=", "&&", "||", "**"}
@@ -140,7 +142,7 @@ func (l *lexer) signs() []string {
 	return []string{".?[", ".![", ".^[", ".$[", "?.", "?:", "==", "!=", "<=", ">=", "&&", "||"}
 }
 
-// number reads 1, 1.5, 1e9, 0x1F and Java's suffixes.
+// number reads a number such as 1, 1.5, 1e9 or 0x1F, with an optional Java suffix.
 func (l *lexer) number() (token, error) {
 	start := l.at
 	s := l.source
@@ -189,6 +191,7 @@ func (l *lexer) exponent(digits func()) {
 	}
 }
 
+// suffix reads the Java suffix L, F or D after a number, in either case. F and D turn an integer into a float64.
 func (l *lexer) suffix(t *token) error {
 	if l.at == len(l.source) {
 		return nil
@@ -208,8 +211,8 @@ func (l *lexer) suffix(t *token) error {
 	return nil
 }
 
-// text reads a string. In an expression a doubled quote stands for one, in a
-// script a backslash escapes.
+// text reads a string literal. In an expression, a doubled quote stands for one quote. In a script, a backslash escapes
+// the next character.
 func (l *lexer) text(quote byte) (token, error) {
 	start := l.at
 	var b strings.Builder

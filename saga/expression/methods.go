@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// method calls a method that Java's types have and state machines use. A getter
-// of an object reads its property.
+// method calls the named method on v. It supports the methods of Java's String, List, Map and number types that state
+// machines commonly use. On a map, a getter such as getAge() reads the key "age".
 func method(v any, name string, arguments []any) (any, error) {
 	if v == nil {
 		return nil, fmt.Errorf("%s() of null; write ?.%s() if it may be missing", name, name)
@@ -32,6 +32,7 @@ func method(v any, name string, arguments []any) (any, error) {
 	return c.do(arguments)
 }
 
+// ofType returns the methods of v's type by name, bound to v.
 func ofType(v any) map[string]call {
 	switch v := v.(type) {
 	case string:
@@ -46,12 +47,13 @@ func ofType(v any) map[string]call {
 	return nil
 }
 
-// call is a method and how many arguments it takes.
+// call is a method that is bound to its receiver, with the minimum and maximum number of its arguments.
 type call struct {
 	least, most int
 	do          func(a []any) (any, error)
 }
 
+// plainly returns a method that takes exactly n arguments and cannot fail.
 func plainly(n int, f func(a []any) any) call {
 	return call{n, n, func(a []any) (any, error) { return f(a), nil }}
 }
@@ -67,6 +69,7 @@ func getter(name string) (field string, ok bool) {
 	return "", false
 }
 
+// ofAll returns the methods that values of every type have.
 func ofAll(v any) map[string]call {
 	return map[string]call{
 		"equals":       plainly(1, func(a []any) any { return equal(v, a[0]) }),
@@ -128,7 +131,7 @@ func ofObject(m map[string]any) map[string]call {
 func ofNumber(v any) map[string]call {
 	whole := call{0, 0, func([]any) (any, error) { return toInteger(v) }}
 	broken := call{0, 0, func([]any) (any, error) { return toFloat(v) }}
-	with := func(operator func(a []any) (any, error)) call { // of java.math.BigDecimal
+	with := func(operator func(a []any) (any, error)) call { // with adapts an operator to a method of java.math.BigDecimal.
 		return call{1, 1, func(a []any) (any, error) { return operator([]any{v, a[0]}) }}
 	}
 	return map[string]call{
@@ -142,7 +145,7 @@ func ofNumber(v any) map[string]call {
 	}
 }
 
-// statics are the static methods of java.lang that make sense in a state machine.
+// statics holds the supported static methods of java.lang, as in T(Math).max(a, b).
 var statics = map[string]func(a []any) (any, error){
 	"Math.max":             extreme(1),
 	"Math.min":             extreme(-1),
@@ -159,6 +162,7 @@ var statics = map[string]func(a []any) (any, error){
 	"String.valueOf":       one(func(v any) (any, error) { return Text(v), nil }),
 }
 
+// one adapts f to an argument list, which must have exactly one element.
 func one(f func(v any) (any, error)) func(a []any) (any, error) {
 	return func(a []any) (any, error) {
 		if len(a) != 1 {
@@ -168,6 +172,7 @@ func one(f func(v any) (any, error)) func(a []any) (any, error) {
 	}
 }
 
+// extreme returns Math.max if wanted is 1, and Math.min if it is -1.
 func extreme(wanted int) func(a []any) (any, error) {
 	return func(a []any) (any, error) {
 		if len(a) != 2 {

@@ -6,14 +6,16 @@ import (
 	"slices"
 )
 
-// nonFinite is the error of exact arithmetic where floating point has NaN or an infinity. The evaluation continues
-// value, and fails with the error only if its result is not finite either.
+// nonFinite is the error of an exact operation for which floating-point arithmetic would give NaN or an infinity, such
+// as 0.0 / 0. The evaluation continues with the floating-point value. It fails with the error only if its final result
+// is not finite either.
 type nonFinite struct {
 	error
 	value float64
 }
 
-// orFloat returns an operator that falls back on floating point where op fails. Integers have no infinity.
+// orFloat wraps the operator op so that its errors carry the floating-point result if that is not finite (see
+// withFloat). The error of an operation on two integers is left as it is, because integers have no infinity.
 func orFloat(op func(a []any) (any, error), float func(x, y float64) float64) func(a []any) (any, error) {
 	return func(a []any) (any, error) {
 		v, err := op(a)
@@ -24,7 +26,8 @@ func orFloat(op func(a []any) (any, error), float func(x, y float64) float64) fu
 	}
 }
 
-// withFloat makes err a nonFinite if an operand or the floating-point result is not finite.
+// withFloat wraps err in a nonFinite if an operand or the floating-point result is not finite. Otherwise it returns
+// err.
 func withFloat(err error, a []any, float func(x, y float64) float64) error {
 	x, errX := toFloat(a[0])
 	y, errY := toFloat(a[1])
@@ -34,7 +37,8 @@ func withFloat(err error, a []any, float func(x, y float64) float64) error {
 	return err
 }
 
-// tolerate turns a nonFinite into its value, and remembers the first for finish.
+// tolerate replaces a nonFinite error with its floating-point value, so that the evaluation can continue. It remembers
+// the first of these errors for finish.
 func (w *work) tolerate(v any, err error) (any, error) {
 	if n, ok := err.(nonFinite); ok {
 		w.nonFinite = cmp.Or(w.nonFinite, n.error)
@@ -43,7 +47,8 @@ func (w *work) tolerate(v any, err error) (any, error) {
 	return v, err
 }
 
-// finish checks the result of a whole expression or script.
+// finish checks the result of a whole expression or script. If the result is not finite and tolerate has suppressed an
+// error, finish returns that error.
 func (w *work) finish(v any, err error) (any, error) {
 	if err == nil && w.nonFinite != nil && !Finite(v) {
 		return nil, w.nonFinite

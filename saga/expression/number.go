@@ -12,15 +12,16 @@ import (
 	"github.com/qiao-tx/qiao/internal/exactjson"
 )
 
-// Numbers are int64, float64 and, where neither has all digits, json.Number. They are
-// computed as they are written, as Java's BigDecimal does: 0.1 + 0.2 is 0.3. A result
-// beyond 64 bits is a json.Number.
+// This file implements arithmetic. A number is an int64, a float64, or a json.Number if neither type can hold all its
+// digits. Operators compute exactly on the decimal form of their operands, as Java's BigDecimal does, so 0.1 + 0.2 is
+// 0.3. A result that does not fit into 64 bits is a json.Number.
 //
-// What was rounded to a float64 is not exact as it is written: 1 / 3.0 has 16 digits. What is
-// computed with it is the shorter one of the exact result and that of float64s, in which
-// rounding errors end as in Java: 1 / 3.0 * 3 is 1.0.
+// Exact arithmetic would be misleading for an operand that was already rounded. For example, 1 / 3.0 is a float64 with
+// 16 digits, and exactly three times that is 0.9999999999999999. With a rounded operand, an operator therefore also
+// computes in float64, and returns the result with fewer digits. Rounding errors then cancel as they do in Java: 1 /
+// 3.0 * 3 is 1.0.
 
-// maxDigits bounds a number that is computed with, before and behind the point.
+// maxDigits limits the number of digits of an operand or result, both before and after the decimal point.
 const maxDigits = 1000
 
 func isNumber(v any) bool {
@@ -37,7 +38,7 @@ func isInteger(v any) bool {
 	return isInt || isText && !strings.ContainsAny(n.String(), ".eE")
 }
 
-// numberText is a number as text.
+// numberText formats a number. It returns "" for any other value.
 func numberText(v any) string {
 	switch v := v.(type) {
 	case int64:
@@ -50,7 +51,7 @@ func numberText(v any) string {
 	return ""
 }
 
-// exact returns the value of a number.
+// exact converts the decimal form of a number to a fraction, so that the float64 0.1 becomes exactly 1/10.
 func exact(v any) (*big.Rat, error) {
 	text := numberText(v)
 	digits, exponent, _ := strings.Cut(strings.ToLower(text), "e")
@@ -65,7 +66,8 @@ func exact(v any) (*big.Rat, error) {
 	return r, nil
 }
 
-// result returns a value whose decimals end, as a whole number or one with a fraction.
+// result converts r, which must have a finite decimal form, to a number. If whole is false, the number is never an
+// integer: 2 becomes 2.0.
 func result(r *big.Rat, whole bool) (any, error) {
 	places, _ := r.FloatPrec()
 	if places > maxDigits || r.Num().BitLen() > 4*maxDigits {
@@ -78,7 +80,7 @@ func result(r *big.Rat, whole bool) (any, error) {
 	return exactjson.Number(json.Number(text)), nil
 }
 
-// roundedDigits is how many digits a float64 has at least that was rounded.
+// roundedDigits is the number of significant digits from which a float64 is assumed to have been rounded.
 const roundedDigits = 16
 
 // wasRounded reports whether a number is probably the result of a rounding.
@@ -88,11 +90,11 @@ func wasRounded(v any) bool {
 		return false
 	}
 	mantissa, _, _ := strings.Cut(strconv.FormatFloat(f, 'e', -1, 64), "e")
-	return len(strings.TrimPrefix(mantissa, "-")) > roundedDigits // and the point
+	return len(strings.TrimPrefix(mantissa, "-")) > roundedDigits // The length includes the decimal point.
 }
 
-// shorterResult returns the shorter one of an exact result and that of float64s, if an operand was
-// rounded.
+// shorterResult returns the exact result of an operation on the operands a, unless an operand was rounded. In that case
+// it also computes the operation in float64 with the function of, and returns the result with the shorter text.
 func shorterResult(exact any, a []any, of func(x, y float64) float64) any {
 	if !wasRounded(a[0]) && !wasRounded(a[1]) {
 		return exact
@@ -106,8 +108,9 @@ func shorterResult(exact any, a []any, of func(x, y float64) float64) any {
 	return f
 }
 
-// arithmetic computes with two numbers; whole is the short way for integers, and false
-// when its result would not fit.
+// arithmetic builds a binary operator from three implementations. whole is the fast path for two int64 values, and
+// returns false if the result might overflow. of is the exact operation. float is used for rounded and non-finite
+// operands.
 func arithmetic(sign string, whole func(a, b int64) (int64, bool), of func(z, a, b *big.Rat) *big.Rat, float func(a, b float64) float64) func(a []any) (any, error) {
 	return func(a []any) (any, error) {
 		if x, ok := a[0].(int64); ok {
@@ -129,6 +132,7 @@ func arithmetic(sign string, whole func(a, b int64) (int64, bool), of func(z, a,
 	}
 }
 
+// operands converts the two operands of the operator sign to fractions.
 func operands(a []any, sign string) (x, y *big.Rat, err error) {
 	if !isNumber(a[0]) || !isNumber(a[1]) {
 		return nil, nil, fmt.Errorf("%s %s %s: want numbers", Describe(a[0]), sign, Describe(a[1]))
@@ -150,8 +154,8 @@ var (
 	}, (*big.Rat).Mul, func(a, b float64) float64 { return a * b })
 )
 
-// divide drops the fraction if both numbers are whole. Else it has the digits of a
-// float64, and a division by zero is infinite, as in Java.
+// divide implements SpEL's division, which follows Java. The quotient of two integers is truncated. Any other quotient
+// has the precision of a float64, and is infinite if a nonzero number is divided by zero.
 func divide(a []any) (any, error) {
 	whole := isInteger(a[0]) && isInteger(a[1])
 	x, y, err := operands(a, "/")
@@ -173,8 +177,8 @@ func divide(a []any) (any, error) {
 
 func divideFloats(x, y float64) float64 { return x / y }
 
-// quotient is Groovy's division, which is that of BigDecimals for whole numbers as well. A
-// fraction that does not end is rounded (org.codehaus.groovy.runtime.typehandling.BigDecimalMath).
+// quotient implements Groovy's division, which divides as BigDecimal does even for integers: 1 / 2 is 0.5. A quotient
+// without a finite decimal form is rounded as in org.codehaus.groovy.runtime.typehandling.BigDecimalMath.
 func quotient(a []any) (any, error) {
 	const moreDigits, leastPlaces = 10, 10
 	x, y, err := operands(a, "/")
@@ -204,7 +208,8 @@ func quotient(a []any) (any, error) {
 	return shorterResult(v, a, divideFloats), nil
 }
 
-// countDigits counts the digits of a number whose decimals end, and those behind the point.
+// countDigits returns the number of significant digits of r, and the number of digits after the decimal point. r must
+// have a finite decimal form.
 func countDigits(r *big.Rat) (digits, places int) {
 	places, _ = r.FloatPrec()
 	text := strings.TrimLeft(strings.Replace(strings.TrimPrefix(r.FloatString(places), "-"), ".", "", 1), "0")
@@ -222,7 +227,7 @@ func leadingZeros(r *big.Rat) (n int) {
 
 func zero(v any) error { return fmt.Errorf("division of %s by zero", Describe(v)) }
 
-// remainder has the sign of the first number.
+// remainder implements %. The result has the sign of the first operand.
 func remainder(a []any) (any, error) {
 	x, y, err := operands(a, "%")
 	if err != nil {
@@ -237,7 +242,8 @@ func remainder(a []any) (any, error) {
 
 func truncated(r *big.Rat) *big.Rat { return new(big.Rat).SetInt(new(big.Int).Quo(r.Num(), r.Denom())) }
 
-// power is exact for whole numbers.
+// power raises the first operand to the second. The result is exact for integers with a non-negative exponent, and a
+// float64 otherwise.
 func power(a []any) (any, error) {
 	x, y, err := operands(a, "^")
 	if err != nil {
@@ -258,7 +264,7 @@ func power(a []any) (any, error) {
 	return f, nil
 }
 
-// integerPower is Spring's ^: that of whole numbers is whole, so that 2 ^ -1 is 0.
+// integerPower implements SpEL's ^. It is like power, but two integers give an integer, so 2 ^ -1 is 0.
 func integerPower(a []any) (any, error) {
 	v, err := power(a)
 	f, isFloat := v.(float64)
@@ -268,7 +274,8 @@ func integerPower(a []any) (any, error) {
 	return int64(f), nil
 }
 
-// rounded rounds to whole numbers that have a fraction, as Java's Math does.
+// rounded returns Math.ceil if up is true, and Math.floor otherwise. As in Java, the result is not of an integer type:
+// the floor of 2.5 is 2.0.
 func rounded(up bool) func(a []any) (any, error) {
 	return one(func(v any) (any, error) {
 		if !isNumber(v) {
@@ -284,7 +291,7 @@ func rounded(up bool) func(a []any) (any, error) {
 		if up {
 			r.Neg(r)
 		}
-		// Div, unlike Quo, rounds down, as the denominator is positive.
+		// Div, unlike Quo, rounds towards negative infinity, given that the denominator is positive.
 		r.SetInt(new(big.Int).Div(r.Num(), r.Denom()))
 		if up {
 			r.Neg(r)

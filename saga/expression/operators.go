@@ -11,14 +11,16 @@ import (
 	"github.com/qiao-tx/qiao/internal/exactjson"
 )
 
-// operator is a binary operator: its sign, its word, and what it computes of two values.
-// Those without compute look at the right side only when they must.
+// operator describes a binary operator.
 type operator struct {
+	// sign and word are the two spellings of the operator, such as "<=" and "le". Either may be empty.
 	sign, word string
-	compute    func(a []any) (any, error)
+	// compute applies the operator to two values. It is nil for && and ||, which evaluate their right operand only if
+	// necessary.
+	compute func(a []any) (any, error)
 }
 
-// springLevels are the operators of expressions, the weakest first.
+// springLevels lists the binary operators of SpEL by precedence, from lowest to highest.
 var springLevels = [][]operator{
 	{{"||", "or", nil}},
 	{{"&&", "and", nil}},
@@ -28,7 +30,7 @@ var springLevels = [][]operator{
 	{{"^", "", integerPower}},
 }
 
-// groovyLevels are those of scripts.
+// groovyLevels lists the binary operators of scripts by precedence, from lowest to highest.
 var groovyLevels = [][]operator{
 	{{"||", "", nil}},
 	{{"&&", "", nil}},
@@ -53,7 +55,7 @@ var (
 	sums = []operator{{"+", "", add}, {"-", "", subtract}}
 )
 
-// exclusiveOr is Groovy's ^, which is no power.
+// exclusiveOr implements Groovy's ^. In SpEL, the same sign means a power.
 func exclusiveOr(a []any) (any, error) {
 	switch x := a[0].(type) {
 	case bool:
@@ -68,7 +70,7 @@ func exclusiveOr(a []any) (any, error) {
 	return nil, fmt.Errorf("%s ^ %s: want two integers or two booleans; a power is written as 2 ** 3", Describe(a[0]), Describe(a[1]))
 }
 
-// boolean is Spring's: a boolean, or one of its words for them.
+// boolean converts a value to a boolean as Spring does. It accepts booleans and strings such as "yes" and "off".
 func boolean(v any) (bool, error) {
 	if b, ok := v.(bool); ok {
 		return b, nil
@@ -84,7 +86,7 @@ func boolean(v any) (bool, error) {
 	return false, fmt.Errorf("%s is no boolean", Describe(v))
 }
 
-// truth is Groovy's: null, zero and what is empty are false.
+// truth converts a value to a boolean as Groovy does: null, zero and an empty string, list or map are false.
 func truth(v any) bool {
 	switch v := v.(type) {
 	case nil:
@@ -97,7 +99,8 @@ func truth(v any) bool {
 	return !isNumber(v) || !equal(v, int64(0))
 }
 
-// equal compares numbers by value, whatever their types.
+// equal reports whether two values are deeply equal. Numbers are compared by value, whatever their types. A value that
+// was parsed from text also equals that text.
 func equal(a, b any) bool {
 	if arrivedAs(a, b) || arrivedAs(b, a) {
 		return true
@@ -138,7 +141,7 @@ func equal(a, b any) bool {
 	return a == b
 }
 
-// compareNumbers takes NaN as neither less nor greater than any number.
+// compareNumbers returns -1, 0 or 1 if a is less than, equal to or greater than b. It returns 0 if either is NaN.
 func compareNumbers(a, b any) int {
 	if isNaN(a) || isNaN(b) {
 		return 0
@@ -158,7 +161,7 @@ func comparison(holds func(order int) bool) func(a []any) (any, error) {
 	}
 }
 
-// compare puts null before everything else, as Spring does.
+// compare orders two numbers or two strings, and returns -1, 0 or 1. As in Spring, null is less than every other value.
 func compare(a, b any) (int, error) {
 	a, b = Plain(a), Plain(b)
 	switch {
@@ -179,7 +182,7 @@ func compare(a, b any) (int, error) {
 	return strings.Compare(x, y), nil
 }
 
-// add joins texts, also one with what is none.
+// add implements +. If either operand is a string, it concatenates the operands as strings. Otherwise it adds them.
 func add(a []any) (any, error) {
 	_, left := a[0].(string)
 	_, right := a[1].(string)
@@ -189,7 +192,8 @@ func add(a []any) (any, error) {
 	return sum(a)
 }
 
-// matches looks at a whole text, or at a number or boolean as it is written.
+// matches reports whether the regular expression a[1] matches the whole of a[0]. A number or boolean is converted to a
+// string first.
 func matches(a []any) (any, error) {
 	pattern, ok := a[1].(string)
 	if !ok {

@@ -7,23 +7,25 @@ import (
 	"unicode/utf8"
 )
 
-// maxNesting bounds the depth of an expression.
+// maxNesting is the maximum nesting depth of an expression or script.
 const maxNesting = 100
 
-// node is an expression in a tree: it computes its value from those of its parts.
+// node is a compiled expression or subexpression. It is a closure that calls the nodes of its operands and computes its
+// value from their results.
 type node func(s *scope) (any, error)
 
-// scope is what a node sees.
+// scope is the environment in which a node is evaluated.
 type scope struct {
-	// root is #root. this is #this, where bare names and [index] are looked up: the
-	// root, or within a selection the element.
+	// root is the value of #root. this is the value of #this, in which bare names and a leading [index] are looked up.
+	// It is the current element within a selection or projection, and the root elsewhere.
 	root, this any
 	work       *work
 }
 
 func constant(v any) node { return func(*scope) (any, error) { return v, nil } }
 
-// apply returns a node that computes f, the operator or method called name, of the values of its arguments.
+// apply returns a node that evaluates the arguments and calls f with their values. f implements the operator or method
+// with the given name.
 func apply(name string, f func(a []any) (any, error), arguments ...node) node {
 	f = valueOrText(name, f)
 	return func(s *scope) (any, error) {
@@ -35,8 +37,8 @@ func apply(name string, f func(a []any) (any, error), arguments ...node) node {
 	}
 }
 
-// lookUp is apply for an f that does not go through the list or map which is its first argument, and so is not charged
-// for its size.
+// lookUp is like apply, for an f that does not iterate over the list or map in its first argument. It does not charge
+// the size of that argument to the work budget, so reading from a large list stays cheap.
 func lookUp(name string, f func(a []any) (any, error), arguments ...node) node {
 	f = valueOrText(name, f)
 	return func(s *scope) (any, error) {
@@ -48,7 +50,7 @@ func lookUp(name string, f func(a []any) (any, error), arguments ...node) node {
 		switch in.(type) {
 		case []any, map[string]any:
 			values[0] = in
-		default: // a text is counted out, and other lists and maps are copied
+		default: // These are charged: a string must be scanned, and Plain copies slices and maps of other types.
 			err = s.evaluate([]node{constant(in)}, values)
 		}
 		if err == nil {
@@ -61,10 +63,10 @@ func lookUp(name string, f func(a []any) (any, error), arguments ...node) node {
 	}
 }
 
-// lookups are the methods of lists and maps for which lookUp will do.
+// lookups lists the methods of lists and maps that take constant time, and are therefore compiled with lookUp.
 var lookups = []string{"size", "length", "isEmpty", "get", "getOrDefault", "containsKey"}
 
-// evaluate computes the values of arguments, and charges for their sizes.
+// evaluate evaluates the arguments into values, and charges their sizes to the work budget.
 func (s *scope) evaluate(arguments []node, values []any) error {
 	for i, argument := range arguments {
 		v, err := argument(s)
@@ -79,7 +81,8 @@ func (s *scope) evaluate(arguments []node, values []any) error {
 	return nil
 }
 
-// parser reads tokens into a tree. groovy is the dialect of scripts.
+// parser is a recursive descent parser that compiles tokens into nodes. It parses the expressions of scripts if groovy
+// is set, and SpEL otherwise.
 type parser struct {
 	source string
 	tokens []token
@@ -108,7 +111,7 @@ func (p *parser) is(signs ...string) bool {
 	return false
 }
 
-// word reports whether the next token is one of SpEL's words for an operator.
+// word reports whether the next token is the given SpEL keyword, such as "and" or "not", in any case.
 func (p *parser) word(word string) bool {
 	token := p.peek()
 	return !p.groovy && token.kind == name && strings.EqualFold(token.text, word)
@@ -122,6 +125,7 @@ func (p *parser) accept(s string) bool {
 	return false
 }
 
+// want consumes the sign s, or returns a syntax error if another token comes next.
 func (p *parser) want(s string) error {
 	if !p.accept(s) {
 		return p.bad(p.peek(), "want %q, found %s", s, p.peek())
@@ -129,11 +133,12 @@ func (p *parser) want(s string) error {
 	return nil
 }
 
+// bad returns a syntax error at the position of a token.
 func (p *parser) bad(at token, format string, args ...any) error {
 	return fmt.Errorf("%q, character %d: %s", p.source, utf8.RuneCountInString(p.source[:at.offset])+1, fmt.Sprintf(format, args...))
 }
 
-// deeper fails when the text is nested too deep. The caller subtracts from depth again.
+// deeper increments the nesting depth, and fails if it exceeds maxNesting. The caller must decrement depth afterwards.
 func (p *parser) deeper() error {
 	p.depth++
 	if p.depth > maxNesting {
@@ -142,6 +147,7 @@ func (p *parser) deeper() error {
 	return nil
 }
 
+// whole parses an expression that must span all remaining tokens.
 func (p *parser) whole() (node, error) {
 	n, err := p.expression()
 	if err == nil && p.is("=") {
@@ -153,6 +159,7 @@ func (p *parser) whole() (node, error) {
 	return n, err
 }
 
+// expression parses an expression, including the operators a ?: b and a ? b : c, which have the lowest precedence.
 func (p *parser) expression() (node, error) {
 	defer func() { p.depth-- }()
 	if err := p.deeper(); err != nil {
@@ -184,7 +191,7 @@ func (p *parser) expression() (node, error) {
 	return choice(p.truth(condition), yes, no), err
 }
 
-// truth makes a condition of a node: Groovy takes any value, SpEL a boolean.
+// truth converts a node to a condition. Groovy accepts any value as a condition, but SpEL requires a boolean.
 func (p *parser) truth(n node) condition {
 	decide := boolean
 	if p.groovy {
@@ -199,7 +206,8 @@ func (p *parser) truth(n node) condition {
 	}
 }
 
-// binary reads the operators of a level, which bind from left to right.
+// binary parses a sequence of operands joined by the operators of one precedence level. They associate from left to
+// right.
 func (p *parser) binary(level int) (node, error) {
 	if level == len(p.levels()) {
 		return p.unary()
@@ -229,7 +237,7 @@ func (p *parser) levels() [][]operator {
 }
 
 func (p *parser) operator(level int) (operator, bool) {
-	if p.groovy && p.peek().line { // a new line begins a new statement
+	if p.groovy && p.peek().line { // In a script, a new line begins a new statement.
 		return operator{}, false
 	}
 	for _, op := range p.levels()[level] {
@@ -268,7 +276,8 @@ func (p *parser) unary() (node, error) {
 	return x, err
 }
 
-// postfix reads what may follow a value: a property, method, index or selection.
+// postfix parses one property, method call, index or selection after the value x. If none follows, it returns x, and
+// more is false.
 func (p *parser) postfix(x node) (n node, more bool, err error) {
 	if p.groovy && p.peek().line && !p.is(".", "?.") {
 		return x, false, nil
@@ -292,7 +301,8 @@ func (p *parser) postfix(x node) (n node, more bool, err error) {
 	return x, false, nil
 }
 
-// member reads a property, or the arguments of a method. A safe one of null is null.
+// member parses the rest of a property access or method call on x, whose name was already read. safe is set for the
+// operator ?., which gives null if x is null.
 func (p *parser) member(x node, name string, safe bool) (node, error) {
 	if !p.accept("(") {
 		return lookUp(name, func(a []any) (any, error) {
@@ -315,7 +325,7 @@ func (p *parser) member(x node, name string, safe bool) (node, error) {
 	}, append([]node{x}, arguments...)...), err
 }
 
-// list reads expressions up to a closing sign.
+// list parses comma-separated expressions, up to and including the closing sign.
 func (p *parser) list(closing string) (items []node, err error) {
 	for !p.accept(closing) {
 		if len(items) > 0 {
@@ -332,7 +342,7 @@ func (p *parser) list(closing string) (items []node, err error) {
 	return items, nil
 }
 
-// index reads [key]; a bare word is the key itself.
+// index parses the rest of x[key]. In SpEL, a bare word is a literal key, so [amount] means ['amount'].
 func (p *parser) index(x node) (node, error) {
 	at := func(a []any) (any, error) { return index(a[0], a[1]) }
 	key := p.peek()
@@ -347,6 +357,8 @@ func (p *parser) index(x node) (node, error) {
 	return lookUp("[]", at, x, k), err
 }
 
+// selection parses the rest of a selection or projection on x. form is the opening sign, such as ".?[". The number of
+// tokens in the brackets is charged to the work budget for each element.
 func (p *parser) selection(x node, form string) (node, error) {
 	begin := p.at
 	inner, err := p.expression()
@@ -407,7 +419,8 @@ func (p *parser) variable() (node, error) {
 	return nil, p.bad(variable, "there is no variable #%s; want #root or #this", variable.text)
 }
 
-// named reads what begins with a word. Spring minds no case in those that it knows.
+// named parses a value that begins with a word: a literal such as true or null, a static call, or a member of #this.
+// SpEL ignores the case of the literals.
 func (p *parser) named(token token) (node, error) {
 	word := token.text
 	if !p.groovy {
@@ -427,7 +440,7 @@ func (p *parser) named(token token) (node, error) {
 	return p.member(this, token.text, false)
 }
 
-// static reads T(class).method(arguments).
+// static parses the rest of T(class).method(arguments).
 func (p *parser) static() (node, error) {
 	p.take()
 	var class []string
@@ -456,7 +469,8 @@ func (p *parser) static() (node, error) {
 	return apply(full, statics[full], arguments...), nil
 }
 
-// collection reads {1,2}, {a:1} or {:} of an expression, [1,2], [a:1] or [:] of a script.
+// collection parses the rest of a list or map literal: {1,2}, {a:1} or {:} in SpEL, and [1,2], [a:1] or [:] in a
+// script.
 func (p *parser) collection(closing string) (node, error) {
 	if p.accept(":") { // an empty map
 		return collect([]string{}, nil), p.want(closing)

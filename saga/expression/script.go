@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// Script is a parsed script of a ScriptTask, in the part of Groovy that glues
-// states together: if and else, throw, return, variables and expressions. There
-// are no loops, so every script ends. It may be used concurrently.
+// Script is the parsed script of a ScriptTask. It supports the subset of Groovy that is needed to pass data between
+// states: if and else, throw, return, variables and expressions. There are no loops, so every script terminates. A
+// Script is safe for concurrent use.
 type Script struct{ body []statement }
 
 // Thrown is the error of a script that threw an exception.
@@ -20,7 +20,7 @@ type Thrown struct {
 
 func (e *Thrown) Error() string { return e.Class + ": " + e.Message }
 
-// ParseScript reads a script.
+// ParseScript parses a Groovy script.
 func ParseScript(source string) (*Script, error) {
 	tokens, err := lex(source, true)
 	if err != nil {
@@ -34,15 +34,15 @@ func ParseScript(source string) (*Script, error) {
 	return &Script{body: body}, nil
 }
 
-// UsesXOR reports whether a script has the operator ^, which is easily mistaken for the power that it is in
-// expressions.
+// UsesXOR reports whether a script uses the operator ^. In Groovy it means exclusive or, which is easily confused with
+// its meaning in SpEL, a power.
 func UsesXOR(source string) bool {
 	tokens, _ := lex(source, true) // ParseScript reports the error
 	return slices.ContainsFunc(tokens, func(t token) bool { return t.kind == sign && t.text == "^" })
 }
 
-// Run executes the script with variables, which it does not change. The result
-// is that of return, or of the last statement.
+// Run executes the script with the given variables, and does not modify them. The result is the value of the return
+// statement, or else of the last statement.
 func (s *Script) Run(variables map[string]any) (any, error) {
 	own := maps.Clone(variables)
 	if own == nil {
@@ -53,15 +53,18 @@ func (s *Script) Run(variables map[string]any) (any, error) {
 	return w.finish(result, err)
 }
 
-// statement is one of: an expression or assignment, return, throw, if.
+// statement is a parsed statement of a script.
 type statement struct {
+	// kind is "return", "throw" or "if". It is empty for an assignment or a bare expression.
 	kind     string
-	variable string // assigned
-	class    string // thrown
-	value    node
-	yes, no  []statement
+	variable string // the target of an assignment
+	class    string // the class of a thrown exception
+	// value is the statement's expression. For an if, it is the condition, and yes and no are the branches.
+	value   node
+	yes, no []statement
 }
 
+// execute runs a list of statements. returned is true if a return or an error has ended the script.
 func execute(body []statement, variables map[string]any, w *work) (result any, returned bool, err error) {
 	for _, s := range body {
 		var v any
@@ -99,7 +102,7 @@ func execute(body []statement, variables map[string]any, w *work) (result any, r
 
 type scriptParser struct{ parser }
 
-// block reads statements up to a closing sign, or to the end.
+// block parses statements up to the closing sign, or up to the end of the script if closing is empty.
 func (p *scriptParser) block(closing string) (body []statement, err error) {
 	for {
 		for p.accept(";") {
@@ -196,7 +199,7 @@ func (p *scriptParser) branch() ([]statement, error) {
 	return []statement{s}, err
 }
 
-// throw reads new Class(message).
+// throw parses the operand of a throw statement: new Class(message).
 func (p *scriptParser) throw() (statement, error) {
 	s := statement{kind: "throw"}
 	if word := p.take(); word.text != "new" {

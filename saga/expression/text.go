@@ -7,8 +7,8 @@ import (
 	"unicode/utf16"
 )
 
-// ofText has the methods of Java's String. Its positions and lengths are Java's, too:
-// they count the units of UTF-16, of which a character like an emoji has two.
+// ofText returns the methods of Java's String, bound to s. As in Java, positions and lengths count UTF-16 code units,
+// so an emoji has length 2.
 func ofText(s string) map[string]call {
 	of := func(f func(s, other string) any) call {
 		return plainly(1, func(a []any) any { return f(s, Text(a[0])) })
@@ -38,8 +38,8 @@ func ofText(s string) map[string]call {
 
 func units(s string) []uint16 { return utf16.Encode([]rune(s)) }
 
-// unitAt is the place in s, counted as Java does, that is at bytes after its beginning;
-// -1 stays.
+// unitAt converts the byte offset at in s to an offset in UTF-16 code units. The offset -1, which means "not found", is
+// returned unchanged.
 func unitAt(s string, at int) any {
 	if at < 0 {
 		return int64(at)
@@ -47,8 +47,8 @@ func unitAt(s string, at int) any {
 	return int64(len(units(s[:at])))
 }
 
-// splitText parts a text at what a regular expression matches. Empty parts at the end are
-// left out.
+// splitText splits s around the matches of a regular expression. Like Java's String.split, it drops empty strings at
+// the end.
 func splitText(s, separator string) (any, error) {
 	re, err := regexp.Compile(separator)
 	if err != nil {

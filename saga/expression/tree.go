@@ -2,15 +2,16 @@ package expression
 
 import "errors"
 
-// work is the remaining budget of an evaluation. Without it nested selections and values could grow without bound.
+// work holds the remaining budget of one evaluation. Without a budget, nested selections could take unlimited time and
+// build values of unlimited size.
 type work struct {
 	left int
-	// nonFinite is why the evaluation first came to NaN or an infinity.
+	// nonFinite is the error of the first operation that gave NaN or an infinity. See tolerate.
 	nonFinite error
 }
 
-// maxWork is about the number of values that an evaluation may look at, and of the bytes
-// of their texts.
+// maxWork is the budget of one evaluation. Roughly, each value that is used costs one unit, and so does each byte of a
+// string.
 const maxWork = 16 << 20
 
 var errWork = errors.New("it looks at too many values; write a service for it")
@@ -23,7 +24,7 @@ func (w *work) spend(n int) error {
 	return nil
 }
 
-// size is the length of a text, list or map.
+// size returns the length of a string, list or map, and 0 for other values.
 func size(v any) int {
 	switch v := v.(type) {
 	case string:
@@ -36,7 +37,8 @@ func size(v any) int {
 	return 0
 }
 
-// spendDeep charges the budget for everything in a value; a shared part counts each time.
+// spendDeep charges the budget for a value and all its nested values. A value that occurs several times is charged each
+// time.
 func (w *work) spendDeep(v any) error {
 	if err := w.spend(1 + size(v)); err != nil {
 		return err
@@ -58,9 +60,10 @@ func (w *work) spendDeep(v any) error {
 	return nil
 }
 
-// condition is a node that is true or false.
+// condition is a compiled expression with a boolean result.
 type condition func(s *scope) (bool, error)
 
+// choice returns the node for c ? yes : no.
 func choice(c condition, yes, no node) node {
 	return func(s *scope) (any, error) {
 		holds, err := c(s)
@@ -74,7 +77,8 @@ func choice(c condition, yes, no node) node {
 	}
 }
 
-// junction is "or" or "and". The right side is not looked at when the left decides.
+// junction returns the node for left || right if or is set, and for left && right otherwise. The right operand is
+// evaluated only if necessary.
 func junction(left, right condition, or bool) node {
 	return func(s *scope) (any, error) {
 		holds, err := left(s)
@@ -85,10 +89,12 @@ func junction(left, right condition, or bool) node {
 	}
 }
 
-// isPresent reports whether Spring's ?: takes a value: it is not null and no empty text.
+// isPresent reports whether SpEL's operator ?: accepts v as its result. It accepts every value except null and the
+// empty string.
 func isPresent(v any) bool { return v != nil && v != "" }
 
-// elvis is the first value unless ?: does not accept that.
+// elvis returns the node for first ?: otherwise. Its value is the value of first if takes accepts it, and the value of
+// otherwise if not.
 func elvis(first, otherwise node, takes func(any) bool) node {
 	return func(s *scope) (any, error) {
 		v, err := first(s)
@@ -99,7 +105,8 @@ func elvis(first, otherwise node, takes func(any) bool) node {
 	}
 }
 
-// each evaluates n, an expression of cost tokens, for the elements of a list as #this.
+// each evaluates of to a list, and calls do for each element until do returns false. In the scope that do receives,
+// #this is the element. Each element is charged cost units of the work budget.
 func each(s *scope, of node, cost int, do func(element any, inner *scope) (more bool, err error)) error {
 	v, err := of(s)
 	if err != nil {
@@ -121,7 +128,7 @@ func each(s *scope, of node, cost int, do func(element any, inner *scope) (more 
 	return nil
 }
 
-// project is .![…]: a value for each element.
+// project returns the node for the projection of.![value], which maps each element of a list to a value.
 func project(of, value node, cost int) node {
 	return func(s *scope) (any, error) {
 		values := []any{}
@@ -134,8 +141,8 @@ func project(of, value node, cost int) node {
 	}
 }
 
-// pick is .?[…], the elements for which a condition holds, or .^[…] and .$[…], the first
-// and the last of them.
+// pick returns the node for a selection from a list. The form .?[…] selects all elements for which c holds. The forms
+// .^[…] and .$[…] select the first and the last matching element, or null if there is none.
 func pick(of node, c condition, form string, cost int) node {
 	return func(s *scope) (any, error) {
 		picked := []any{}
@@ -156,7 +163,7 @@ func pick(of node, c condition, form string, cost int) node {
 	}
 }
 
-// collect makes a list, or with keys a map.
+// collect returns the node for a list literal, or for a map literal if keys is not nil.
 func collect(keys []string, items []node) node {
 	return func(s *scope) (any, error) {
 		values, m := make([]any, len(items)), make(map[string]any, len(keys))

@@ -15,9 +15,9 @@ import (
 	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 )
 
-// Plain turns a value into the ones that the log can hold: nil, bool, int64, float64,
-// string, []any and map[string]any, and json.Number for a number that has more digits
-// than 64 bits hold. What is none of these stays.
+// Plain converts v to one of the types that the log can store: nil, bool, int64, float64, string, []any,
+// map[string]any, or json.Number for a number that does not fit into 64 bits. It does not convert the elements of lists
+// and maps. A value that cannot be converted, such as a struct, is returned unchanged.
 func Plain(v any) any {
 	switch x := v.(type) {
 	case nil, bool, int64, float64, string, map[string]any:
@@ -67,7 +67,7 @@ func Plain(v any) any {
 	return v
 }
 
-// Text is the value as Java's string concatenation writes it.
+// Text formats a value as Java's string concatenation does.
 func Text(v any) string {
 	switch v := Plain(v).(type) {
 	case nil:
@@ -100,7 +100,7 @@ func Text(v any) string {
 	return fmt.Sprint(v)
 }
 
-// Describe names a value in a message, without its whole content.
+// Describe returns a short description of a value for an error message, such as "a list of 3".
 func Describe(v any) string {
 	switch v := Plain(v).(type) {
 	case nil:
@@ -134,6 +134,7 @@ func keys(m map[string]any) []string {
 	return all
 }
 
+// property evaluates v.name.
 func property(v any, name string) (any, error) {
 	switch v := Plain(v).(type) {
 	case nil:
@@ -148,6 +149,7 @@ func property(v any, name string) (any, error) {
 	return nil, fmt.Errorf("%s has no %q", Describe(v), name)
 }
 
+// index evaluates v[key].
 func index(v, key any) (any, error) {
 	switch v := Plain(v).(type) {
 	case nil:

@@ -7,25 +7,28 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// node is a box of the picture, or a bend of an edge that crosses layers.
+// node is an element of the layout: the box of a state, the dot that marks the start, or a bend. A bend is an invisible
+// node that reserves room for an edge in a layer that the edge crosses.
 type node struct {
-	state *statelang.State // nil for the start's dot and for bends
+	state *statelang.State // nil for the start dot and for bends
 	start bool
 	layer int
-	x, y  float64
-	w, h  float64
+	// x and y are the coordinates of the node's centre, and w and h are its size.
+	x, y float64
+	w, h float64
 }
 
-// edge leads from one node to another, over bends.
+// edge is an arrow from one node to another. It passes through one bend in each layer between them.
 type edge struct {
 	from, to *node
 	bends    []*node
 	label    string
-	kind     string // next, catch, undo
-	back     bool
+	kind     string // "next", "catch" or "undo"
+	// back is set if the edge closes a cycle, and so does not lead downwards.
+	back bool
 }
 
-// layout is where everything goes.
+// layout holds the positions of a state machine's nodes and edges. The nodes are arranged in horizontal layers.
 type layout struct {
 	nodes  []*node
 	edges  []*edge
@@ -41,8 +44,9 @@ const (
 	bendWidth           = 14
 )
 
-// arrange lays a machine out: layers by the longest way from the start, the order in
-// a layer by the neighbours' places, compensations beside what they undo.
+// arrange computes the layout of a state machine. A state's layer is the length of the longest path to it from the
+// start. A compensation is put in the layer of the state that it undoes. Within a layer, nodes are ordered by the
+// positions of their neighbours.
 func arrange(m *statelang.Machine) *layout {
 	l := &layout{}
 	byName := map[string]*node{}
@@ -95,8 +99,8 @@ func (l *layout) connect(s *statelang.State, byName map[string]*node) {
 	}
 }
 
-// rank gives each node its layer. Edges that lead back to a node on the way are
-// left out of the count.
+// rank assigns each node to a layer, by the longest path that leads to it. A depth-first search first marks the edges
+// that close a cycle as back edges, and these are ignored.
 func (l *layout) rank(dot *node) {
 	out := map[*node][]*edge{}
 	for _, e := range l.edges {
@@ -135,7 +139,7 @@ func (l *layout) rank(dot *node) {
 	}
 }
 
-// besideOwners puts a compensation into the layer of the state that it undoes.
+// besideOwners moves each compensation into the layer of the state that it undoes, and then fills l.layers.
 func (l *layout) besideOwners() {
 	for _, e := range l.edges {
 		if e.kind == "undo" && e.to.layer == 0 {
@@ -152,7 +156,7 @@ func (l *layout) besideOwners() {
 	}
 }
 
-// bend gives each edge over several layers a node in every layer that it crosses.
+// bend adds a bend to each edge for every layer that the edge crosses.
 func (l *layout) bend() {
 	for _, e := range l.edges {
 		if e.kind == "undo" || e.back {
@@ -166,7 +170,7 @@ func (l *layout) bend() {
 	}
 }
 
-// neighbours returns the nodes that each is joined with in another layer.
+// neighbours maps each node to the nodes and bends that are directly connected to it, ignoring back edges.
 func (l *layout) neighbours() map[*node][]*node {
 	all := map[*node][]*node{}
 	join := func(a, b *node) {
@@ -187,7 +191,8 @@ func (l *layout) neighbours() map[*node][]*node {
 	return all
 }
 
-// order sorts each layer by the middle of the neighbours' places, down and up.
+// order reduces edge crossings by sorting each layer by the average position of each node's neighbours. It sweeps over
+// the layers several times, alternately downwards and upwards.
 func (l *layout) order() {
 	near := l.neighbours()
 	l.spread()
@@ -217,7 +222,7 @@ func average(n *node, near []*node) float64 {
 	return sum / float64(len(near))
 }
 
-// spread places the nodes of each layer beside each other, around zero.
+// spread places the nodes of each layer side by side, centred on x = 0.
 func (l *layout) spread() {
 	for _, layer := range l.layers {
 		total := -float64(gapX)
@@ -232,8 +237,8 @@ func (l *layout) spread() {
 	}
 }
 
-// place moves the nodes towards their neighbours as far as their order allows, and
-// then everything into the picture.
+// place computes the final coordinates and the size of the image. It moves each node towards its neighbours as far as
+// the order within its layer allows, and then shifts all nodes inside the margins.
 func (l *layout) place() {
 	near := l.neighbours()
 	for range 30 {

@@ -12,12 +12,12 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// Progress is how far an instance came. The zero value draws a definition alone.
+// Progress describes how far one saga has run. With the zero value, SVG draws only the definition.
 type Progress struct {
-	// ID, Status and Compensation stand above the picture.
+	// ID, Status and Compensation are printed above the diagram.
 	ID                   string
 	Status, Compensation machine.Status
-	// Rows are the runs of its states.
+	// Rows holds the logged runs of the saga's states.
 	Rows []*machine.Row
 }
 
@@ -30,12 +30,12 @@ text{font:13px system-ui,-apple-system,"Segoe UI",sans-serif;fill:#1f2933;text-a
 .never{opacity:.55}.label{fill:#fff;fill-opacity:.85}
 `
 
-// SVG draws a machine.
+// SVG returns an SVG image of a state machine, in which the states that have run are coloured by their status.
 func SVG(m *statelang.Machine, p Progress) []byte {
 	d := &drawing{layout: arrange(m), runs: map[string][]*machine.Row{}, known: p.ID != "" || len(p.Rows) > 0}
 	for _, r := range p.Rows {
 		name, _ := r.State()
-		if s := m.States[name]; s != nil && s.Implicit() { // stands in no picture
+		if s := m.States[name]; s != nil && s.Implicit() { // Implicit states are not drawn.
 			continue
 		}
 		d.runs[name] = append(d.runs[name], r)
@@ -68,8 +68,10 @@ func SVG(m *statelang.Machine, p Progress) []byte {
 
 type drawing struct {
 	*layout
-	b     strings.Builder
-	runs  map[string][]*machine.Row
+	b strings.Builder
+	// runs holds the saga's rows, by the name of their state.
+	runs map[string][]*machine.Row
+	// known is set if the image shows the progress of a saga, and not only the definition.
 	known bool
 }
 
@@ -91,7 +93,7 @@ func (d *drawing) head(m *statelang.Machine, p Progress) {
 	d.b.WriteByte('\n')
 }
 
-// exceptions names what a Catch takes, by the last parts of the class names.
+// exceptions returns a comma-separated list of class names without their packages.
 func exceptions(classes []string) string {
 	names := make([]string, len(classes))
 	for i, c := range classes {
@@ -141,7 +143,7 @@ func (d *drawing) node(n *node) {
 	d.b.WriteString("</g>\n")
 }
 
-// detail is the second line of a state.
+// detail returns the second line of text in a state's box, such as the service that the state calls.
 func detail(s *statelang.State) string {
 	switch s.Type {
 	case statelang.ServiceTask:
@@ -183,7 +185,8 @@ func tooltip(s *statelang.State, runs []*machine.Row) string {
 	return text
 }
 
-// worst is the status that a state is coloured with.
+// worst returns the status that determines a state's colour: the most severe status among its runs. Runs that were
+// repeated later are ignored.
 func worst(runs []*machine.Row) string {
 	found := map[machine.Status]bool{}
 	for _, r := range runs {
@@ -199,6 +202,7 @@ func worst(runs []*machine.Row) string {
 	return string(machine.Succeeded)
 }
 
+// progress summarizes the runs of a state, as in "SU ×2, undone SU". The summary replaces the text from detail.
 func progress(runs []*machine.Row) string {
 	text := worst(runs)
 	if len(runs) > 1 {
@@ -214,6 +218,8 @@ func progress(runs []*machine.Row) string {
 	return text
 }
 
+// edge draws an edge. backs is the number of back edges so far, which gives each back edge a separate lane at the right
+// side.
 func (d *drawing) edge(e *edge, backs int) {
 	class := "edge"
 	switch e.kind {
@@ -231,7 +237,7 @@ func (d *drawing) edge(e *edge, backs int) {
 		}
 		fmt.Fprintf(&d.b, "M%.1f %.1fL%.1f %.1f", e.from.x+side*e.from.w/2, e.from.y, e.to.x-side*e.to.w/2, e.to.y)
 	case e.back:
-		// Out below, round all boxes on the right, in from above.
+		// Leave the box at the bottom, pass all boxes on the right, and enter the target from above.
 		x, above := d.width-float64(backs)*24, e.to.y-e.to.h/2-24
 		fmt.Fprintf(&d.b, "M%.1f %.1fv20H%.1fV%.1fH%.1fV%.1f", e.from.x+24, e.from.y+edgeOf(e.from), x, above, e.to.x+24, e.to.y-edgeOf(e.to))
 	default:
@@ -247,8 +253,8 @@ func (d *drawing) edge(e *edge, backs int) {
 	d.b.WriteString("\"/>\n")
 }
 
-// edgeOf is how far the outline of a box is from its middle, a little to the right
-// of that.
+// edgeOf returns the vertical distance from a box's centre to its outline, at the point 24 pixels to the right where
+// back edges attach.
 func edgeOf(n *node) float64 {
 	if n.state != nil && n.state.Type == statelang.Choice {
 		return n.h / 2 * (1 - 24/(n.w/2))
@@ -256,7 +262,7 @@ func edgeOf(n *node) float64 {
 	return n.h / 2
 }
 
-// label writes what leads along an edge, near its beginning.
+// label draws the condition or exception names of an edge near the start of the edge.
 func (d *drawing) label(e *edge) {
 	if e.label == "" {
 		return

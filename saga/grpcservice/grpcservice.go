@@ -38,31 +38,29 @@ import (
 	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 )
 
-// Metadata that every call has beside the XID.
+// The metadata keys that a call carries in addition to the XID.
 const (
-	// MetadataKey is saga.Call.Key: equal for all calls of one run of a state.
+	// MetadataKey carries saga.Call.Key, the idempotency key. It is the same for all repetitions of a call.
 	MetadataKey = "idempotency-key"
-	// MetadataInstance, MetadataState and MetadataCompensates are the fields of
-	// saga.Call.
+	// MetadataInstance, MetadataState and MetadataCompensates carry the fields of saga.Call with these names.
 	MetadataInstance    = "qiao-saga"
-	MetadataState       = "qiao-saga-state-bin" // a name may be of any letters
+	MetadataState       = "qiao-saga-state-bin" // binary, because a state's name need not be ASCII
 	MetadataCompensates = "qiao-saga-compensates"
 )
 
-// Config says how services are reached.
+// Config configures how an Invoker reaches its services.
 type Config struct {
-	// Connections are those of services by their ServiceName, the full name of the
-	// service ("shop.v1.Orders"). Whoever made them closes them.
+	// Connections maps a state's ServiceName to a connection. The name is the full name of the gRPC service, such as
+	// "shop.v1.Orders". The Invoker does not close the connections.
 	Connections map[string]grpc.ClientConnInterface
-	// Descriptors describe the services, as protoc --descriptor_set_out
-	// --include_imports writes them. A service that is missing is called with
-	// messages in JSON (the content subtype "json").
+	// Descriptors describes the services, in the form that protoc --descriptor_set_out --include_imports writes. A
+	// service without a descriptor is called with JSON messages, using the content subtype "json".
 	Descriptors *descriptorpb.FileDescriptorSet
 }
 
-// Invoker calls services over gRPC. ServiceMethod is the name of a unary method. The first Input is the request, in
-// protobuf's JSON form; the result is the response in the same form, except that integers of 64 bits are numbers, not
-// texts. An error's class is "gRPC NotFound", and so on.
+// Invoker calls services over gRPC. A state's ServiceMethod is the name of a unary method, and its first Input is the
+// request, in protobuf's JSON form. The result is the response in the same form, except that 64-bit integers are
+// numbers instead of strings. The class of an error names its status code, as in "gRPC NotFound".
 type Invoker struct {
 	connections map[string]grpc.ClientConnInterface
 	files       *protoregistry.Files
@@ -113,10 +111,13 @@ func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 	return i.callProto(ctx, connection, method, m, text, withTexts(ctx, r.Input))
 }
 
+// wrong wraps an error in the configuration or the input, which has prevented the call.
 func wrong(err error) error {
 	return &saga.Exception{Class: "java.lang.IllegalArgumentException", Message: err.Error(), Cause: err}
 }
 
+// callProto calls a method that has a descriptor. text is the request as JSON. If text does not match the request type,
+// fallback from withTexts is tried instead.
 func (i *Invoker) callProto(ctx context.Context, c grpc.ClientConnInterface, method string, m protoreflect.MethodDescriptor, text, fallback []byte) (any, error) {
 	in, out := dynamicpb.NewMessage(m.Input()), dynamicpb.NewMessage(m.Output())
 	types := dynamicpb.NewTypes(i.files)
@@ -132,7 +133,9 @@ func (i *Invoker) callProto(ctx context.Context, c grpc.ClientConnInterface, met
 	if err != nil {
 		return nil, fmt.Errorf("%s: the answer: %w", method, err)
 	}
-	if view, err := plain(method, answer); err == nil { // a copy, as withNumbers changes its argument
+	if view, err := plain(method, answer); err == nil {
+		// Keep the response with its integers as strings, as the text view of the result. It is decoded twice because
+		// withNumbers modifies its argument.
 		fromtext.FromContext(ctx).SetResult(view)
 	}
 	v, err := plain(method, answer)
@@ -148,6 +151,7 @@ func callJSON(ctx context.Context, c grpc.ClientConnInterface, method string, te
 	return plain(method, answer)
 }
 
+// plain decodes a JSON response without losing the digits of its numbers.
 func plain(method string, answer []byte) (any, error) {
 	if len(answer) == 0 {
 		return nil, nil
@@ -161,7 +165,7 @@ func plain(method string, answer []byte) (any, error) {
 	return v, nil
 }
 
-// withCall adds the metadata; what ctx has already stays.
+// withCall adds the XID and the fields of c to the outgoing metadata of ctx. Other metadata is kept.
 func withCall(ctx context.Context, c saga.Call) context.Context {
 	md, _ := metadata.FromOutgoingContext(ctx)
 	md = md.Copy()
@@ -180,8 +184,10 @@ func withCall(ctx context.Context, c saga.Call) context.Context {
 	return metadata.NewOutgoingContext(ctx, md)
 }
 
-// statusError is the error of a call that failed. A service that was reached may hand on the error of one that it could
-// not reach itself.
+// statusError converts the error of a failed call to a saga.Exception.
+//
+// The exception is marked NotSent only if dialing has failed and no peer was reached. The status alone does not prove
+// that, because a service that was reached may pass on the dial error of another service.
 func statusError(method string, err error, reached peer.Peer) error {
 	s := status.Convert(err)
 	e := &saga.Exception{Class: "gRPC " + s.Code().String(), Also: []string{"io.grpc.StatusRuntimeException"}, Message: method + ": " + s.Message(), Cause: err}
@@ -192,14 +198,16 @@ func statusError(method string, err error, reached peer.Peer) error {
 	case codes.DeadlineExceeded, codes.Canceled, codes.Unknown, codes.Internal:
 		e.NoAnswer = true
 	case codes.ResourceExhausted:
-		if strings.HasPrefix(s.Message(), "grpc: ") { // the answer is too long to be read, but may tell of success: no refusal
+		if strings.HasPrefix(s.Message(), "grpc: ") {
+			// gRPC itself has rejected a message as too long. It may be the response to a successful call, so this must
+			// not look like a refusal by the service.
 			e.Class, e.Also, e.NoAnswer = e.Also[0], nil, true
 		}
 	}
 	return e
 }
 
-// jsonCodec sends and receives JSON as it is.
+// jsonCodec is a gRPC codec that passes already encoded JSON through unchanged.
 type jsonCodec struct{}
 
 func (jsonCodec) Name() string { return "json" }

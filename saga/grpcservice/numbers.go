@@ -9,8 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 )
 
-// withNumbers makes numbers of the integers of 64 bits in a message. Protobuf's JSON form
-// has them as texts, for the sake of JavaScript.
+// withNumbers converts the 64-bit integers in v, a decoded message of type m, from strings to numbers. It modifies v in
+// place. Protobuf's JSON form writes these integers as strings for the sake of JavaScript.
 func withNumbers(v any, m protoreflect.MessageDescriptor) any {
 	switch m.FullName() {
 	case "google.protobuf.Int64Value", "google.protobuf.UInt64Value":
@@ -46,6 +46,7 @@ func withNumbers(v any, m protoreflect.MessageDescriptor) any {
 	return v
 }
 
+// valueOf applies the conversion of withNumbers to one value of a field.
 func valueOf(v any, field protoreflect.FieldDescriptor) any {
 	switch field.Kind() {
 	case protoreflect.Int64Kind, protoreflect.Sint64Kind, protoreflect.Uint64Kind, protoreflect.Fixed64Kind, protoreflect.Sfixed64Kind:
@@ -63,13 +64,14 @@ func number(v any) any {
 	return v
 }
 
-// withTexts returns the request with strings for the numbers that arrived as text, which may be meant for fields of
-// the type string. It returns nil if there are none.
+// withTexts encodes an alternative request, in which each value that originally arrived as text is a string again. That
+// is needed if the value is meant for a field of the type string. withTexts returns nil if no value of the input
+// arrived as text.
 func withTexts(ctx context.Context, input []any) []byte {
 	_, view := fromtext.Split(fromtext.Join(input, fromtext.FromContext(ctx).Input))
 	if view == nil {
 		return nil
 	}
-	text, _ := json.Marshal(view.([]any)[0]) // Invoke has marshalled the same tree
+	text, _ := json.Marshal(view.([]any)[0]) // This cannot fail, because Invoke has encoded the same tree.
 	return text
 }

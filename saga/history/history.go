@@ -13,17 +13,17 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// Kind is what a row of seata_state_inst stands for; its column type.
+// Kind is the kind of action that a row records. It is stored in the column type of seata_state_inst.
 type Kind string
 
-// The kinds. The first two are names of Seata's.
+// The kinds of rows. Step and Child use Seata's names for the corresponding state types.
 const (
 	Step    Kind = "ServiceTask"
 	Child   Kind = "SubStateMachine"
 	Timer   Kind = "Timer"
 	Wait    Kind = "SignalWait"
 	Version Kind = "Version"
-	// Signal is one that has come: not a place of the function.
+	// Signal is a signal that was sent to the saga. Unlike the other kinds, it is not an action of the function.
 	Signal Kind = "Signal"
 )
 
@@ -36,11 +36,11 @@ type Place struct {
 	Name string
 }
 
-// maxPath is what the log's column has for a path.
+// maxPath is the length of the column that stores a path.
 const maxPath = 128
 
-// ShortPath returns a path as the log has it: one of many groups in each other is too long,
-// and its digest stands for it.
+// ShortPath returns a path in the form in which the log stores it. The path of an action in deeply nested groups can be
+// too long for the column, and is then replaced by its digest.
 func ShortPath(path string) string {
 	if len(path) <= maxPath {
 		return path
@@ -59,11 +59,12 @@ func (p Place) String() string {
 	return fmt.Sprintf("%s %q at %s", words[p.Kind], p.Name, p.Path)
 }
 
-// PlaceOf returns the place of a row.
+// PlaceOf returns the action that a row records.
 func PlaceOf(r *machine.Row) Place { return Place{r.ServiceMethod, Kind(r.Type), r.Name} }
 
-// Difference is where a function does not do what the log says. An empty Place is
-// the end of the log, or a function that does not come there.
+// Difference is the error of a replay in which the function does not match the log. Logged is the action in the log,
+// and Found is the action that the function performed instead. An empty Logged means the end of the log, and an empty
+// Found means that the function did not reach the logged action.
 type Difference struct{ Logged, Found Place }
 
 func (d *Difference) Error() string {
@@ -73,48 +74,54 @@ func (d *Difference) Error() string {
 	return fmt.Sprintf("the log has %v, the code has %v", d.Logged, d.Found)
 }
 
-// History is the log of an instance, and how far a replay has come in it. Not for
-// concurrent use.
+// History holds the rows of one saga instance, and tracks how far the replay has progressed through them. It is not
+// safe for concurrent use.
 type History struct {
 	rows []*machine.Row
-	at   map[string]*machine.Row
-	// ends are finished rows in the order of their end; the first were delivered.
-	ends      []*machine.Row
+	// at maps a path to the row of its action.
+	at map[string]*machine.Row
+	// ends holds the finished rows whose results have not been delivered to the function yet, in the order in which
+	// they finished.
+	ends []*machine.Row
+	// visited holds the rows of the actions that the function has reached. unvisited counts the logged actions that it
+	// has not reached.
 	visited   map[*machine.Row]bool
 	unvisited int
-	undos     map[string]*machine.Row
-	seq       int64
+	// undos maps the id of a row to its latest compensation.
+	undos map[string]*machine.Row
+	// seq is the latest sequence number. The starts and ends of rows share one sequence.
+	seq int64
 }
 
-// Number gives a row that begins its place in the order of events. The tables' times
-// would not do: they are local, and an hour comes twice when summer time ends.
+// Number assigns the next sequence number to the start of a new row. The timestamps in the tables cannot order events,
+// because they are local times, and an hour repeats when daylight saving time ends.
 func (h *History) Number(r *machine.Row) {
 	h.seq++
 	r.ServiceType = strconv.FormatInt(h.seq, 10)
 }
 
-// End gives a row its result, as JSON, and its place in the order of events.
+// End marks a row as finished. It stores the result, given as JSON, with the time and the next sequence number.
 func (h *History) End(r *machine.Row, now time.Time, value string) {
 	h.seq++
 	r.Ended = now.UTC().Truncate(time.Millisecond)
 	r.Output = map[string]any{outEvent: h.seq, outTime: r.Ended.UnixMilli(), outValue: value}
 }
 
-// The keys of output_params.
+// The keys of Row.Output, which is stored in the column output_params.
 const (
 	outEvent = "event"
 	outTime  = "at" // milliseconds since 1970
 	outValue = "value"
 )
 
-// Value is the result of a row that has ended, as JSON.
+// Value returns the result of a finished row, as JSON.
 func Value(r *machine.Row) string {
 	out, _ := r.Output.(map[string]any)
 	text, _ := out[outValue].(string)
 	return text
 }
 
-// Ended is when a row ended.
+// Ended returns the time at which a row finished, as End has stored it in the row's output.
 func Ended(r *machine.Row) time.Time { return time.UnixMilli(number(r, outTime)).UTC() }
 
 func number(r *machine.Row, key string) int64 {
@@ -123,19 +130,20 @@ func number(r *machine.Row, key string) int64 {
 	return n
 }
 
-// Begun is the place of a row's begin in the order of events.
+// Begun returns the sequence number of a row's start.
 func Begun(r *machine.Row) int64 {
 	n, _ := strconv.ParseInt(r.ServiceType, 10, 64)
 	return n
 }
 
-// New reads the rows of an instance.
+// New returns a History of an instance's rows, ready for a replay from the start.
 func New(rows []*machine.Row) *History {
 	rows = slices.Clone(rows)
 	slices.SortStableFunc(rows, func(a, b *machine.Row) int { return cmp.Compare(Begun(a), Begun(b)) })
 	h := &History{at: map[string]*machine.Row{}, visited: map[*machine.Row]bool{}, undos: map[string]*machine.Row{}}
 	for _, r := range rows {
-		if Kind(r.Type) == Version && h.Has(r.ServiceMethod) { // format 1 has it once for each branch that asked at the same time
+		if Kind(r.Type) == Version && h.Has(r.ServiceMethod) {
+			// Logs in format 1 have one version row for each branch that asked for the version at the same time.
 			continue
 		}
 		h.Add(r)
@@ -165,10 +173,11 @@ func (h *History) Add(r *machine.Row) {
 	h.at[r.ServiceMethod] = r
 }
 
-// Rows are all rows, in the order of their start.
+// Rows returns all rows, in the order of their start.
 func (h *History) Rows() []*machine.Row { return h.rows }
 
-// Began adds the row of a new action that was just written. If it is already finished, it is the next result.
+// Began adds the row of a new action that was just written, and marks it as visited. If the row is already finished,
+// its result is queued for NextEnds.
 func (h *History) Began(r *machine.Row) {
 	h.Add(r)
 	h.visited[r] = true
@@ -177,8 +186,10 @@ func (h *History) Began(r *machine.Row) {
 	}
 }
 
-// Visit returns the row of a place that the function has come to, or nil if it is
-// new. The error is a *Difference.
+// Visit records that the function has reached an action. It returns the action's row, or nil if the action is new.
+//
+// It returns a *Difference if the log has another action at the same path, or if the action is new although the replay
+// has not reached the end of the log.
 func (h *History) Visit(p Place) (*machine.Row, error) {
 	r := h.at[p.Path]
 	if r != nil && PlaceOf(r) != p {
@@ -200,7 +211,8 @@ func (h *History) Has(path string) bool { return h.at[path] != nil }
 // Behind reports whether the replay has not reached the end of the log.
 func (h *History) Behind() bool { return len(h.ends) > 0 || h.unvisited > 0 }
 
-// ahead returns the next row that a replay should come to.
+// ahead returns the first row that the replay has not reached, or else the row of the next undelivered result. Behind
+// must be true.
 func (h *History) ahead() *machine.Row {
 	for _, r := range h.rows {
 		if Kind(r.Type) != Signal && !r.IsCompensation() && !h.visited[r] {
@@ -210,10 +222,11 @@ func (h *History) ahead() *machine.Row {
 	return h.ends[0]
 }
 
-// NextEnds takes the next of the results that the log has, or none. Versions that
-// were written together come together: no result is left when the function does
-// something new. The function must have come to the place, else the error is a
-// *Difference.
+// NextEnds removes and returns the row of the next logged result to deliver, or nil if there is none. It returns a
+// *Difference if the function has not reached that row's action.
+//
+// Consecutive version rows, which were written together, are returned together. Otherwise a result could still be
+// undelivered when the function performs a new action, and Visit would report a Difference.
 func (h *History) NextEnds() ([]*machine.Row, error) {
 	if len(h.ends) == 0 {
 		return nil, nil
@@ -230,8 +243,7 @@ func (h *History) NextEnds() ([]*machine.Row, error) {
 	return next, nil
 }
 
-// Complete fails with a *Difference if the log has a place that the function has
-// not come to.
+// Complete checks that the replay has consumed the whole log. If an action or result remains, it returns a *Difference.
 func (h *History) Complete() error {
 	if !h.Behind() {
 		return nil
@@ -239,7 +251,7 @@ func (h *History) Complete() error {
 	return &Difference{PlaceOf(h.ahead()), Place{}}
 }
 
-// NextSignal returns the oldest signal of a name that was not delivered, or nil.
+// NextSignal returns the oldest undelivered signal with the given name, or nil.
 func NextSignal(rows []*machine.Row, name string) *machine.Row {
 	for _, r := range rows {
 		if Kind(r.Type) == Signal && r.Name == name && !r.Finished() {
@@ -249,8 +261,8 @@ func NextSignal(rows []*machine.Row, name string) *machine.Row {
 	return nil
 }
 
-// ToUndo returns what is to be undone, the last first: steps and sagas that have
-// succeeded or are in doubt, unless they were undone already.
+// ToUndo returns the steps and nested sagas that a compensation has to undo, the latest first. It leaves out the rows
+// that have certainly failed or are already undone.
 func (h *History) ToUndo() []*machine.Row {
 	var rows []*machine.Row
 	for _, r := range slices.Backward(h.rows) {
@@ -264,10 +276,10 @@ func (h *History) ToUndo() []*machine.Row {
 	return rows
 }
 
-// Undo returns the last row that undoes r, or nil.
+// Undo returns the latest compensation of r, or nil.
 func (h *History) Undo(r *machine.Row) *machine.Row { return h.undos[r.ID] }
 
-// UndoAttempts counts the rows that undo r.
+// UndoAttempts returns the number of compensation rows for r.
 func (h *History) UndoAttempts(r *machine.Row) (n int) {
 	for _, other := range h.rows {
 		if other.CompensatedFor == r.ID {
@@ -277,8 +289,7 @@ func (h *History) UndoAttempts(r *machine.Row) (n int) {
 	return n
 }
 
-// LastFailed returns the row whose failure came last, or nil: what Forward runs
-// again.
+// LastFailed returns the step or nested saga that failed most recently, or nil. Engine.Forward runs that row again.
 func LastFailed(rows []*machine.Row) *machine.Row {
 	var last *machine.Row
 	for _, r := range rows {
@@ -298,8 +309,12 @@ func (h *History) InDoubt() []*machine.Row {
 	return slices.DeleteFunc(h.ToUndo(), func(r *machine.Row) bool { return r.Status != machine.Unknown })
 }
 
-// Uncovered returns the waits that have received a signal for which no undo stands: no step with an undo has begun after
-// them, except in a parallel branch, or all such steps have certainly done nothing.
+// Uncovered returns the waits that have received a signal which no undo covers. If the saga is undone, the engine marks
+// these signals as unread again. For example, a saga may receive a payment, and be cancelled before it begins the step
+// whose undo would refund that payment.
+//
+// A wait is covered if a step with an undo began after the wait ended. A step in a parallel branch does not count, and
+// neither does a step that has certainly done nothing.
 func (h *History) Uncovered() (waits []*machine.Row) {
 	var later []*machine.Row
 	for _, r := range slices.Backward(h.rows) {
@@ -332,7 +347,7 @@ func parallel(a, b string) bool {
 }
 
 const (
-	// KeyColumn is the number of characters that Seata's tables have for a business key.
+	// KeyColumn is the length of the business key column in Seata's tables, in characters.
 	KeyColumn = 48
 	// FullKey is the start parameter that holds a business key which is longer than KeyColumn.
 	FullKey = "fullBusinessKey"

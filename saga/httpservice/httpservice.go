@@ -39,36 +39,40 @@ import (
 	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 )
 
-// Headers that every request has beside the XID's.
+// The headers that a request carries in addition to the XID.
 const (
-	// HeaderKey is saga.Call.Key: equal for all calls of one run of a state.
+	// HeaderKey carries saga.Call.Key, the idempotency key. It is the same for all repetitions of a call.
 	HeaderKey = "Idempotency-Key"
-	// HeaderInstance, HeaderState and HeaderCompensates are the fields of saga.Call.
+	// HeaderInstance, HeaderState and HeaderCompensates carry the fields of saga.Call with these names.
 	HeaderInstance    = "Qiao-Saga"
 	HeaderState       = "Qiao-Saga-State"
 	HeaderCompensates = "Qiao-Saga-Compensates"
 )
 
-// Config says how services are reached.
+// Config configures how an Invoker reaches its services.
 type Config struct {
-	// Client makes the requests. Default: one of our own that keeps up to 256
-	// connections to a host open.
+	// Client sends the requests. The default is a client that keeps up to 256 idle connections for each host.
 	Client *http.Client
-	// Services are the base URLs of services by their ServiceName. A name that is
-	// missing here must be a URL itself.
+	// Services maps a state's ServiceName to the base URL of the service. A ServiceName that is not in the map must
+	// itself be a URL.
 	Services map[string]string
-	// MaxBody bounds an answer. Default 1 MiB.
+	// MaxBody is the maximum size of a response body, in bytes. The default is 1 MiB.
 	MaxBody int64
 }
 
 // Invoker calls services over HTTP.
 //
-// ServiceName is a key of Config.Services or a URL. ServiceMethod is a path, or a
-// method of HTTP and a path ("PUT /orders"); the default is POST. One Input is the
-// JSON body as it is, several are a list; a GET or DELETE sends the keys of one
-// Input as the query. 2xx is success, with the body as the result: JSON, whatever type
-// it is said to have, or else text. Other answers are errors: their class is "HTTP 409"
-// (and "HTTP 4xx"), or what a JSON body says in "exception", with the text in "message".
+// A state's ServiceName is a key of Config.Services or a URL. Its ServiceMethod is a path, optionally preceded by an
+// HTTP method, as in "PUT /orders". The default method is POST.
+//
+// A single Input is sent as the JSON body, and several are sent as a JSON array. GET and DELETE requests have no body,
+// and send the entries of the first Input as query parameters.
+//
+// A 2xx status means success, and the response body is the result. The body is parsed as JSON regardless of its
+// Content-Type. If it is not JSON, and its Content-Type is text or missing, the result is a string.
+//
+// Any other status is an error. The status 409, for example, matches the classes "HTTP 409" and "HTTP 4xx". A JSON body
+// can give the error another class in its field "exception", and a text in "message".
 type Invoker struct {
 	cfg Config
 }
@@ -101,8 +105,8 @@ func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 	request = request.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }}))
 	response, err := i.cfg.Client.Do(request)
 	if err != nil && sent.Load() {
-		// net/http repeats a request with our key whose connection has broken, and follows redirects: that the last
-		// attempt has reached nobody says nothing of the first.
+		// Once a request was sent, the service may have acted, even if err is a dial error. net/http follows redirects,
+		// and retries a request with an idempotency key on a broken connection. err describes only the last attempt.
 		e := &saga.Exception{Class: "java.io.IOException", Message: err.Error(), NoAnswer: true, Cause: err}
 		if timeout := net.Error(nil); errors.As(err, &timeout) && timeout.Timeout() {
 			e.Class, e.Also = "java.net.SocketTimeoutException", []string{e.Class}
@@ -110,12 +114,12 @@ func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 		return nil, e
 	}
 	if err != nil {
-		return nil, err // classified by what it wraps
+		return nil, err // The engine classifies it by the network error that it wraps.
 	}
 	defer func() { _ = response.Body.Close() }()
 	body, err := io.ReadAll(io.LimitReader(response.Body, i.cfg.MaxBody+1))
 	switch {
-	case response.StatusCode/100 != 2: // however long it is, or wherever it ends
+	case response.StatusCode/100 != 2: // An error status counts even if the body is too long or was cut off.
 		return nil, statusError(request, response, body)
 	case err != nil:
 		return nil, &saga.Exception{Class: "java.io.IOException", Message: "read the answer: " + err.Error(), NoAnswer: true, Cause: err}
@@ -128,8 +132,9 @@ func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 	return result(response, body)
 }
 
-// checkRedirect keeps net/http from following a redirect with a GET where the service was to do something: the page
-// that it finds, such as a login, would count as success. 303 says that the work is done, and where its result is.
+// checkRedirect stops net/http from following a redirect that changes the method to GET. The service may not have done
+// its work, and the page at the new location, such as a login form, would count as success. The exception is 303 See
+// Other, which means that the work is done and points to its result.
 func checkRedirect(r *http.Request, via []*http.Request) error {
 	switch {
 	case r.Method != via[len(via)-1].Method && r.Response.StatusCode != http.StatusSeeOther:
@@ -199,7 +204,8 @@ func encode(input []any) ([]byte, error) {
 	return json.Marshal(input)
 }
 
-// withQuery adds the keys of the first input to a query.
+// withQuery adds the entries of the first input, if it is a map, to the query parameters. Values other than strings are
+// encoded as JSON.
 func withQuery(q url.Values, input []any) url.Values {
 	if len(input) > 0 {
 		m, _ := input[0].(map[string]any)
@@ -214,8 +220,9 @@ func withQuery(q url.Values, input []any) url.Values {
 	return q
 }
 
-// result reads an answer. Its type says little: net/http and others call JSON text, or
-// nothing at all. So what is JSON is read as that; else it is text if it may be.
+// result decodes the body of a successful response. The Content-Type is unreliable, because net/http and other servers
+// label JSON as text or not at all. So any body that is valid JSON is decoded as JSON. Any other body is returned as a
+// string if its Content-Type is text or missing, and is an error otherwise.
 func result(response *http.Response, body []byte) (any, error) {
 	text := decode(response, body)
 	if len(bytes.TrimSpace(text)) == 0 {
@@ -224,7 +231,7 @@ func result(response *http.Response, body []byte) (any, error) {
 	var v any
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.UseNumber()
-	err := json.Unmarshal(text, new(json.RawMessage)) // which reads to the end
+	err := json.Unmarshal(text, new(json.RawMessage)) // Unlike Decode, Unmarshal rejects trailing data.
 	if err == nil {
 		err = d.Decode(&v)
 	}
@@ -237,9 +244,9 @@ func result(response *http.Response, body []byte) (any, error) {
 	return v, nil
 }
 
-// decode returns a body in UTF-8. Its encoding is the one that it is said to have, or
-// that its byte-order mark tells. What cannot be read stays as it is: the service has done
-// its work, and the saga may not need the answer.
+// decode converts a body to UTF-8, from the charset in the Content-Type or the encoding that a byte order mark
+// indicates. A body that cannot be converted is returned unchanged instead of failing the call: the service has done
+// its work, and the saga may not need the response.
 func decode(response *http.Response, body []byte) []byte {
 	_, parameters, _ := mime.ParseMediaType(response.Header.Get("Content-Type"))
 	if e, err := htmlindex.Get(parameters["charset"]); err == nil && !utf8.Valid(body) {
@@ -253,7 +260,7 @@ func decode(response *http.Response, body []byte) []byte {
 	return body
 }
 
-// statusError is the error of an answer that is no success.
+// statusError converts a response with a status other than 2xx to a saga.Exception.
 func statusError(request *http.Request, response *http.Response, body []byte) error {
 	code := strconv.Itoa(response.StatusCode)
 	e := &saga.Exception{Class: "HTTP " + code, Also: []string{"HTTP " + code[:1] + "xx"}}
@@ -270,7 +277,7 @@ func statusError(request *http.Request, response *http.Response, body []byte) er
 		e.Message += "; the redirect was not followed, as it may lead to a login page: " +
 			"if it means success, answer 303 or set CheckRedirect in httpservice.Config.Client"
 	}
-	// A gateway that had no answer in time does not know what the service did, and a redirect does not tell.
+	// The outcome is unknown after 502 and 504, where a gateway got no response from the service, and after a redirect.
 	e.NoAnswer = response.StatusCode == http.StatusGatewayTimeout || response.StatusCode == http.StatusBadGateway || response.StatusCode/100 == 3
 	return e
 }

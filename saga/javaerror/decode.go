@@ -11,7 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// Decode reads what Encode or a Java engine wrote.
+// Decode parses an exception that Encode or a Java engine has written. It returns nil for empty input, and a Failure of
+// the class "unreadable" if the input cannot be parsed.
 func Decode(b []byte) *machine.Failure {
 	if len(b) == 0 {
 		return nil
@@ -49,7 +50,8 @@ func readFailure(b []byte) (*machine.Failure, error) {
 
 var errNoException = errors.New("it is no serialized Java exception")
 
-// ownNames takes the names from the frames that Encode wrote.
+// ownNames restores the class names, Network and Expired of f from the stack frames that Encode has written. It leaves
+// f unchanged if the frames are a real Java stack trace.
 func ownNames(f *machine.Failure, frames []any) {
 	for i, v := range frames {
 		frame, _ := v.(*javaObject)
@@ -67,13 +69,13 @@ func ownNames(f *machine.Failure, frames []any) {
 	}
 }
 
-// javaObject is an object of a stream, with the fields of all its classes.
+// javaObject is a deserialized Java object. fields holds the fields of its class and of all its superclasses.
 type javaObject struct {
 	class  *javaDescription
 	fields map[string]any
 }
 
-// javaDescription describes a class.
+// javaDescription is a class descriptor of Java's serialization protocol. above is the descriptor of the superclass.
 type javaDescription struct {
 	name   string
 	flags  byte
@@ -86,16 +88,18 @@ type javaField struct {
 	name string
 }
 
-// javaReader reads objects of Java's serialization protocol: enough for any
-// exception without an Externalizable in it. It is total: each length is checked,
-// and what it makes is no longer than what it reads.
+// javaReader parses Java's serialization protocol. It supports every exception that contains no Externalizable object.
+// It is safe on arbitrary input: it checks every length, and the size of its output is bounded by the size of its
+// input.
 type javaReader struct {
-	b       []byte
+	b []byte
+	// handles holds the values read so far, to which later parts of the stream refer by number.
 	handles []any
-	err     error
+	// err is the first error. Once it is set, reads return zeros.
+	err error
 }
 
-// maxJavaDepth bounds objects in objects.
+// maxJavaDepth limits the nesting of objects and the depth of a class hierarchy.
 const maxJavaDepth = 200
 
 func (r *javaReader) fail(format string, args ...any) {
@@ -104,7 +108,8 @@ func (r *javaReader) fail(format string, args ...any) {
 	}
 }
 
-// take returns the next n bytes; after an error as many zeros, up to a few.
+// take consumes and returns the next n bytes. After an error it returns up to 8 zero bytes, so that callers can decode
+// integers without a check.
 func (r *javaReader) take(n uint64) []byte {
 	if r.err != nil || n > uint64(len(r.b)) {
 		r.fail("it is cut off")
@@ -122,7 +127,7 @@ func (r *javaReader) u64() uint64 { return binary.BigEndian.Uint64(r.take(8)) }
 
 func (r *javaReader) utf() string { return fromModifiedUTF8(r.take(r.u16())) }
 
-// assignHandle gives v the next handle.
+// assignHandle registers v under the next handle, and returns its index in handles.
 func (r *javaReader) assignHandle(v any) int {
 	r.handles = append(r.handles, v)
 	return len(r.handles) - 1
@@ -177,7 +182,7 @@ func (r *javaReader) content(depth int) any {
 	return nil
 }
 
-// class reads a description where one must stand.
+// class reads a value at a position where the protocol requires a class descriptor. It returns nil for any other value.
 func (r *javaReader) class(depth int) *javaDescription {
 	c, _ := r.content(depth + 1).(*javaDescription)
 	return c
@@ -200,7 +205,7 @@ func (r *javaReader) description(depth int) *javaDescription {
 	return c
 }
 
-// annotation skips what a class writes beside its fields.
+// annotation skips the custom data that a class writes in addition to its fields, up to the end marker.
 func (r *javaReader) annotation(depth int) {
 	for r.err == nil {
 		if len(r.b) == 0 {
@@ -265,7 +270,7 @@ func (r *javaReader) array(depth int) any {
 	return list
 }
 
-// value reads a field or element.
+// value reads an object's field or an array's element. kind is its Java type code, such as 'I' for int.
 func (r *javaReader) value(kind byte, depth int) any {
 	switch kind {
 	case 'B':

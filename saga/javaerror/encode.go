@@ -10,14 +10,15 @@ import (
 
 const (
 	javaMagic = "\xac\xed\x00\x05"
-	// The bytes of Java's serialization protocol.
+	// The type codes (TC_…) and class flags (SC_…) of Java's serialization protocol.
 	tcNull, tcReference, tcClassDesc, tcObject = 0x70, 0x71, 0x72, 0x73
 	tcString, tcArray, tcClass, tcBlock        = 0x74, 0x75, 0x76, 0x77
 	tcEndBlock, tcBlockLong, tcLong, tcEnum    = 0x78, 0x7a, 0x7c, 0x7e
 	scSerializable, scWriteMethod              = 0x02, 0x03
 )
 
-// nameFrame and nameFile are the method and file of a frame that holds a name.
+// nameFrame and nameFile are the method name and file name that mark a stack frame as written by Encode. The declaring
+// class of that frame is one of the Failure's class names.
 const nameFrame, nameFile = "isA", "qiao"
 
 type javaWriter struct{ b []byte }
@@ -61,6 +62,8 @@ func toModifiedUTF8(s string) string {
 	return b.String()
 }
 
+// class writes a class descriptor, without its superclass. Each field is given as "<type code> <name>", followed by "
+// <class>" for an object or array.
 func (w *javaWriter) class(name string, version uint64, flags byte, fields ...string) {
 	w.bytes(tcClassDesc)
 	w.utf(name)
@@ -81,7 +84,8 @@ func (w *javaWriter) class(name string, version uint64, flags byte, fields ...st
 
 const javaText = "Ljava/lang/String;"
 
-// Encode writes f as Java's serialization writes an exception.
+// Encode serializes f as a java.lang.RuntimeException, or returns nil if f is nil. Each class name of f becomes a stack
+// frame, whose line number encodes f.Network and f.Expired.
 func Encode(f *machine.Failure) []byte {
 	if f == nil {
 		return nil
@@ -102,15 +106,15 @@ func Encode(f *machine.Failure) []byte {
 		w.text(nameFile)
 		w.text(nameFrame)
 	}
-	w.bytes(tcNull)     // suppressed: none
-	w.bytes(tcEndBlock) // of Throwable, which has a method of its own for writing
+	w.bytes(tcNull)     // no suppressed exceptions
+	w.bytes(tcEndBlock) // ends the data of Throwable's writeObject method
 	return w.b
 }
 
-// expiredLine is added to the line of a frame whose Failure is Expired.
+// expiredLine is added to the line number of each stack frame if Failure.Expired is set.
 const expiredLine = 100
 
-// head writes the classes of the exception, and that it has no cause.
+// head writes the stream's header, the class descriptors of the exception, and its cause, which is null.
 func (w *javaWriter) head() {
 	w.b = append(w.b, javaMagic...)
 	w.bytes(tcObject)
@@ -119,7 +123,7 @@ func (w *javaWriter) head() {
 	w.class("java.lang.Throwable", 0xd5c635273977b8cb, scWriteMethod,
 		"L cause Ljava/lang/Throwable;", "L detailMessage "+javaText,
 		"[ stackTrace [Ljava/lang/StackTraceElement;", "L suppressedExceptions Ljava/util/List;")
-	w.bytes(tcNull, tcNull) // no class above; no cause
+	w.bytes(tcNull, tcNull) // no superclass, and no cause
 }
 
 func (w *javaWriter) arrayHead(n int) {
@@ -129,10 +133,11 @@ func (w *javaWriter) arrayHead(n int) {
 	w.u32(n)
 }
 
-// frameHead writes what stands before a frame's fields. The first frame has the
-// class of frames with it; later ones refer to that by its handle: before it have
-// come the three classes of the exception with four strings, the exception, its
-// message, the array's class and the array.
+// frameHead writes the start of a stack frame, up to its fields. The first frame includes the class descriptor of
+// StackTraceElement, and later frames refer to that descriptor by its handle.
+//
+// The handle is 11 because eleven values precede the descriptor: the exception's three classes, the four type names of
+// Throwable's fields, the exception, its message, the array's class and the array.
 func (w *javaWriter) frameHead(first bool) {
 	w.bytes(tcObject)
 	if !first {

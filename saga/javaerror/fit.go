@@ -8,18 +8,19 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// Limits of the names that a shortened error goes by.
+// When Fit shortens a Failure, it keeps at most maxNames names in Also, and at most maxName bytes of each class name.
 const maxNames, maxName = 20, 500
 
-// Fit returns f as Decode would give it back, if need be with shorter texts, so that
-// Encode writes limit bytes at most.
+// Fit returns a copy of f that Encode writes in at most limit bytes, and that Decode restores unchanged. It replaces
+// invalid UTF-8 in the message. If the Failure is too long, it shortens the class names and then the message.
 func Fit(f *machine.Failure, limit int) *machine.Failure {
 	if f == nil {
 		return nil
 	}
 	own := *f
 	own.Message = valid(f.Message)
-	const head, frame, widest = 1000, 100, 3 // bytes at most: of a byte in Java's UTF-8, too
+	// Upper bounds in bytes: for the header, for a frame's overhead, and for one byte of text in Java's modified UTF-8.
+	const head, frame, widest = 1000, 100, 3
 	size := head + widest*(len(f.Message)+len(f.Class))
 	for _, name := range f.Also {
 		size += frame + widest*len(name)
@@ -39,8 +40,8 @@ func Fit(f *machine.Failure, limit int) *machine.Failure {
 	return &own
 }
 
-// truncateEncoded returns as much of the beginning of a text as Java's form of UTF-8 writes
-// with n bytes: some characters need more there.
+// truncateEncoded returns the longest prefix of text that takes at most n bytes in Java's modified UTF-8, in which some
+// characters are longer than in Go.
 func truncateEncoded(text string, n int) string {
 	for at, r := range text {
 		if n -= len(toModifiedUTF8(text[at : at+utf8.RuneLen(r)])); n < 0 {
@@ -50,7 +51,7 @@ func truncateEncoded(text string, n int) string {
 	return text
 }
 
-// valid replaces what is no UTF-8, as the log does.
+// valid replaces invalid UTF-8 with U+FFFD, as the log does.
 func valid(text string) string {
 	if utf8.ValidString(text) {
 		return text

@@ -10,30 +10,34 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// Program is a definition with its expressions parsed. It is not changed after
-// Compile and may run many instances.
+// Program is a state machine's definition with all its expressions parsed. It is immutable after Compile, so many
+// executions can share it.
 type Program struct {
 	Machine *statelang.Machine
 	states  map[string]*state
 }
 
-// state is a state with its expressions.
+// state is the definition of a state together with its parsed expressions.
 type state struct {
 	*statelang.State
-	input     []value
-	output    []output
-	status    []rule // in the order in which they are tried
-	written   []rule // the same, in the order of the text
-	arms      []arm
+	input   []value
+	output  []output
+	status  []rule // the Status rules, in the order in which they are tried
+	written []rule // the same rules, in the order of the definition
+	// arms are the alternatives of a Choice.
+	arms []arm
+	// items and condition are the Collection and the CompletionCondition of a Loop.
 	items     value
 	condition *expression.Expression
 }
 
+// output is a named value: an entry of a state's Output, or a field of an object.
 type output struct {
 	name  string
 	value value
 }
 
+// rule is an entry of a state's Status. A run for which the condition holds gets the status.
 type rule struct {
 	when   *expression.Expression
 	status Status
@@ -44,8 +48,8 @@ type arm struct {
 	next string
 }
 
-// Compile parses every expression of a definition. The error is a
-// *statelang.Error with all that cannot be parsed.
+// Compile parses every expression of a definition. If any cannot be parsed, it returns a *statelang.Error that lists
+// all of them.
 func Compile(m *statelang.Machine) (*Program, error) {
 	c := &compiler{machine: m}
 	p := &Program{Machine: m, states: make(map[string]*state, len(m.States))}
@@ -86,7 +90,7 @@ func (c *compiler) state(s *statelang.State) *state {
 		compiled.status = append(compiled.status, compiled.written[i])
 	}
 	for i, b := range s.Choices {
-		if b.Expression == "" { // the designer saves them; they never hold
+		if b.Expression == "" { // Seata's visual designer saves choices without an expression. They are never taken.
 			continue
 		}
 		compiled.arms = append(compiled.arms, arm{c.expression(fmt.Sprintf("%s.Choices[%d].Expression", s.Path, i), b.Expression), b.Next})
@@ -103,11 +107,12 @@ func (c *compiler) state(s *statelang.State) *state {
 	return compiled
 }
 
-// Groovy is the ScriptType that needs nobody's help.
+// Groovy is the built-in ScriptType, for which the application need not register a runner.
 const Groovy = "groovy"
 
-// value is a constant with expressions in it: nil, a scalar, *expression.Expression,
-// []value, or []output for an object, whose sequences always give their ids in the same order.
+// value is a compiled JSON value that may contain expressions. It is nil, a scalar, an *expression.Expression, a
+// []value for a list, or a []output for an object. An object is a sorted slice instead of a map, so that its $Sequence
+// expressions always draw their ids in the same order.
 type value any
 
 func (c *compiler) value(path string, v any) value {
@@ -132,7 +137,8 @@ func (c *compiler) value(path string, v any) value {
 	return v
 }
 
-// evaluate computes a value on root; sequence makes the ids of $Sequence.
+// evaluate computes v by evaluating its expressions, with root as #root. It calls sequence to get the id for each
+// $Sequence expression.
 func evaluate(v value, root any, sequence func(name string) string) (any, error) {
 	switch v := v.(type) {
 	case *expression.Expression:
@@ -157,7 +163,7 @@ func evaluate(v value, root any, sequence func(name string) string) (any, error)
 			if err != nil {
 				return nil, err
 			}
-			if x != nil { // as in Seata, what is null is left out
+			if x != nil { // As in Seata, null fields are left out.
 				m[item.name] = x
 			}
 		}

@@ -7,15 +7,18 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// decideTask gives a run its status: by the state's rules, else by its error. It
-// returns what is wrong with the machine. The run of a script has a status for
-// the sake of its Catch only.
+// decideTask sets the status of a run whose call has returned. The first matching rule of the state's Status decides.
+// If no rule does, the status follows from the run's error. A script is not logged, so its status matters only for its
+// Catch.
+//
+// decideTask returns a fault if a rule cannot be evaluated, or if the state has rules and none matches a successful
+// result.
 func (x *Execution) decideTask(t *task) *Failure {
 	r, s := t.row, t.state
 	if s.Type != statelang.ScriptTask && !s.Async {
 		for _, rule := range s.status {
 			holds, err := rule.holds(r)
-			if err != nil && r.Failure != nil { // the rule reads a result, and there is none
+			if err != nil && r.Failure != nil { // The rule reads the result, but the failed call has none.
 				continue
 			}
 			if err != nil {
@@ -49,13 +52,15 @@ func (x *Execution) decideTask(t *task) *Failure {
 	return nil
 }
 
-// failsOnlyOutOfOrder reports whether a run has failed by a rule that the written order hides. By that order, which the
-// author may have meant, the run is compensated.
+// failsOnlyOutOfOrder reports whether a run has the status Failed only because the Status rules are tried in another
+// order than they are written in. The author may have meant the written order, under which the run would be
+// compensated. The caller therefore treats the outcome as unknown.
 func (r *Row) failsOnlyOutOfOrder(s *state) bool {
 	return explains(s.status, r) && !explains(s.written, r)
 }
 
-// doubtful is the status of a run whose result means nothing.
+// doubtful returns the status for a run whose result cannot be interpreted: Unknown if the state changes data, and
+// Failed otherwise.
 func doubtful(s *state) Status {
 	if s.ForUpdate {
 		return Unknown
@@ -63,8 +68,8 @@ func doubtful(s *state) Status {
 	return Failed
 }
 
-// decideEnd gives the instance its statuses where a run comes to an end
-// (DefaultStatusDecisionStrategy.decideOnEndState).
+// decideEnd sets the instance's Status and Compensation when the machine has no further state to run. It follows
+// Seata's DefaultStatusDecisionStrategy.decideOnEndState.
 func (x *Execution) decideEnd() {
 	i := x.Instance
 	if i.Compensation == Running {
@@ -77,13 +82,16 @@ func (x *Execution) decideEnd() {
 	}
 }
 
-// decideFailure does so where a task's error ends the run.
+// decideFailure sets the instance's statuses when the error f ends the execution. If the Status was already decided,
+// the error has interrupted a compensation, whose outcome is then unknown.
 func (x *Execution) decideFailure(f *Failure) {
 	if !x.decideForward(f, true) {
 		x.Instance.Compensation = Unknown
 	}
 }
 
+// decideCompensation sets the instance's Compensation from the latest compensation of each run, and from whether runs
+// remain to be undone.
 func (x *Execution) decideCompensation() {
 	i := x.Instance
 	if i.Status == "" || i.Status == Running {
@@ -97,7 +105,9 @@ func (x *Execution) decideCompensation() {
 		}
 		touched = touched || r.Status == Unknown || r.Status == Succeeded
 		undone := x.Row(r.CompensatedFor)
-		repeated := undone != nil && undone.Superseded // by Forward: the repetition is undone instead
+		// If Forward has repeated the run, the repetition is undone instead, so this compensation's failure does not
+		// count.
+		repeated := undone != nil && undone.Superseded
 		failed = failed || r.Status != Succeeded && !repeated
 	}
 	switch {
@@ -110,14 +120,15 @@ func (x *Execution) decideCompensation() {
 	}
 }
 
-// decideForward gives a running instance its status and reports whether it did. A run that failed, or came to a Fail
-// state, cannot be SU.
+// decideForward sets the Status of an instance that is still running, and reports whether it did. f is the last error,
+// or nil. failed is true if an uncaught error or a Fail state has ended the instance, which then cannot be Succeeded.
 func (x *Execution) decideForward(f *Failure, failed bool) bool {
 	i := x.Instance
 	if i.Status != "" && i.Status != Running {
 		return false
 	}
-	if rows, cannot := x.ToCompensate(); i.Compensation == Succeeded && x.progressed && (len(rows) > 0 || cannot != nil) { // Forward has done more since
+	if rows, cannot := x.ToCompensate(); i.Compensation == Succeeded && x.progressed && (len(rows) > 0 || cannot != nil) {
+		// Forward has done new work since the compensation succeeded, so the instance is no longer fully undone.
 		i.Compensation = Failed
 	}
 	i.Status = x.fromRows(f)
@@ -133,19 +144,23 @@ func (x *Execution) decideForward(f *Failure, failed bool) bool {
 	return true
 }
 
-// hasChanged reports whether a run that has succeeded has changed data.
+// hasChanged reports whether the run changes data if it succeeds. For a nested machine, that depends on the states that
+// it has run.
 func (r *Row) hasChanged() bool {
 	out, _ := r.Output.(map[string]any)
 	return r.ForUpdate && (r.Type == statelang.ServiceTask || r.Type == statelang.SubStateMachine && out[VarSubChanged] == true)
 }
 
-// HasChanged reports whether a run of the instance has changed data, and stands.
+// HasChanged reports whether the instance has a successful run that has changed data, and that was neither undone nor
+// repeated.
 func (x *Execution) HasChanged() bool {
 	return slices.ContainsFunc(x.Rows, func(r *Row) bool {
 		return !r.Superseded && !r.IsCompensation() && r.Compensation != Succeeded && r.Status == Succeeded && r.hasChanged()
 	})
 }
 
+// fromRows derives the instance's Status from its runs and the last error f. A failure gives Failed if no data can have
+// changed, and Unknown otherwise.
 func (x *Execution) fromRows(f *Failure) Status {
 	changed, failed := false, false
 	for _, r := range x.Rows {

@@ -19,4 +19,8 @@
 // the Step's Batch durable before it makes the Step's Calls, so that the log has every call that may have happened. The
 // statuses follow org.apache.seata.saga.engine (StatusDecisionStrategy, ServiceTaskHandlerInterceptor, TaskStateRouter,
 // CompensationHolder).
+//
+// To read the code, start with the types in log.go, and continue with execution.go and task.go. A "run" is one
+// execution of one state, and is recorded in a Row. A "fault" is a mistake in the machine's definition, as opposed to
+// the error of a service.
 package machine

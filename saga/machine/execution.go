@@ -11,22 +11,25 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// Settings are what an engine decides for all its executions.
+// Settings holds the options of an engine that apply to all its executions.
 type Settings struct {
-	// Timeout ends an instance that was begun, or resumed, longer ago, at its next task. Zero means never.
+	// Timeout limits the time since an instance was started or last resumed. It is checked before each task, and ends
+	// the instance if it is exceeded. Zero means no limit.
 	Timeout time.Duration
-	// RetryUpdate and CompensateUpdate are for machines that do not say.
+	// RetryUpdate and CompensateUpdate make a retry or a repeated compensation reuse the row of the earlier attempt.
+	// They are defaults, which a machine or state can override.
 	RetryUpdate, CompensateUpdate bool
-	// NewID makes the ids of $Sequence. It is called with the sequence's name.
+	// NewID generates an id for a $Sequence expression. It is called with the sequence's name.
 	NewID func(sequence string) string
-	// Location is the zone in which the log keeps times. Nil is UTC.
+	// Location is the time zone in which the log stores times. Nil means UTC.
 	Location *time.Location
 	// FiniteOnly is set if the log cannot store an infinite number.
 	FiniteOnly bool
 }
 
-// after returns t, moved so that it sorts after before in the log's local time: by a millisecond, or by the repeated
-// hour if summer time has ended in between.
+// after returns t, moved forward if necessary so that it sorts after before when both are stored as local times. If t
+// is not later than before, it becomes before plus one millisecond. If the clocks were set back in between, as at the
+// end of daylight saving time, and t would then sort first, the repeated hour is added too.
 func (s *Settings) after(before, t time.Time) time.Time {
 	if !t.After(before) {
 		t = before.Add(time.Millisecond)
@@ -42,17 +45,17 @@ func (s *Settings) after(before, t time.Time) time.Time {
 	return t
 }
 
-// Variables with a meaning of their own; the names are Seata's.
+// The names of the variables that have a special meaning. They are Seata's names unless marked as Qiao's.
 const (
 	VarBusinessKey   = "_business_key_"
 	VarErrorCode     = "_statemachine_error_code_"
 	VarErrorMessage  = "_statemachine_error_message_"
 	VarSubStatus     = "_sub_statemachine_execution_status_"
-	VarSubChanged    = "_sub_statemachine_has_changed_data_" // ours
+	VarSubChanged    = "_sub_statemachine_has_changed_data_" // Qiao's; see HasChanged
 	VarLoopResult    = "loopResult"
-	VarElements      = "_loop_elements_"   // ours: by row
-	VarFields        = "_service_fields_"  // ours: in StartParams only, for saga/states
-	varUnfinished    = "_loop_unfinished_" // ours: the name of its state
+	VarElements      = "_loop_elements_"   // Qiao's; see keepElements
+	VarFields        = "_service_fields_"  // Qiao's; saga/states sets it, in StartParams only
+	varUnfinished    = "_loop_unfinished_" // Qiao's; see noteUnfinished
 	varInstances     = "nrOfInstances"
 	varActive        = "nrOfActiveInstances"
 	varCompleted     = "nrOfCompletedInstances"
@@ -61,12 +64,14 @@ const (
 	nothingToRunNext = ""
 )
 
-// Execution is one run of an instance: from its start, or from where a crash or a
-// failure left it, to its end. It is not safe for concurrent use: one driver
-// feeds it and carries its Steps out.
+// Execution runs one instance of a state machine to its end, either from its start or from the point where a crash or
+// failure left it. It only decides: each operation returns a Step, which the caller (saga/states) carries out. The
+// caller passes the result of each call to Returned, and gets the next Step.
+//
+// An Execution is not safe for concurrent use.
 type Execution struct {
 	Instance *Instance
-	// Rows are all runs of states, in the order of their start.
+	// Rows holds all runs of states, in the order of their start.
 	Rows []*Row
 
 	index    *rowIndex
@@ -74,34 +79,41 @@ type Execution struct {
 	settings Settings
 	mode     Mode
 	vars     map[string]any
-	now      time.Time
-	step     Step
-	// before is the instance as it was when the step was opened.
+	// now is the time of the current step, and step is the Step that is being built. See openStep.
+	now  time.Time
+	step Step
+	// before is a copy of the instance from the start of the current step. Interrupt restores the statuses from it.
 	before Instance
 
-	// tasks are the calls in flight.
+	// tasks holds the calls in flight, by their rows.
 	tasks map[*Row]*task
-	// asyncs is how many of them nobody waits for, except the end.
+	// asyncs counts the asynchronous calls in flight. Only the end of the instance and the start of a compensation wait
+	// for them.
 	asyncs int
-	// passed counts the asynchronous states of this step.
+	// passed counts the asynchronous states that the current step has started, in order to detect a cycle of them.
 	passed int
 	// failure is the last error of a task.
 	failure *Failure
-	loop    *loop
-	undo    *undoing
-	// inLoop: the next task is a loop that has begun already, as the log says.
+	// loop and undo are the loop and the compensation in progress, or nil.
+	loop *loop
+	undo *undoing
+	// inLoop is set if the next task is a loop that has already begun according to the log. beginLoop then reloads its
+	// progress.
 	inLoop bool
-	// retried is the row that the next run of a state repeats.
+	// retried maps the name of a state to the row that the state's next run repeats.
 	retried map[string]*Row
-	// snapshot: the rows alone no longer give the variables back.
+	// snapshot is set once the variables can no longer be rebuilt from the rows alone. From then on, batches carry a
+	// snapshot of the variables.
 	snapshot bool
-	// saved are the variables of the last snapshot. deferred is set if this step needs no new one.
-	saved        map[string]any
-	deferred     bool
+	// saved holds the variables of the last snapshot. deferred is set if the current step needs no new snapshot.
+	saved    map[string]any
+	deferred bool
+	// cameFromFail is set if the execution has reached a Fail state.
 	cameFromFail bool
-	// progressed: a state has begun since the instance last ended.
+	// progressed is set if a state has begun since the instance last ended.
 	progressed bool
-	// whenIdle ends the instance, or begins to undo it, as soon as no asynchronous call is in flight.
+	// whenIdle, if not nil, is called as soon as no asynchronous call is in flight. It ends the instance or begins its
+	// compensation.
 	whenIdle func()
 	ended    bool
 }
@@ -111,10 +123,11 @@ type task struct {
 	state   *state
 	row     *Row
 	vars    map[string]any
-	element int // of a loop, or -1
-	// async: nobody waits for it, except the end and what undoes it.
+	element int // the index of the loop's element, or -1 outside a loop
+	// async is set if the machine continues without waiting for the call. Only the end of the instance and the start of
+	// a compensation wait for it.
 	async bool
-	// inDoubt: the run repeats one that may have done its work.
+	// inDoubt is set if the run repeats an earlier attempt that may have done its work.
 	inDoubt bool
 }
 
@@ -140,7 +153,8 @@ func withoutNull(m map[string]any) map[string]any {
 	return own
 }
 
-// update gives variables their new values. Null removes a variable, unless the machine keeps it.
+// update assigns values to vars. A null value removes its variable, unless the machine has KeepVariablesOnNull, in
+// which case the old value stays.
 func (x *Execution) update(vars, values map[string]any) {
 	for name, v := range values {
 		if v != nil {
@@ -151,19 +165,21 @@ func (x *Execution) update(vars, values map[string]any) {
 	}
 }
 
-// Variables returns the variables as they are. The caller must not change them.
+// Variables returns the current variables. The caller must not modify them.
 func (x *Execution) Variables() map[string]any { return fromtext.Plain(x.vars) }
 
 // Machine returns the definition.
 func (x *Execution) Machine() *statelang.Machine { return x.program.Machine }
 
-// openStep begins a step at the time now.
+// openStep starts building a new Step at the time now. Each operation calls openStep, adds rows and calls to x.step,
+// and returns the result of closeStep.
 func (x *Execution) openStep(now time.Time) {
 	x.now, x.step, x.passed, x.deferred = now.UTC().Truncate(time.Millisecond), Step{}, 0, false
 	x.before = *x.Instance
 }
 
-// closeStep completes the step and returns it.
+// closeStep completes the current step and returns it. It adds a snapshot of the variables if necessary, and a Guard if
+// the batch has only rows. The batch is dropped if the machine is not logged.
 func (x *Execution) closeStep() Step {
 	if x.snapshot && !x.deferred && !x.ended && !x.step.Batch.Empty() {
 		x.saveVariables()
@@ -194,10 +210,10 @@ func (x *Execution) Begin(now time.Time) Step {
 	return x.closeStep()
 }
 
-// enter runs a state and those after it until a task is called or the end comes.
+// enter runs the named state and its successors, until a task is called or the instance ends.
 func (x *Execution) enter(name string) {
-	// Choices change nothing, so coming to more of them than there are states
-	// means going round for ever.
+	// A Choice changes no variable. So if more choices are passed than the machine has states, they form an endless
+	// cycle.
 	for range len(x.program.states) + 1 {
 		s := x.program.states[name]
 		if s == nil {
@@ -235,7 +251,8 @@ func (x *Execution) set(name string, v any) {
 	}
 }
 
-// choose returns the next state, or ends the instance and returns "".
+// choose evaluates a Choice state and returns the name of the next state. After a fault, it ends the instance and
+// returns "".
 func (x *Execution) choose(s *state) string {
 	for _, a := range s.arms {
 		holds, err := a.when.True(x.vars)
@@ -253,7 +270,7 @@ func (x *Execution) choose(s *state) string {
 	return s.Default
 }
 
-// next continues after a task.
+// next continues with the named state, or ends the instance if the name is empty.
 func (x *Execution) next(name string) {
 	if name == nothingToRunNext {
 		x.end()
@@ -262,8 +279,8 @@ func (x *Execution) next(name string) {
 	x.enter(name)
 }
 
-// afterAsyncs runs f when no asynchronous call is in flight: what such a call does counts for the end, and can be
-// undone only then.
+// afterAsyncs calls f as soon as no asynchronous call is in flight, which may be at once. The outcome of an
+// asynchronous call affects the instance's final status, and the call cannot be undone until it has returned.
 func (x *Execution) afterAsyncs(f func()) {
 	if x.asyncs > 0 {
 		x.whenIdle = f
@@ -284,10 +301,11 @@ func (x *Execution) detachCalls() {
 	}
 }
 
-// ending reports whether nothing further begins.
+// ending reports whether the instance has ended, or is waiting for asynchronous calls before it ends or is undone. No
+// further task may begin then.
 func (x *Execution) ending() bool { return x.ended || x.whenIdle != nil }
 
-// end finishes the instance.
+// end ends the instance normally, once the asynchronous calls have returned.
 func (x *Execution) end() {
 	x.afterAsyncs(func() {
 		if x.failure != nil {
@@ -298,7 +316,8 @@ func (x *Execution) end() {
 	})
 }
 
-// fail ends the instance because of f; thrown: the machine is at fault.
+// fail ends the instance with the error f, once the asynchronous calls have returned. If thrown is set, f is a fault of
+// the machine, and is also returned in Step.Fault.
 func (x *Execution) fail(f *Failure, thrown bool) {
 	if x.ending() {
 		return
@@ -313,6 +332,7 @@ func (x *Execution) fail(f *Failure, thrown bool) {
 	})
 }
 
+// finish adds the end of the instance to the current batch. The statuses must already be decided.
 func (x *Execution) finish() {
 	i := x.Instance
 	delete(x.vars, varCompensating)
@@ -325,8 +345,8 @@ func (x *Execution) finish() {
 	x.ended = true
 }
 
-// start gives the row of a new run its time: later than that of the row before,
-// since the tables keep milliseconds and the order of rows is read from them.
+// start marks a new row as running and appends it to Rows. Its start time is made later than the previous row's,
+// because Reload orders rows by that time and the tables store only milliseconds.
 func (x *Execution) start(r *Row) {
 	r.Started, r.Status = x.now, Running
 	if n := len(x.Rows); n > 0 {
@@ -335,7 +355,7 @@ func (x *Execution) start(r *Row) {
 	x.Rows = append(x.Rows, r)
 }
 
-// Origin returns the first of the rows that r repeats.
+// Origin returns the first attempt in the chain of retries that r belongs to. That is r itself if r is not a retry.
 func (x *Execution) Origin(r *Row) *Row {
 	for r.RetriedFor != "" && r.RetriedFor != r.ID {
 		before := x.Row(r.RetriedFor)
@@ -363,10 +383,11 @@ func (x *Execution) keyOrigin(r *Row) *Row {
 	return r
 }
 
-// persisted reports whether runs of a state are logged.
+// persisted reports whether the runs of a state are written to the log.
 func (x *Execution) persisted(s *state) bool { return s.Persist && x.program.Machine.Persist }
 
-// suffix reads the number behind the last separator of a row's id.
+// suffix returns the number after the last separator in a row's id, or 0 if there is none. The retries of row 17 have
+// ids with ascending suffixes such as 17.1 and 17.2, and its compensations have ids such as 17-1 and 17-2.
 func suffix(id, separator string) int {
 	i := strings.LastIndex(id, separator)
 	n := 0
@@ -376,9 +397,9 @@ func suffix(id, separator string) int {
 	return n
 }
 
-// Refuse ends the instance instead of making a step whose rows could not be given
-// their ids, or are not taken by the log, for the reason f. What the step has of
-// earlier runs stays.
+// Refuse replaces the last step with a step that ends the instance with the error f. The caller uses it if the step's
+// new rows could not get ids, or if the log does not accept them. The new rows and their calls are dropped, but the
+// results of earlier runs in the step's batch are kept.
 func (x *Execution) Refuse(now time.Time, step Step, f *Failure) Step {
 	x.openStep(now)
 	x.step = step

@@ -9,32 +9,31 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// Network says how an error of the network came about.
+// Network records whether a failed call may have reached its service.
 type Network uint8
 
-// What an error says about the network.
+// The values of Network. NoNetwork means that the error is not a network error.
 const (
 	NoNetwork Network = iota
-	// NotSent: no connection, so the service did nothing.
+	// NotSent means that no connection could be made, so the service did nothing.
 	NotSent
-	// NoAnswer: the request was sent; the service may have done its work.
+	// NoAnswer means that the request was sent but no response arrived, so the service may have done its work.
 	NoAnswer
 )
 
-// Failure is an error as state machines see it: by the names that Catch, Retry
-// and $Exception{…} may use.
+// Failure is an error in the form in which the log stores it and state machines match it. Like a Java exception it has
+// class names, to which Catch, Retry and $Exception{…} refer.
 type Failure struct {
-	// Class is the error's own name; Also are further names that it goes by, such
-	// as its base classes.
+	// Class is the error's main name. Also lists further names that it matches, such as its base classes.
 	Class   string
 	Also    []string
 	Message string
 	Network Network
-	// Expired: the transaction's own time is over.
+	// Expired is set if the saga as a whole has timed out, as opposed to a single call.
 	Expired bool
 }
 
-// Error is the class and the message.
+// Error returns the class and the message.
 func (f *Failure) Error() string {
 	if f.Class == "" {
 		return f.Message
@@ -42,13 +41,14 @@ func (f *Failure) Error() string {
 	return f.Class + ": " + f.Message
 }
 
-// Matches reports whether the error goes by a name.
+// Matches reports whether the error matches a class name. The name may be the error's Class, a name in Also, or a name
+// that matches every error, such as java.lang.Throwable.
 func (f *Failure) Matches(name string) bool {
 	name = strings.TrimSpace(name)
 	return name == f.Class || slices.Contains(f.Also, name) || statelang.IsAnyError(name)
 }
 
-// CaughtBy returns the state to which the Catch of a state leads the error, or "".
+// CaughtBy returns the next state of the first Catch clause of s that matches the error, or "" if no clause matches.
 func (f *Failure) CaughtBy(s *statelang.State) string {
 	for _, c := range s.Catch {
 		if f.isAny(c.Exceptions) {
@@ -58,7 +58,8 @@ func (f *Failure) CaughtBy(s *statelang.State) string {
 	return ""
 }
 
-// IsFault reports whether the error is a mistake of the machine, not of a service.
+// IsFault reports whether the error comes from the engine, such as for a mistake in the machine's definition, and not
+// from a service.
 func (f *Failure) IsFault() bool { return f.Class == engineError }
 
 func (f *Failure) isAny(names []string) bool { return slices.ContainsFunc(names, f.Matches) }
@@ -66,16 +67,20 @@ func (f *Failure) isAny(names []string) bool { return slices.ContainsFunc(names,
 // engineError is the class of the errors that Seata's engine itself throws.
 const engineError = "org.apache.seata.saga.engine.exception.EngineExecutionException"
 
+// fault returns the Failure for an error that the engine itself raises, such as an expression that cannot be evaluated.
 func fault(message string) *Failure {
 	return &Failure{Class: engineError, Also: []string{"java.lang.RuntimeException"}, Message: message}
 }
 
-// Attempts counts how often each rule of a state's Retry was used. It belongs to
-// one call.
+// Attempts counts the retries of one call, separately for each rule of the state's Retry. The zero value is ready to
+// use.
 type Attempts []int
 
-// Next reports whether to call again after f, and after how long. As in Seata the n-th wait is n times BackoffRate, not
-// a power of it (SpringBeanServiceInvoker.doInvoke).
+// Next reports whether to retry the call after the error f, and how long to wait first. The first rule that matches f
+// decides.
+//
+// As in Seata's SpringBeanServiceInvoker.doInvoke, the backoff is linear, not exponential. With IntervalSeconds 1 and
+// BackoffRate 2, the waits are 1, 2, 4, 6 and 8 seconds.
 func (a *Attempts) Next(rules []statelang.Retry, f *Failure) (wait time.Duration, again bool) {
 	for i, r := range rules {
 		if !matchesRetry(r, f) {
@@ -98,6 +103,7 @@ func (a *Attempts) Next(rules []statelang.Retry, f *Failure) (wait time.Duration
 	return 0, false
 }
 
+// matchesRetry reports whether a Retry rule applies to f. A rule without Exceptions applies to network errors.
 func matchesRetry(r statelang.Retry, f *Failure) bool {
 	if len(r.Exceptions) == 0 {
 		return f.Network != NoNetwork

@@ -3,11 +3,12 @@ package machine
 // rowIndex finds rows without a scan, so that a step costs the same however many came before it.
 type rowIndex struct {
 	byID map[string]*Row
-	// lastByName has the last run of each name that is no compensation.
+	// lastByName holds the latest run with each name, not counting compensations.
 	lastByName map[string]*Row
-	// compensations are in the order of their start, by the id of the run that they undo.
+	// compensations maps the id of a run to its compensations, in the order of their start.
 	compensations map[string][]*Row
-	// identified counts the rows in byID, and seen those in the other maps: a new row gets its id after its step.
+	// identified is the number of rows that were added to byID, and seen the number that were added to the other maps.
+	// They can differ because a new row gets its id only after its step was returned.
 	identified, seen int
 }
 
@@ -49,7 +50,7 @@ func (x *Execution) lastNamed(name string) *Row { return x.indexed().lastByName[
 
 func (x *Execution) compensationsOf(id string) []*Row { return x.indexed().compensations[id] }
 
-// lastCompensationOf returns the last row that undoes a run, or nil.
+// lastCompensationOf returns the latest compensation of the run with the given id, or nil.
 func (x *Execution) lastCompensationOf(id string) *Row {
 	if all := x.compensationsOf(id); len(all) > 0 {
 		return all[len(all)-1]

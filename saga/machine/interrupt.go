@@ -6,15 +6,19 @@ import (
 	"time"
 )
 
-// Advances reports whether a step takes the instance forward: it begins a state, or it ends the instance without an
-// outside request to undo it.
+// Advances reports whether a step takes the instance forward, by beginning a state other than a compensation or by
+// ending the instance. No step advances once an undo was requested from outside the machine. The log must refuse an
+// advancing step if there is a request to undo the saga.
 func (x *Execution) Advances(step Step) bool {
 	forward := func(c Call) bool { return !c.Row.IsCompensation() }
 	return x.mode != Compensating && (step.Ended || slices.ContainsFunc(step.Calls, forward))
 }
 
-// Interrupt replaces the last step, which Advances and was not made, by one that begins to undo the instance. What the
-// step has of earlier runs stays, and the calls in flight end first.
+// Interrupt replaces the last step with a step that begins to undo the instance. The caller uses it when the log has
+// refused the last step, for which Advances was true, because of a request to undo the saga.
+//
+// The results of earlier runs in the refused batch are kept. The compensation starts after the calls in flight have
+// returned.
 func (x *Execution) Interrupt(now time.Time, step Step, cause *Failure) Step {
 	i := x.Instance
 	i.Status = cmp.Or(x.before.Status, Running)
@@ -31,8 +35,9 @@ func (x *Execution) Interrupt(now time.Time, step Step, cause *Failure) Step {
 	return x.closeStep()
 }
 
-// withdraw forgets the runs that a step would have begun, and where the instance was going. A row that was to be used
-// again stays in doubt.
+// withdraw reverts the effects of a step that was not carried out. It forgets the runs that the step would have begun,
+// and any pending end or compensation. An existing row that the step would have reused stays unfinished, so it counts
+// as possibly done.
 func (x *Execution) withdraw(step Step) {
 	for _, c := range step.Calls {
 		delete(x.tasks, c.Row)

@@ -11,10 +11,11 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// Status of an instance, a compensation or a state's run.
+// Status is the progress or outcome of an instance, of its compensation, or of one run of a state.
 type Status string
 
-// The statuses, as they stand in the tables.
+// The statuses, with the codes that Seata's tables use. Failed means that the work has certainly not taken effect, and
+// Unknown that it may have, fully or in part.
 const (
 	Running   Status = "RU"
 	Succeeded Status = "SU"
@@ -23,72 +24,77 @@ const (
 	Skipped   Status = "SK"
 )
 
-// Instance is a row of seata_state_machine_inst.
+// Instance is the record of one saga in the log: a row of the table seata_state_machine_inst.
 type Instance struct {
 	ID, MachineID, Tenant string
-	// ParentID of a nested instance is "instance:state row".
+	// ParentID is empty for a top-level saga. For a nested instance it is "<instance id>:<row id>", and names the run
+	// that has started the instance.
 	ParentID    string
 	BusinessKey string
 	Started     time.Time
 	Ended       time.Time
-	// Updated changes when an instance is started or resumed. A write that finds another value comes from an engine
-	// that lost the instance.
+	// Updated is the time when the instance was started or last resumed. It serves as a fencing token: if a write finds
+	// a different value in the log, another engine has taken over the instance.
 	Updated     time.Time
 	StartParams map[string]any
-	// EndParams are the variables at the end. Before the end they are set only if
-	// the rows of states alone would not give the variables back.
+	// EndParams holds the variables at the end of the saga. Before the end it holds a snapshot of the variables, but
+	// only if they could not be rebuilt from the rows.
 	EndParams            map[string]any
 	Failure              *Failure
 	Status, Compensation Status
-	// Live is the column is_running.
+	// Live is true until the instance has ended. It is stored in the column is_running.
 	Live bool
-	// StartText and EndText are to StartParams and EndParams what Row.OutputText is to Output.
+	// StartText and EndText are the text views of StartParams and EndParams. See Row.OutputText.
 	StartText, EndText any
 }
 
-// Row is a row of seata_state_inst: one run of a state.
+// Row is the record of one run of a state: a row of the table seata_state_inst. Retries and compensations are runs too,
+// and normally get their own rows.
 type Row struct {
-	// ID is empty until the driver of the execution has given one, before the
-	// row is stored.
+	// ID may be empty in a new row that an Execution returns. The caller must then assign an id before it stores the
+	// row.
 	ID, InstanceID, Name, Type              string
 	ServiceName, ServiceMethod, ServiceType string
 	BusinessKey                             string
-	// CompensatedFor and RetriedFor are the rows that this one undoes or repeats.
+	// CompensatedFor is the id of the row that this row undoes, and RetriedFor is the id of the row that it repeats.
+	// Either may be empty.
 	CompensatedFor, RetriedFor string
-	ForUpdate                  bool
-	Started, Ended             time.Time
-	Input                      any
-	Output                     any
-	Status                     Status
-	Failure                    *Failure
+	// ForUpdate is set if the state changes data.
+	ForUpdate      bool
+	Started, Ended time.Time
+	Input          any
+	Output         any
+	Status         Status
+	Failure        *Failure
 
-	// Compensation is the status of the last row that undoes this one.
+	// Compensation is the status of this run's latest compensation, or empty if there is none.
 	Compensation Status
-	// Superseded: another row repeats this one, so its status counts no more.
+	// Superseded is set if a later row repeats this run, so that this row's status no longer counts.
 	Superseded bool
-	// OutputText is Output with strings for the values that arrived as text, or nil if none did. A store that does
-	// not keep it makes them ordinary numbers after a recovery.
+	// OutputText is the text view of Output: the same value, with the original string in place of each number or
+	// boolean that was parsed from text. It is nil if there are none. If a store does not keep it, these values become
+	// ordinary numbers or booleans after a recovery.
 	OutputText any
 }
 
-// result returns the output as expressions see it.
+// result returns the output for use in expressions, combined with its text view.
 func (r *Row) result() any { return fromtext.Join(r.Output, r.OutputText) }
 
 // IsCompensation reports whether the row undoes another one.
 func (r *Row) IsCompensation() bool { return r.CompensatedFor != "" }
 
-// Finished reports whether the run's end is known.
+// Finished reports whether the run has ended.
 func (r *Row) Finished() bool { return !r.Ended.IsZero() }
 
-// repeatable reports whether a later run of the state repeats this one. A run that stands is not repeated: the machine
-// has come to its state another time.
+// repeatable reports whether a later run of the same state counts as a retry of r. It does not if r has succeeded and
+// was not undone. In that case the machine has simply reached the state a second time.
 func (r *Row) repeatable() bool { return r.Status != Succeeded || r.Compensation == Succeeded }
 
-// loopMark stands between a state's name and the number of the loop's element.
+// loopMark separates the state's name from the element's index in the name of a loop's row, as in "Reserve-loop-3".
 const loopMark = "-loop-"
 
-// State returns the name of the state that the row ran, and the number of the
-// loop's element, or -1.
+// State returns the name of the row's state and the index of the loop's element. The index is -1 if the row is not part
+// of a loop.
 func (r *Row) State() (name string, element int) {
 	if i := strings.LastIndex(r.Name, loopMark); i >= 0 {
 		if n, err := strconv.Atoi(r.Name[i+len(loopMark):]); err == nil {
@@ -98,24 +104,27 @@ func (r *Row) State() (name string, element int) {
 	return r.Name, -1
 }
 
-// Batch is what a Step changes in the log, all of it or nothing.
+// Batch is a set of changes to the log that must be written atomically. All of them belong to one instance.
 type Batch struct {
-	// Insert is the new instance.
+	// Insert is a new instance to insert.
 	Insert *Instance
-	// Restart resumes an instance whose row still has the time Before.
+	// Restart is an instance to resume. The batch is written only if the stored instance's Updated time still equals
+	// Before.
 	Restart *Instance
 	Before  time.Time
-	// Note writes the instance's statuses and EndParams in the middle of a run.
+	// Note is a running instance whose statuses and EndParams must be updated.
 	Note *Instance
-	// Finish writes the instance's end.
+	// Finish is an instance whose end must be recorded.
 	Finish *Instance
-	// Guard is the instance of a Batch of rows alone, which is written only if the
-	// instance still has its time Updated: an engine that has lost it begins nothing.
+	// Guard is the instance of a batch that changes only rows. The batch is written only if the stored instance still
+	// has Guard's Updated time. So an engine that has lost the instance to another engine cannot begin any further
+	// call.
 	Guard *Instance
-	// Begun rows are new. Again rows are used for another run. Done rows have ended.
+	// Begun holds new rows. Again holds existing rows that are reused for another attempt. Done holds rows that have
+	// finished.
 	Begun, Again, Done []*Row
-	// Post and Remove are the notices to add and to delete. Unless is one whose presence refuses the Batch. Only a store
-	// that keeps notices gets them.
+	// Post holds the notices to add, and Remove the notices to delete. If the notice Unless is in the log, the store
+	// must refuse the batch. These fields are set only for a store that supports notices.
 	Post, Remove []Notice
 	Unless       *Notice
 }
@@ -126,13 +135,14 @@ func (b *Batch) Empty() bool {
 		len(b.Begun)+len(b.Again)+len(b.Done) == 0
 }
 
-// Instance is the one that the Batch belongs to.
+// Instance returns the instance that the batch belongs to.
 func (b *Batch) Instance() *Instance {
 	return cmp.Or(b.Insert, b.Restart, b.Note, b.Finish, b.Guard)
 }
 
-// In reports whether the log has the Batch. A Batch is atomic, so one of its lasting changes proves that. A Note may be
-// written again.
+// In reports whether log already contains the batch. It is used after a write with an unknown outcome. A batch is
+// atomic, so it is enough to check one of its changes that later writes cannot erase. For a batch that has only a Note,
+// In returns false, because writing it again is harmless.
 func (b *Batch) In(log *Log) bool {
 	if log == nil {
 		return false
@@ -150,7 +160,8 @@ func (b *Batch) In(log *Log) bool {
 		return true
 	case b.Restart != nil:
 		return log.Instance.Updated.Equal(b.Restart.Updated)
-	case log.Instance.Updated.After(b.Instance().Updated): // another engine has it, whose runs may have the same ids
+	case log.Instance.Updated.After(b.Instance().Updated):
+		// Another engine has taken over the instance, and its rows may have the same ids as the batch's.
 		return false
 	case len(b.Begun) > 0:
 		return row(b.Begun[0].ID).ID != ""
@@ -162,42 +173,43 @@ func (b *Batch) In(log *Log) bool {
 	case len(b.Again) > 0:
 		r := row(b.Again[0].ID)
 		if attempt, ok := b.Again[0].Input.(map[string]any); ok && !reflect.DeepEqual(r.Input, attempt) {
-			return false // the row of a retried step in code stays unfinished, and only its input changes
+			return false // For a retried step of a saga in code, the row stays unfinished and only its input changes.
 		}
 		return r.ID != "" && !r.Finished()
 	}
 	return false
 }
 
-// CallKind says what a Call runs.
+// CallKind distinguishes the calls of services, scripts and nested machines.
 type CallKind uint8
 
 // The kinds of calls.
 const (
 	CallService CallKind = iota
 	CallScript
-	// CallMachine runs another machine, or resumes the one that Origin ran.
+	// CallMachine starts a nested machine, or resumes the nested instance that Call.Origin has started.
 	CallMachine
-	// CallUndoMachine compensates the instance that Undoes ran.
+	// CallUndoMachine compensates the nested instance that Call.Origin has started.
 	CallUndoMachine
 )
 
-// Call is something to do once the Batch is durable. Its result goes to
-// Execution.Returned, in any order.
+// Call describes work that the caller must do once the step's Batch is durable. The caller passes the result to
+// Execution.Returned. Results of several calls may be passed in any order.
 type Call struct {
 	Kind  CallKind
 	Row   *Row
 	State *statelang.State
 	Input []any
-	// Origin is the first of the rows that Row repeats, or Row itself, or of those
-	// that Row undoes: its id names the children of a machine, and is a part of a
-	// service's key. For a service, what was undone and is done anew has another one.
+	// Origin is the first attempt of the run that Row repeats or undoes, or Row itself if Row is a first attempt. Its
+	// id is part of a service's idempotency key, and of a nested instance's ParentID.
+	//
+	// A service call that was undone and then runs again has a new Origin, and so a new key.
 	Origin *Row
-	// Mode says how to resume a child that exists already.
+	// Mode determines how to resume a nested instance that already exists.
 	Mode Mode
 }
 
-// Mode is why an execution runs.
+// Mode is the operation that has started an execution. A new instance has the mode Starting.
 type Mode uint8
 
 // The modes of an execution.
@@ -205,29 +217,29 @@ const (
 	Starting Mode = iota
 	// Recovering continues after a crash.
 	Recovering
-	// Forwarding runs what did not succeed again.
+	// Forwarding retries the work that has not succeeded.
 	Forwarding
-	// Compensating undoes what succeeded.
+	// Compensating undoes the instance on a request from outside the machine.
 	Compensating
 )
 
-// Result is how a Call ended.
+// Result is the outcome of a Call. Row is the Call's row.
 type Result struct {
 	Row *Row
-	// Output is made of JSON's values (expression.Plain).
+	// Output is the returned value. It must consist of the types that expression.Plain returns.
 	Output  any
 	Failure *Failure
-	// Status is what a nested machine came to; empty for other calls.
+	// Status is the outcome of a nested machine. It is empty for other calls.
 	Status Status
 }
 
-// Step is what to do next: store Batch, then make the Calls.
+// Step tells the caller what to do next: write the Batch, and then make the Calls.
 type Step struct {
 	Batch Batch
 	Calls []Call
-	// Ended: the instance has come to its end with this Batch.
+	// Ended is true if the instance ends with this Batch.
 	Ended bool
-	// Fault is set when the machine itself is at fault, not a service: Seata's
-	// engine throws it to whoever started the instance.
+	// Fault is set if the instance ends because of a mistake in the machine, and not because of a service's error.
+	// Seata's engine throws this error to the caller that started the instance.
 	Fault *Failure
 }

@@ -11,27 +11,33 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// loop is a task that runs for each element of a list.
+// loop tracks the progress of a state with a Loop, which runs its task once for each element of a list. Up to
+// Loop.Parallel runs are in flight at a time.
 type loop struct {
 	state *state
 	items []any
-	// redo are the elements that run whatever the condition says, as they have
-	// run before; queue are the others, the next first.
-	redo, queue       []int
+	// redo and queue hold the indexes of the elements that remain to be run, in order. The elements in redo were
+	// already attempted before the instance was resumed, so they run regardless of the completion condition.
+	redo, queue []int
+	// active counts the runs in flight, and completed the runs that have succeeded.
 	active, completed int
+	// failed is set once a run has failed, and satisfied once the completion condition holds. After either, no element
+	// is taken from queue.
 	failed, satisfied bool
 	runs              map[int]*iteration
 }
 
-// iteration is the run for one element.
+// iteration records the run for one element of a loop.
 type iteration struct {
+	// row is nil if the run could not begin.
 	row    *Row
 	failed *Failure
+	// caught is the state to which a Catch routes the run's error, or "".
 	caught string
 }
 
-// elements returns the list that a state loops over, or nil. As in Seata a task
-// whose list is empty, or is none, runs once without an element.
+// elements returns the list that a state loops over, or nil if the state does not loop. As in Seata, if the collection
+// is empty or is not a list, the task runs once without an element.
 func (x *Execution) elements(s *state) []any {
 	if s.Loop == nil || s.Type == statelang.CompensateSubMachine || x.undo != nil {
 		return nil
@@ -57,8 +63,8 @@ func (x *Execution) beginLoop(s *state, items []any) {
 	x.loopNext()
 }
 
-// reloadLoop takes over what the log has of the loop. A crash leaves runs whose
-// end is not known, and they run again; a forward repeats those that failed too.
+// reloadLoop restores the progress of a loop from the log. Unfinished runs are repeated. Failed runs are repeated by
+// Forward, but keep their failure during a recovery.
 func (x *Execution) reloadLoop(l *loop) {
 	for _, r := range x.visit(l.state.Name) {
 		_, n := r.State()
@@ -81,24 +87,26 @@ func (x *Execution) reloadLoop(l *loop) {
 	l.queue = slices.DeleteFunc(l.queue, func(n int) bool { return l.runs[n] != nil })
 }
 
-// visit returns the rows that a state's last visit has left, in the order of their
-// start: a machine may come to a loop several times.
+// visit returns the rows of the machine's latest visit to a state, in the order of their start. A machine may enter a
+// looping state several times, and each visit leaves one row for each element and attempt.
 func (x *Execution) visit(name string) (rows []*Row) {
-	repeated := map[string]string{} // the rows that those of the visit repeat, by name
-	begun := 0                      // how many of the rows reach back to a first element
+	// repeated maps a row's name to the id of the row that it retries. Any other row with that name belongs to an
+	// earlier visit.
+	repeated := map[string]string{}
+	begun := 0 // begun is the number of collected rows, up to the earliest row that is for element 0.
 	for _, r := range slices.Backward(x.Rows) {
 		of, element := r.State()
 		if s := x.program.states[of]; r.IsCompensation() || element < 0 && s != nil && s.Async {
 			continue
 		}
-		if of != name && len(rows) == 0 { // it came after the visit
+		if of != name && len(rows) == 0 { // Skip the rows that came after the visit.
 			continue
 		}
 		if of != name {
 			break
 		}
 		if before, seen := repeated[r.Name]; seen && before != r.ID {
-			rows = rows[:cmp.Or(begun, len(rows))] // a visit came directly before this one
+			rows = rows[:cmp.Or(begun, len(rows))] // Another visit came directly before this visit. Drop its rows.
 			break
 		}
 		repeated[r.Name] = r.RetriedFor
@@ -110,8 +118,8 @@ func (x *Execution) visit(name string) (rows []*Row) {
 	return rows
 }
 
-// noteUnfinished notes for Forward that the saga ends in a loop of which some elements have run and others could not
-// begin: no row shows it.
+// noteUnfinished records in a variable that the saga is ending in the middle of a loop, of which some elements have run
+// and the rest could not begin. Forward needs the variable, because the elements that did not begin have no rows.
 func (x *Execution) noteUnfinished(l *loop) {
 	for _, run := range l.runs {
 		if slices.Contains(x.Rows, run.row) {
@@ -121,7 +129,8 @@ func (x *Execution) noteUnfinished(l *loop) {
 	}
 }
 
-// loopNext begins as many runs as may be under way, and ends the loop when none is.
+// loopNext begins runs until Loop.Parallel are in flight or no more may begin. If no run is in flight after that, it
+// ends the loop.
 func (x *Execution) loopNext() {
 	l := x.loop
 	for l.active < l.state.Loop.Parallel && !x.ending() {
@@ -156,7 +165,7 @@ func (x *Execution) loopLaunch(n int) {
 	l.runs[n] = &iteration{row: t.row}
 }
 
-// withElement returns the variables with those of a loop's element.
+// withElement returns a copy of vars with the loop's index variable and element variable set.
 func withElement(s *state, vars map[string]any, n int, element any) map[string]any {
 	own := maps.Clone(vars)
 	own[s.Loop.ElementIndex] = int64(n)
@@ -167,8 +176,9 @@ func withElement(s *state, vars map[string]any, n int, element any) map[string]a
 	return own
 }
 
-// loopSatisfied evaluates the CompletionCondition. Its numbers are of the kind
-// that divides into fractions.
+// loopSatisfied reports whether the loop is complete, by its CompletionCondition or because all elements have
+// succeeded. The counters are float64 values, so that a condition such as nrOfCompletedInstances / nrOfInstances >= 0.5
+// does not use integer division.
 func (x *Execution) loopSatisfied() bool {
 	l := x.loop
 	if l.satisfied {
@@ -187,6 +197,8 @@ func (x *Execution) loopSatisfied() bool {
 	return l.satisfied
 }
 
+// loopReturned records the end of one element's run, and continues the loop. caught is the target of the matching
+// Catch, or "". wrong is a fault of the machine, or nil.
 func (x *Execution) loopReturned(t *task, caught string, wrong *Failure) {
 	l := x.loop
 	l.active--
@@ -205,8 +217,11 @@ func (x *Execution) loopReturned(t *task, caught string, wrong *Failure) {
 	x.loopNext()
 }
 
-// endLoop collects the outputs and continues. If a run failed, the error leads to a CompensationTrigger if any run's
-// does, else where the first leads.
+// endLoop collects the outputs of the runs in the variable loopResult, and continues after the loop.
+//
+// If a Catch has matched the errors of several runs, a target that is a CompensationTrigger wins. Otherwise the target
+// for the first of these elements is used. If runs have failed with errors and no Catch has matched, the instance
+// fails.
 func (x *Execution) endLoop() {
 	l := x.loop
 	x.loop = nil
@@ -244,8 +259,8 @@ func (x *Execution) endLoop() {
 	}
 }
 
-// keepElements notes which row was for which element, for its compensation, or the repetition of a run in doubt: the
-// list's variable may have another value by then.
+// keepElements saves the element of each run in the variable VarElements, by row id. A compensation needs the element,
+// and so does the retry of a run with an unknown outcome. The variable that held the list may have changed by then.
 func (x *Execution) keepElements(l *loop) {
 	kept := map[string]any{}
 	if before, ok := x.vars[VarElements].(map[string]any); ok {
@@ -261,9 +276,12 @@ func (x *Execution) keepElements(l *loop) {
 	}
 }
 
-// forAnotherItem reports whether a run in doubt belongs to an earlier visit of the loop, in which element n was another
-// item. A new run is then no repetition of it: the service would drop it as a duplicate, or the earlier one would never
-// be undone. Nor is a new inner machine one.
+// forAnotherItem reports whether r, a run with an unknown outcome, belongs to an earlier visit of the loop in which
+// element n was a different item. The new run must then not count as a retry of r. With r's idempotency key the service
+// would drop the new call as a duplicate, or r would never be undone.
+//
+// A new run of a nested machine never counts as a retry of a run from an earlier visit with an unknown outcome,
+// whatever the item.
 func (x *Execution) forAnotherItem(r *Row, n int) bool {
 	if x.loop.runs[n] != nil || r.Status != Unknown || r.Compensation == Succeeded {
 		return false
@@ -272,12 +290,13 @@ func (x *Execution) forAnotherItem(r *Row, n int) bool {
 	return r.Type == statelang.SubStateMachine || !reflect.DeepEqual(fromtext.Plain(item), fromtext.Plain(x.loop.items[n]))
 }
 
+// loopOutput returns the Output values of one run. If they cannot be evaluated, all of them are nil.
 func (x *Execution) loopOutput(s *state, r *Row) map[string]any {
 	values, err := x.outputs(s, r)
 	if err == nil {
 		return values
 	}
-	values = make(map[string]any, len(s.output)) // a run without a result has none to give
+	values = make(map[string]any, len(s.output)) // The run probably has no result.
 	for _, o := range s.output {
 		values[o.name] = nil
 	}

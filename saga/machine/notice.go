@@ -2,38 +2,41 @@ package machine
 
 import "strconv"
 
-// Notice asks the engines that share a log to act on an instance. It stays in the log until one of them has.
+// Notice is a request in the log for work on an instance, such as undoing it or reporting its end. Any engine that
+// shares the log can do the work, so the request survives the crash of its writer. The notice is removed when the work
+// is done. See saga/DESIGN.md.
 type Notice struct {
 	Kind     NoticeKind
 	Instance string
-	// Tag distinguishes the notices of one instance, whatever their kinds. It has no "#".
+	// Tag identifies the notice among all notices of its instance, across kinds. It must not contain "#".
 	Tag string
 }
 
-// NoticeKind says what a Notice asks for.
+// NoticeKind is the kind of work that a Notice requests.
 type NoticeKind string
 
-// The kinds, as they stand in the tables.
+// The kinds of notices, with the values that the tables store.
 const (
-	// UndoRequested: the saga is to be undone.
+	// UndoRequested asks to undo the saga.
 	UndoRequested NoticeKind = "(undo)"
-	// TimedOut: the saga is to be undone, unless it has succeeded.
+	// TimedOut asks to undo the saga, unless it has succeeded.
 	TimedOut NoticeKind = "(timeout)"
-	// Signalled: a signal has come from a process that does not run the saga.
+	// Signalled asks to wake the saga, because a process that does not run it has sent a signal.
 	Signalled NoticeKind = "(signal)"
-	// Unreported: the coordinator has not acknowledged the saga's end.
+	// Unreported asks to report the saga's end, which the coordinator has not acknowledged.
 	Unreported NoticeKind = "(report)"
-	// RetryUndo: an undo has failed, and the nodes are to retry it.
+	// RetryUndo asks the nodes to retry an undo that has failed.
 	RetryUndo NoticeKind = "(retry)"
-	// CheckSignals: the saga has ended, and its unread signals have yet to be passed to the application.
+	// CheckSignals asks to pass the unread signals of an ended saga to the application.
 	CheckSignals NoticeKind = "(unread)"
 )
 
-// EndNotice returns the notice of a kind that belongs to the present end of an instance. Its tag is made from the time of
-// the last restart, so the tags of later runs sort after those of earlier ones.
+// EndNotice returns the notice of the given kind for the current end of an instance. An instance can end several times
+// if it is restarted. The tag is made from Instance.Updated, so the tags of later ends sort after the tags of earlier
+// ends.
 func EndNotice(kind NoticeKind, i *Instance) Notice {
 	tag := strconv.FormatInt(i.Updated.UnixMilli(), 36)
-	if kind != Unreported { // one end can have notices of several kinds
+	if kind != Unreported { // One end can have notices of several kinds, which need different tags.
 		tag += string(kind)
 	}
 	return Notice{Kind: kind, Instance: i.ID, Tag: tag}

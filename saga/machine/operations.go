@@ -11,14 +11,16 @@ import (
 
 // Errors of operations on an instance.
 var (
-	// ErrDenied: the instance's status does not allow the operation.
+	// ErrDenied means that the instance's status does not allow the operation.
 	ErrDenied = errors.New("the instance's status does not allow this")
-	// ErrDone: there is nothing left to do.
+	// ErrDone means that the operation has nothing left to do.
 	ErrDone = errors.New("there is nothing left to do")
 )
 
-// Forward continues an instance that did not succeed: it retries the last state or, with skip, runs the next one.
-// params replace variables. child returns the compensation status of a row's nested machine.
+// Forward continues an instance that has not succeeded. It retries the last state, or, if skip is set, marks that state
+// as skipped and runs the next state. The entries of params replace the variables with the same names.
+//
+// child returns the compensation status of the nested instance that a row has started.
 func (x *Execution) Forward(now time.Time, params map[string]any, skip bool, child func(origin *Row) (Status, error)) (Step, error) {
 	i := x.Instance
 	if i.Status == Succeeded && i.Compensation == "" {
@@ -28,7 +30,8 @@ func (x *Execution) Forward(now time.Time, params map[string]any, skip bool, chi
 		return Step{}, fmt.Errorf("forward %s: %w: it is %s", i.ID, ErrDenied, i.Status)
 	}
 	last, err := x.lastForward(child)
-	if r := x.lastRun(); skip && r != nil && r.Type == statelang.SubStateMachine && r.Status == Failed { // also one that has undone itself
+	if r := x.lastRun(); skip && r != nil && r.Type == statelang.SubStateMachine && r.Status == Failed {
+		// A failed nested machine can be skipped even if it has undone itself, although lastForward passes over it.
 		last, err = r, nil
 	}
 	if err != nil {
@@ -62,7 +65,7 @@ func (x *Execution) Forward(now time.Time, params map[string]any, skip bool, chi
 		return x.closeStep(), nil
 	}
 	if !done {
-		for _, r := range append(x.visit(name), last) { // several runs of a loop may have failed
+		for _, r := range append(x.visit(name), last) { // Several runs of a loop may have failed.
 			if r.Status != Succeeded && r.Status != Skipped && !r.Superseded {
 				x.skipRun(s, r)
 			}
@@ -73,17 +76,18 @@ func (x *Execution) Forward(now time.Time, params map[string]any, skip bool, chi
 	return x.closeStep(), nil
 }
 
-// resolvedManually reports whether an operator has skipped or done what a run had failed to do: no rule of Status made
-// it what it is.
+// resolvedManually reports whether an operator has skipped a failed run, or has done its work by hand. The run then has
+// an error together with the status Succeeded or Skipped, and no Status rule explains that status.
 func (s *state) resolvedManually(r *Row) bool {
 	if r.Failure == nil || r.Status != Succeeded && r.Status != Skipped {
 		return false
 	}
-	// Java's engine and earlier releases, which may have written the row, go by the written order.
+	// Check the written order too. The row may come from Java's engine or from an earlier release, which try the rules
+	// in that order.
 	return !explains(s.status, r) && !explains(s.written, r)
 }
 
-// explains reports whether the first rule that holds for a run gives the status that it has.
+// explains reports whether the first rule that holds for r assigns the status that r has.
 func explains(rules []rule, r *Row) bool {
 	for _, rule := range rules {
 		if holds, err := rule.holds(r); err == nil && holds {
@@ -93,7 +97,7 @@ func explains(rules []rule, r *Row) bool {
 	return false
 }
 
-// skipRun marks a run as skipped, in the log too.
+// skipRun marks a run as skipped, and adds that change to the batch.
 func (x *Execution) skipRun(s *state, r *Row) {
 	r.Status = Skipped
 	if r.Ended.IsZero() {
@@ -104,7 +108,9 @@ func (x *Execution) skipRun(s *state, r *Row) {
 	}
 }
 
-// lastForward finds the last run that was not undone.
+// lastForward returns the run from which Forward continues: the latest run that is not a compensation, and was neither
+// repeated nor undone. It fails with ErrDenied if there is none, or if the compensation of that run has an unknown
+// outcome.
 func (x *Execution) lastForward(child func(origin *Row) (Status, error)) (*Row, error) {
 	for n := len(x.Rows) - 1; n >= 0; n-- {
 		r := x.Rows[n]
@@ -129,7 +135,7 @@ func (x *Execution) lastForward(child func(origin *Row) (Status, error)) (*Row, 
 	return nil, fmt.Errorf("forward %s: %w: its log has no state to continue from; start a new instance", x.Instance.ID, ErrDenied)
 }
 
-// unsuccessful finds the last run of a loop that did not succeed.
+// unsuccessful returns the latest run of the named looping state that has not succeeded, or last if there is none.
 func (x *Execution) unsuccessful(name string, last *Row) *Row {
 	for i := len(x.Rows) - 1; i >= 0; i-- {
 		if other, _ := x.Rows[i].State(); other == name && x.Rows[i].Status != Succeeded && !x.Rows[i].Superseded && !x.Rows[i].IsCompensation() {
@@ -139,10 +145,12 @@ func (x *Execution) unsuccessful(name string, last *Row) *Row {
 	return last
 }
 
-// Compensate undoes what an instance did. params replace variables.
+// Compensate begins to undo the instance, or continues a failed compensation. The entries of params replace the
+// variables with the same names. It returns ErrDone if the instance is already undone.
 func (x *Execution) Compensate(now time.Time, params map[string]any) (Step, error) {
 	i := x.Instance
-	if i.Compensation == Succeeded && i.Status != Running { // else Forward has resumed it since
+	if i.Compensation == Succeeded && i.Status != Running {
+		// If the status is Running, Forward has resumed the instance since it was undone.
 		return Step{}, ErrDone
 	}
 	x.restart(now, Compensating, params)
@@ -150,8 +158,8 @@ func (x *Execution) Compensate(now time.Time, params map[string]any) (Step, erro
 	return x.closeStep(), nil
 }
 
-// CompensateExcept is Compensate after an operator has undone a run by hand whose compensation had failed: the run with
-// this id, or the last that repeats it.
+// CompensateExcept continues a failed compensation after an operator has undone one run by hand. It marks that run's
+// failed compensation as succeeded, and undoes the remaining runs. id is the id of the run's first attempt.
 func (x *Execution) CompensateExcept(now time.Time, id string) (Step, error) {
 	undone := x.failedUndo(id)
 	if undone == nil {
@@ -165,10 +173,12 @@ func (x *Execution) CompensateExcept(now time.Time, id string) (Step, error) {
 	return x.closeStep(), nil
 }
 
-// failedUndo is the last compensation of a run, if that has failed.
+// failedUndo returns the latest compensation of a run if that compensation has failed, and nil otherwise. id is the id
+// of the run's first attempt.
 func (x *Execution) failedUndo(id string) *Row {
 	for _, r := range slices.Backward(x.Rows) {
-		if undone := x.Row(r.CompensatedFor); r.IsCompensation() && undone != nil && x.Origin(undone).ID == id { // nil: its state is not logged
+		if undone := x.Row(r.CompensatedFor); r.IsCompensation() && undone != nil && x.Origin(undone).ID == id {
+			// undone is nil if its state is not logged.
 			if r.Finished() && r.Status != Succeeded {
 				return r
 			}
@@ -178,8 +188,9 @@ func (x *Execution) failedUndo(id string) *Row {
 	return nil
 }
 
-// ForwardExcept continues an instance after an operator has done by hand what the run with this id, or the last that
-// repeats it, has failed to do. It has no output. child is as for Forward.
+// ForwardExcept continues an instance after an operator has done the work of its last, failed run by hand. It marks the
+// run as succeeded, without an output, and continues with the next state. id is the id of the run's first attempt.
+// child is as for Forward.
 func (x *Execution) ForwardExcept(now time.Time, id string, child func(origin *Row) (Status, error)) (Step, error) {
 	i := x.Instance
 	last, err := x.lastForward(child)
@@ -198,14 +209,21 @@ func (x *Execution) ForwardExcept(now time.Time, id string, child func(origin *R
 	return x.closeStep(), nil
 }
 
-// resolveManually makes a run that has failed one that has succeeded, in the log too. Its error stays there.
+// resolveManually marks a failed run as succeeded, and adds that change to the batch. The row keeps its error, by which
+// resolvedManually recognizes it later.
 func (x *Execution) resolveManually(r *Row) {
 	r.Status, r.Ended = Succeeded, x.now
 	x.step.Batch.Done = append(x.step.Batch.Done, r)
 }
 
-// Blocked returns the run whose failure holds up an instance that has ended, or nil. step is the first run of its
-// state, or of the state that it undoes; key is the run that its idempotency key is made of. child is as for Forward.
+// Blocked finds the failure that keeps an ended instance from succeeding or from being fully undone. It returns three
+// rows, which are all nil if there is no failure:
+//
+//   - failed is the failed run or compensation.
+//   - step is the first attempt of that run, or of the run that the compensation undoes.
+//   - key is the row whose id is in the call's idempotency key.
+//
+// child is as for Forward.
 func (x *Execution) Blocked(child func(origin *Row) (Status, error)) (failed, step, key *Row) {
 	if x.Instance.Compensation == "" {
 		last, err := x.lastForward(child)

@@ -1,7 +1,8 @@
 package machine
 
-// Outstanding returns the calls that the log commits the instance to, with their State and Input: the repetition of
-// each unfinished run, and the compensations as they would be made now.
+// Outstanding returns the calls that the instance may have to make because of the rows in its log: the repetition of
+// each unfinished run, and each compensation as it would be made now. Only State and Input are set. The engine uses the
+// calls to check that the deployed services can still accept their arguments.
 func (x *Execution) Outstanding() (calls []Call) {
 	for _, r := range x.Rows {
 		name, _ := r.State()
@@ -22,7 +23,8 @@ func (x *Execution) Outstanding() (calls []Call) {
 	return calls
 }
 
-// Ahead returns calls for the states that an unfinished instance has not run, with as much Input as is known.
+// Ahead returns calls for the states that an unfinished instance has not run yet, for the same check as Outstanding.
+// Their Input is evaluated on the current variables, so it may be incomplete or nil.
 func (x *Execution) Ahead() (calls []Call) {
 	if x.Instance.Status == Succeeded || x.Instance.Compensation != "" {
 		return nil

@@ -9,13 +9,14 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// Log is an instance as it was read from the tables.
+// Log holds an instance and its rows, as read from the store.
 type Log struct {
 	Instance *Instance
 	Rows     []*Row
 }
 
-// Reload returns an execution of an instance from the log. Resume, Forward or Compensate resumes it.
+// Reload rebuilds an execution from the log. The variables come from the latest snapshot if there is one, and otherwise
+// from the outputs of the rows. Call Resume, Forward or Compensate to continue the execution.
 func Reload(p *Program, s Settings, log *Log) (*Execution, error) {
 	x := newExecution(p, s, log.Instance)
 	x.Rows = log.Rows
@@ -30,14 +31,15 @@ func Reload(p *Program, s Settings, log *Log) (*Execution, error) {
 	}
 	if len(log.Instance.EndParams) > 0 {
 		x.vars, x.snapshot = withoutNull(fromtext.Join(log.Instance.EndParams, log.Instance.EndText)), true
-		delete(x.vars, VarFields) // other engines take it for a variable
+		// Other engines treat this start parameter as a variable, and so include it in their snapshots.
+		delete(x.vars, VarFields)
 		x.catchUp()
 		return x, nil
 	}
 	return x, x.replay()
 }
 
-// replay computes the variables from the parameters and the outputs in the log.
+// replay rebuilds the variables from the start parameters and the logged outputs.
 func (x *Execution) replay() error {
 	x.vars = withoutNull(fromtext.Join(x.Instance.StartParams, x.Instance.StartText))
 	delete(x.vars, VarFields)
@@ -50,7 +52,7 @@ func (x *Execution) replay() error {
 		if s == nil {
 			return fmt.Errorf("instance %s: its log has a state %q that machine %q does not have", x.Instance.ID, name, x.program.Machine.Name)
 		}
-		if element >= 0 { // each has its own variables
+		if element >= 0 { // The runs of a loop do not change the saga's variables.
 			continue
 		}
 		if r.BusinessKey != "" {
@@ -59,14 +61,16 @@ func (x *Execution) replay() error {
 		if r.Output == nil || !r.Finished() {
 			continue
 		}
-		if values, err := x.outputs(s, r); err == nil { // else the saga ended there, without them
+		if values, err := x.outputs(s, r); err == nil {
+			// If the outputs cannot be evaluated, the saga ended at this run without assigning them.
 			x.update(x.vars, values)
 		}
 	}
 	return nil
 }
 
-// restart opens a step that resumes the instance.
+// restart opens a step that resumes the instance. The step's batch gives the instance a later Updated time, which
+// fences off any earlier execution.
 func (x *Execution) restart(now time.Time, mode Mode, params map[string]any) {
 	x.openStep(now)
 	x.mode = mode
@@ -84,8 +88,8 @@ func (x *Execution) restart(now time.Time, mode Mode, params map[string]any) {
 	x.step.Batch.Restart = i
 }
 
-// Resume continues where a crash stopped the instance, as if there had been none: what had ended is not run again, what
-// had begun is.
+// Resume continues an instance after a crash, as if there had been no crash. It accepts the logged results of finished
+// runs, and repeats the unfinished runs.
 func (x *Execution) Resume(now time.Time) Step {
 	x.restart(now, Recovering, nil)
 	if x.Instance.Compensation == Running && !x.pastCompensation() {
@@ -97,13 +101,14 @@ func (x *Execution) Resume(now time.Time) Step {
 	return x.closeStep()
 }
 
-// pastCompensation reports whether the log has a run that came after a compensation.
+// pastCompensation reports whether the machine has continued after its compensation, that is, whether the log has a run
+// of a state that follows the CompensationTrigger.
 func (x *Execution) pastCompensation() bool {
 	trigger, _ := x.vars[varCompensating].(string)
 	return trigger == "" && len(x.Rows) > 0 && !x.Rows[len(x.Rows)-1].IsCompensation()
 }
 
-// resumeAsyncs calls again what nobody waits for, unless it was undone.
+// resumeAsyncs repeats the unfinished calls of asynchronous states, unless their compensation has begun.
 func (x *Execution) resumeAsyncs() {
 	for _, r := range slices.Clone(x.Rows) {
 		name, element := r.State()
@@ -112,7 +117,7 @@ func (x *Execution) resumeAsyncs() {
 			continue
 		}
 		input, logged := r.Input.([]any)
-		if !logged { // it was too long for the log
+		if !logged { // The input was too long for the log, so compute it again.
 			var err error
 			if input, err = x.input(s, x.vars, r); err != nil {
 				continue
@@ -143,7 +148,7 @@ func (x *Execution) resumeForward() {
 	x.enter(x.program.Machine.StartState)
 }
 
-// lastRun returns the last row that is no compensation and was not repeated, or nil.
+// lastRun returns the latest row that is not a compensation and was not repeated, or nil.
 func (x *Execution) lastRun() *Row {
 	for _, r := range slices.Backward(x.Rows) {
 		if !r.IsCompensation() && !r.Superseded {
@@ -153,7 +158,8 @@ func (x *Execution) lastRun() *Row {
 	return nil
 }
 
-// continueAfter continues from the last row of the log.
+// continueAfter resumes the execution at r, the latest run in the log. It repeats r if r is unfinished, and otherwise
+// continues with the state that follows.
 func (x *Execution) continueAfter(r *Row) {
 	name, element := r.State()
 	s := x.program.states[name]
@@ -179,7 +185,8 @@ func (x *Execution) continueAfter(r *Row) {
 	}
 }
 
-// route continues after a run that the log says has ended.
+// route continues after a run that has finished according to the log. It goes to the target of a matching Catch or to
+// the next state, or it fails the instance.
 func (x *Execution) route(t *task) {
 	caught := x.caughtBy(t)
 	failed := t.row.Failure != nil && t.row.Status != Succeeded

@@ -7,17 +7,19 @@ import (
 	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 )
 
-// saveVariables puts a snapshot of the variables into the instance, for the log.
+// saveVariables stores a snapshot of the variables in Instance.EndParams, to be written with the instance.
 func (x *Execution) saveVariables() {
 	x.saved = maps.Clone(x.vars)
 	x.Instance.EndParams, x.Instance.EndText = fromtext.Split(x.saved)
 }
 
-// snapshotCanWait reports whether the step that ended a run, while l was the loop, needs no snapshot. The variables
-// hold a loop's list, so a snapshot for each element would make running or undoing the loop quadratic.
+// snapshotCanWait reports whether the current step can omit its snapshot of the variables. ended is the run that has
+// just ended, and l is the loop that was in progress before it ended, or nil.
 //
-// Between two elements only the loop's counters or the compensation's outputs change, and the next element sets them
-// again. So it suffices that any engine would make this step's calls from the last snapshot, too.
+// The variables include a loop's whole list. A snapshot for each element would therefore make running or undoing the
+// loop take quadratic time. Between two elements, only the loop's counters or the compensation's outputs change, and
+// the next element sets them again. So the snapshot can be omitted if any engine that recovered from the previous
+// snapshot would make this step's calls with the same input.
 func (x *Execution) snapshotCanWait(ended *Row, l *loop) bool {
 	calls := x.step.Calls
 	looping := l != nil && x.loop == l
@@ -34,7 +36,7 @@ func (x *Execution) snapshotCanWait(ended *Row, l *loop) bool {
 			stale = x.varsOf(x.Row(c.Row.CompensatedFor), x.saved)
 		}
 		was, err := evaluate(t.state.input, stale, noSequence)
-		is, _ := evaluate(t.state.input, t.vars, noSequence) // launch has evaluated it
+		is, _ := evaluate(t.state.input, t.vars, noSequence) // This cannot fail, because launch has already evaluated it.
 		if err != nil || !reflect.DeepEqual(was, is) {
 			return false
 		}
@@ -42,15 +44,17 @@ func (x *Execution) snapshotCanWait(ended *Row, l *loop) bool {
 	return true
 }
 
+// noSequence replaces Settings.NewID where no new id may be drawn.
 func noSequence(string) string { return "" }
 
-// undoesNextElement reports whether done has undone an element of a loop, and next undoes an earlier one.
+// undoesNextElement reports whether done has successfully undone one element of a loop, and next undoes an earlier
+// element of the same loop.
 func (x *Execution) undoesNextElement(done, next *Row) bool {
 	if !done.IsCompensation() || !next.IsCompensation() || done.Status != Succeeded {
 		return false
 	}
 	first, second := x.Row(done.CompensatedFor), x.Row(next.CompensatedFor)
-	if first == nil || second == nil { // their state is not logged
+	if first == nil || second == nil { // Their state is not logged.
 		return false
 	}
 	state, element := first.State()
@@ -58,7 +62,9 @@ func (x *Execution) undoesNextElement(done, next *Row) bool {
 	return state == nextState && 0 <= nextElement && nextElement < element
 }
 
-// catchUp applies the outputs of the compensations whose snapshot was waiting when the instance was interrupted.
+// catchUp brings the variables up to date after they were restored from a snapshot. If the instance was interrupted
+// while it was undoing a loop, the latest compensations have written no snapshot (see snapshotCanWait), so their
+// outputs are applied here.
 func (x *Execution) catchUp() {
 	last := len(x.Rows) - 1
 	if !x.Instance.Live || last < 0 || x.Rows[last].Finished() {
@@ -70,7 +76,7 @@ func (x *Execution) catchUp() {
 	}
 	for _, r := range x.Rows[from:last] {
 		if s := x.program.states[r.Name]; s != nil && r.Output != nil {
-			values, _ := x.outputs(s, r) // an error would have ended the instance
+			values, _ := x.outputs(s, r) // An error would already have ended the instance.
 			x.update(x.vars, values)
 		}
 	}

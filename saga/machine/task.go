@@ -11,7 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// begin runs a task, or each element of its loop.
+// begin starts a task state: a single run, or a loop with one run for each element.
 func (x *Execution) begin(s *state) {
 	if items := x.elements(s); len(items) > 0 {
 		x.beginLoop(s, items)
@@ -22,8 +22,8 @@ func (x *Execution) begin(s *state) {
 	}
 }
 
-// launch writes the row of a run and calls for it. It returns what is wrong with
-// the machine.
+// launch starts one run of a task, by adding its row and its call to the current step. It returns a fault if the saga
+// has timed out or the input cannot be evaluated.
 func (x *Execution) launch(t *task) *Failure {
 	s := t.state
 	if x.settings.Timeout > 0 && x.now.Sub(x.Instance.Updated) > x.settings.Timeout {
@@ -33,7 +33,7 @@ func (x *Execution) launch(t *task) *Failure {
 	}
 	r := &Row{InstanceID: x.Instance.ID, Name: s.Name, Type: s.Type, ForUpdate: s.ForUpdate,
 		ServiceName: s.ServiceName, ServiceMethod: s.ServiceMethod, ServiceType: s.ServiceType}
-	if s.Type != statelang.ScriptTask { // has no row
+	if s.Type != statelang.ScriptTask { // The run of a script is not logged.
 		x.linkToEarlierRun(t, r)
 	}
 	input, err := x.input(s, t.vars, r)
@@ -71,8 +71,9 @@ func (x *Execution) launch(t *task) *Failure {
 	return nil
 }
 
-// input computes the arguments; the first id from a sequence is the run's
-// business key, which it may have already.
+// input evaluates the arguments of a run. The first id that a $Sequence expression generates becomes the run's business
+// key. If the run has inherited a business key from an earlier attempt, that expression gives the inherited key
+// instead.
 func (x *Execution) input(s *state, vars map[string]any, r *Row) ([]any, error) {
 	values := make([]any, 0, len(s.input))
 	known := r.BusinessKey
@@ -96,8 +97,8 @@ func (x *Execution) input(s *state, vars map[string]any, r *Row) ([]any, error) 
 	return values, nil
 }
 
-// linkToEarlierRun finds out which run a new one undoes or repeats. A service may know a call by its business key
-// alone, so what may have been done is done again with the same.
+// linkToEarlierRun links the new row r to the run that it undoes or repeats, if there is one. If an earlier attempt may
+// have done its work, r inherits its business key, because a service may detect duplicates by that key alone.
 func (x *Execution) linkToEarlierRun(t *task, r *Row) {
 	var before *Row
 	switch {
@@ -122,14 +123,15 @@ func (x *Execution) linkToEarlierRun(t *task, r *Row) {
 		r.RetriedFor = before.ID
 	}
 	t.inDoubt = before.Status != Failed
-	// That of a machine's instance is unique. After a crash the instance continues, else another one may begin.
+	// The business key of a nested instance must be unique, so it is inherited only in a recovery, which continues the
+	// same instance. In other modes a new instance may be started.
 	if t.inDoubt && before.Compensation != Succeeded && (r.Type == statelang.ServiceTask || x.mode == Recovering) {
 		r.BusinessKey = before.BusinessKey
 	}
 }
 
-// record adds the row to the log: a new one, or the row of the run before if
-// the machine wants one row for all.
+// record adds a run to Rows and to the batch, and returns its row. That is r, unless an earlier attempt's row is
+// reused. A retry of row 17 gets the id 17.1, and its compensation gets 17-1. The row of a first attempt has no id yet.
 func (x *Execution) record(t *task, r *Row) *Row {
 	if used := x.reused(t.state, r); used != nil {
 		return x.reuse(t.state, used, r)
@@ -162,20 +164,24 @@ func (x *Execution) record(t *task, r *Row) *Row {
 	return r
 }
 
-// MaxAttemptRows bounds the rows that the attempts of one state or compensation leave in the log. Further attempts use
-// the last row again, so that a retry costs the same however many came before it.
+// MaxAttemptRows is an upper bound on the number of rows for the attempts of one state or compensation. Further
+// attempts reuse the last row, so that a retry costs the same however many came before it.
 const MaxAttemptRows = 10
 
-// reused returns the row to use again, if the machine keeps one row for all runs or there are enough.
+// reused returns the earlier attempt's row that the new run r must reuse, or nil if r gets a new row. A row is reused
+// if RetryUpdate or CompensateUpdate is set, or to stay within MaxAttemptRows. The attempts of a state are counted by
+// the suffix of the last row's id.
 func (x *Execution) reused(s *state, r *Row) *Row {
 	m := x.program.Machine
 	_, element := r.State()
 	switch {
-	case element >= 0 && x.loop != nil && x.loop.runs[element] == nil: // the rows of a loop's visit follow each other, so that a crash finds them
+	case element >= 0 && x.loop != nil && x.loop.runs[element] == nil:
+		// A new visit of a loop needs new rows, because recovery expects the rows of one visit to be consecutive.
 		return nil
 	case r.RetriedFor != "":
 		before := x.Row(r.RetriedFor)
-		// A crash finds its place by the last row, so only that one, or an element of a loop, can stand for a later run.
+		// Recovery continues from the last row. So MaxAttemptRows applies only to the last row, or to the row of a
+		// loop's element.
 		enough := suffix(before.ID, ".") >= MaxAttemptRows-1 && (element >= 0 || before == x.Rows[len(x.Rows)-1])
 		if before.Compensation != Succeeded && (enough || overridden(x.settings.RetryUpdate, m.RetryUpdate, s.RetryUpdate)) {
 			return before
@@ -192,7 +198,7 @@ func (x *Execution) reused(s *state, r *Row) *Row {
 	return nil
 }
 
-// overridden returns the last setting that is not nil, or the default.
+// overridden returns the last of the optional settings that is not nil, or standard if all are nil.
 func overridden(standard bool, answers ...*bool) bool {
 	for _, a := range answers {
 		if a != nil {
@@ -202,6 +208,7 @@ func overridden(standard bool, answers ...*bool) bool {
 	return standard
 }
 
+// reuse resets the row used for a new attempt, with the input and business key of r.
 func (x *Execution) reuse(s *state, used, r *Row) *Row {
 	used.Status, used.Ended, used.Failure, used.Output, used.OutputText = Running, time.Time{}, nil, nil, nil
 	used.Input, used.BusinessKey, used.Superseded = r.Input, r.BusinessKey, false
@@ -217,14 +224,16 @@ func (x *Execution) reuse(s *state, used, r *Row) *Row {
 // continueAsync runs the state after an asynchronous call without waiting for it.
 func (x *Execution) continueAsync(t *task) {
 	x.asyncs++
-	if x.passed++; x.passed > len(x.program.states) { // no variable has changed meanwhile
+	if x.passed++; x.passed > len(x.program.states) {
+		// No variable has changed within this step, so the cycle would never end.
 		x.fail(fault("asynchronous states form a cycle; the Output of such a state is not waited for"), true)
 		return
 	}
 	x.next(t.state.Next)
 }
 
-// Returned takes the result of a call. An instance that has ended ignores it.
+// Returned passes the result of a call to the execution, and returns the next step. The result is ignored if the
+// instance has already ended.
 func (x *Execution) Returned(now time.Time, result Result) Step {
 	x.openStep(now)
 	t := x.tasks[result.Row]
@@ -242,13 +251,13 @@ func (x *Execution) Returned(now time.Time, result Result) Step {
 	return x.closeStep()
 }
 
-// asyncReturned notes the end of a call that nobody waited for. As in Seata the
-// error of an asynchronous service changes nothing.
+// asyncReturned records the result of an asynchronous call. As in Seata, the run of an asynchronous service succeeds
+// even if the service returns an error.
 func (x *Execution) asyncReturned(t *task, result Result) {
 	x.asyncs--
 	if t.element < 0 {
 		t.row.Status, t.row.Failure = Succeeded, result.Failure
-	} else { // of a loop that has failed already
+	} else { // The call belongs to a loop that was abandoned. See detachCalls.
 		_ = x.applyResult(t, result)
 	}
 	x.done(t)
@@ -258,7 +267,8 @@ func (x *Execution) asyncReturned(t *task, result Result) {
 	}
 }
 
-// applyResult notes how a call has ended, and returns what is wrong with the machine.
+// applyResult stores the result of a call in its row and decides the row's status. It returns a fault if the state's
+// Status rules cannot decide.
 func (x *Execution) applyResult(t *task, result Result) *Failure {
 	r := t.row
 	r.Failure = result.Failure
@@ -271,6 +281,7 @@ func (x *Execution) applyResult(t *task, result Result) *Failure {
 	return x.decideTask(t)
 }
 
+// returned records the result of a synchronous call, and continues with the loop, the compensation or the next state.
 func (x *Execution) returned(t *task, result Result) {
 	r := t.row
 	wrong := x.applyResult(t, result)
@@ -303,7 +314,7 @@ func (x *Execution) returned(t *task, result Result) {
 	}
 }
 
-// done writes the end of a run.
+// done marks a run as finished, and adds its row to the batch.
 func (x *Execution) done(t *task) {
 	r := t.row
 	r.Ended = x.now
@@ -318,13 +329,14 @@ func (x *Execution) done(t *task) {
 	}
 }
 
-// assign sets the variables that Output names.
+// assign evaluates the state's Output on the run's result, and sets the variables that it names. It returns a fault if
+// an expression cannot be evaluated.
 func (x *Execution) assign(t *task) *Failure {
 	values, err := x.outputs(t.state, t.row)
 	if err != nil {
 		return fault(fmt.Sprintf("state %s: Output: %v", t.state.Name, err))
 	}
-	if t.element >= 0 { // each has its own
+	if t.element >= 0 { // The runs of a loop do not change the saga's variables. endLoop collects their outputs.
 		return nil
 	}
 	if len(values) > 0 && !x.persisted(t.state) {
@@ -334,7 +346,8 @@ func (x *Execution) assign(t *task) *Failure {
 	return nil
 }
 
-// outputs computes the values that the result of a run gives to variables. r is nil if the run could not begin.
+// outputs evaluates the state's Output on the result of a run, and returns the values by variable name. r is nil if the
+// run could not begin.
 func (x *Execution) outputs(s *state, r *Row) (map[string]any, error) {
 	var result any
 	if r != nil {
@@ -354,7 +367,7 @@ func (x *Execution) outputs(s *state, r *Row) (map[string]any, error) {
 	return values, nil
 }
 
-// caughtBy returns the state that the run's error leads to, or "".
+// caughtBy returns the state to which a Catch routes the run's error, or "" if there is no error or no matching Catch.
 func (x *Execution) caughtBy(t *task) string {
 	if t.row.Failure == nil {
 		return ""
@@ -362,7 +375,7 @@ func (x *Execution) caughtBy(t *task) string {
 	return t.row.Failure.CaughtBy(t.state.State)
 }
 
-// holds evaluates a rule of Status on the run.
+// holds reports whether the condition of a Status rule is true for a run's result or error.
 func (r rule) holds(row *Row) (bool, error) {
 	if r.when.Kind == expression.Exception {
 		return row.Failure != nil && row.Failure.Matches(r.when.Argument), nil

@@ -6,18 +6,20 @@ import (
 	"slices"
 )
 
-// undoing is a compensation under way.
+// undoing tracks a compensation in progress. It undoes the runs one at a time, the latest first, and stops at the first
+// failure.
 type undoing struct {
-	// trigger is the CompensationTrigger, or externalTrigger.
+	// trigger is the name of the CompensationTrigger state that has started the compensation, or externalTrigger if it
+	// was requested from outside the machine.
 	trigger string
-	// stack are the rows to undo, the last one first to go.
+	// stack holds the rows that remain to be undone. The next row is at the end.
 	stack []*Row
 	// current is the row that is being undone.
 	current *Row
 }
 
-// ToCompensate returns the rows that a compensation has to undo, the last one to
-// be undone first. It fails when a state that changed data has no compensation.
+// ToCompensate returns the rows that a compensation has to undo, in the order of their start. They must be undone in
+// reverse order. It returns a fault if a run may have changed data and its state has no CompensateState.
 func (x *Execution) ToCompensate() ([]*Row, *Failure) {
 	var rows []*Row
 	for _, r := range x.Rows {
@@ -30,7 +32,7 @@ func (x *Execution) ToCompensate() ([]*Row, *Failure) {
 			continue
 		}
 		if s.CompensateState != "" {
-			rows = append(rows, r) // also one that was skipped: it may have done its work before
+			rows = append(rows, r) // This includes a skipped run, which may have done its work before it was skipped.
 		} else if r.ForUpdate && r.Status != Skipped {
 			return nil, fault(fmt.Sprintf("state %s changed data and has no CompensateState", r.Name))
 		}
@@ -38,17 +40,18 @@ func (x *Execution) ToCompensate() ([]*Row, *Failure) {
 	return rows, nil
 }
 
-// compensate undoes what the rows say was done.
+// compensate begins to undo the instance's runs, as soon as no asynchronous call is in flight.
 func (x *Execution) compensate(trigger string) {
 	x.afterAsyncs(func() { x.beginUndo(trigger) })
 }
 
 func (x *Execution) beginUndo(trigger string) {
 	i := x.Instance
-	stopped := trigger == externalTrigger && i.Status == Running // after a crash
+	// The instance was interrupted before its end, for example by a crash.
+	stopped := trigger == externalTrigger && i.Status == Running
 	rows, f := x.ToCompensate()
 	if f != nil {
-		if stopped { // so that the failure is that of the compensation
+		if stopped { // With the Status decided, fail attributes the error to the compensation.
 			i.Status = Unknown
 		}
 		x.fail(f, true)
@@ -59,7 +62,8 @@ func (x *Execution) beginUndo(trigger string) {
 			x.failure = fault("the saga was stopped before its end")
 		}
 		if trigger == externalTrigger && (i.Compensation == Failed || i.Compensation == Unknown) {
-			i.Compensation = Running // so that it is decided anew, or no retry could ever end it
+			// Have end decide the status again. Otherwise no retry could ever make the compensation succeed.
+			i.Compensation = Running
 		}
 		x.end()
 		return
@@ -76,7 +80,8 @@ func (x *Execution) beginUndo(trigger string) {
 	x.undoNext(nil)
 }
 
-// noteCompensation puts into the log that the instance compensates, and where it continues after that.
+// noteCompensation adds to the batch that the instance is being compensated. It also saves the trigger in a variable,
+// so that a recovered execution knows where to continue after the compensation.
 func (x *Execution) noteCompensation() {
 	x.vars[varCompensating] = x.undo.trigger
 	x.saveVariables()
@@ -84,7 +89,8 @@ func (x *Execution) noteCompensation() {
 	x.snapshot = true
 }
 
-// undoNext undoes the next row; done is the compensation that has just ended.
+// undoNext begins to undo the next row. done is the compensation that has just finished, or nil. If done has not
+// succeeded, the instance ends. If no row remains, the machine continues with the state after the trigger.
 func (x *Execution) undoNext(done *Row) {
 	u := x.undo
 	if done != nil && done.Status != Succeeded {
@@ -96,7 +102,7 @@ func (x *Execution) undoNext(done *Row) {
 		x.undoRow(u.current)
 		return
 	}
-	x.undo = nil // the log names the trigger until it has a run that came after it
+	x.undo = nil // The variable that names the trigger stays set until a later run is logged. See record.
 	next := nothingToRunNext
 	if s := x.program.states[u.trigger]; s != nil {
 		next = s.Next
@@ -108,7 +114,7 @@ func (x *Execution) undoRow(r *Row) {
 	name, _ := r.State()
 	s := x.program.states[name]
 	undo := x.program.states[s.CompensateState]
-	if undo == nil { // what cannot be undone is not
+	if undo == nil { // The run cannot be undone, so leave it on the stack, which makes the compensation fail.
 		x.undo.stack = append(x.undo.stack, r)
 		x.end()
 		return
@@ -118,9 +124,12 @@ func (x *Execution) undoRow(r *Row) {
 	}
 }
 
-// varsOf returns the variables for the compensation of a run. If its state has run several times, they have the outputs
-// of that run, not those of the last. The outputs of a loop's elements are never among the saga's variables, so there
-// are none of another run to remove.
+// varsOf returns the variables on which the compensation of the run r evaluates its input. It starts from a copy of
+// ofSaga, the saga's variables, and adds r's loop element and business key.
+//
+// If r's state has run several times, the result has the outputs of r instead of the outputs of the latest run. The
+// outputs of a loop's elements are never among the saga's variables, so for a loop there are no outputs of another run
+// to remove.
 func (x *Execution) varsOf(r *Row, ofSaga map[string]any) map[string]any {
 	name, element := r.State()
 	s, vars := x.program.states[name], maps.Clone(ofSaga)
@@ -128,7 +137,7 @@ func (x *Execution) varsOf(r *Row, ofSaga map[string]any) map[string]any {
 		return o != r && o.Name == r.Name && o.Output != nil && !o.Superseded && !o.IsCompensation()
 	}
 	if element >= 0 && r.Output != nil || element < 0 && slices.ContainsFunc(x.Rows, otherOutput) {
-		if r.Output == nil { // even a machine that keeps variables must not undo this run with the outputs of another
+		if r.Output == nil { // Even with KeepVariablesOnNull, this run must not be undone with the outputs of another run.
 			for _, o := range s.output {
 				delete(vars, o.name)
 			}
@@ -146,13 +155,14 @@ func (x *Execution) varsOf(r *Row, ofSaga map[string]any) map[string]any {
 	return vars
 }
 
-// elementOf returns the element of a loop that a row was for.
+// elementOf returns the loop's element for which r ran. n is the element's index.
 func (x *Execution) elementOf(r *Row, s *state, n int) (element any, ok bool) {
 	kept, _ := x.vars[VarElements].(map[string]any)
 	if element, ok = kept[r.ID]; ok {
 		return element, true
 	}
-	v, err := evaluate(s.items, x.vars, x.settings.NewID) // the loop has not ended, or ran on Seata's engine
+	// keepElements has not saved the element: the loop has not ended, or it ran on Seata's engine.
+	v, err := evaluate(s.items, x.vars, x.settings.NewID)
 	items, _ := v.([]any)
 	if err != nil || n >= len(items) {
 		return nil, false

@@ -9,28 +9,36 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// Backlog is the work in a log that waits for an engine. A time is zero if its count is.
+// Backlog counts the work in a saga log that is waiting for an engine. Each time field is zero if the corresponding
+// count is zero.
 type Backlog struct {
-	// Unowned counts the running sagas that no node runs: their node is silent or has released them, or they have no
-	// owner at all. UnownedSince is the earliest time at which a node is last known to have held one of them.
-	Unowned      int
+	// Unowned counts the running sagas that no node is executing: their node's lease has expired, their node has
+	// released them, or they have no owner at all.
+	Unowned int
+	// UnownedSince is the time since which the longest-waiting of the Unowned sagas has had no live owner.
 	UnownedSince time.Time
-	// Orphaned counts those of Unowned that have no owner at all, which releases up to 0.5.0 could cause.
+	// Orphaned counts the Unowned sagas that have no owner row at all. Qiao releases up to 0.5.0 could delete that row
+	// by mistake.
 	Orphaned int
-	// OwnerGoneSince is UnownedSince without the orphans: it covers only the sagas whose node is silent or has released them.
+	// OwnerGoneSince is like UnownedSince, but ignores orphans. It covers only the sagas whose node's lease has expired
+	// or whose node has released them.
 	OwnerGoneSince time.Time
-	// Unreported counts the ends that the coordinator has not acknowledged, which normally takes a second.
-	// UnreportedSince is the first of them, or of a sample. It leaves out the sagas of FailedAfterSuccess.
-	Unreported      int
+	// Unreported counts the finished sagas whose outcome the coordinator has not acknowledged. The acknowledgement
+	// normally takes a second.
+	Unreported int
+	// UnreportedSince is the earliest end time of the Unreported sagas, or of a sample if there are many. It ignores
+	// the sagas counted in FailedAfterSuccess.
 	UnreportedSince time.Time
-	// FailedAfterSuccess counts those of Unreported that had succeeded, and whose undo has then failed. Their notices also
-	// schedule the engines' retries, so they stay in the log even when the coordinator has acknowledged the end.
+	// FailedAfterSuccess counts the Unreported sagas that succeeded and whose later compensation failed. Their
+	// "unreported" notices also schedule the engines' retries, so these notices stay in the log even after the
+	// coordinator has acknowledged the outcome.
 	FailedAfterSuccess int
-	// UndoRequests counts the requests to undo that are not yet carried out.
+	// UndoRequests counts the sagas that have a pending request to undo them.
 	UndoRequests int
 }
 
-// ReadBacklog is SQL.Backlog for tools. It only reads, and does not join cfg.Node.
+// ReadBacklog returns the same counts as SQL.Backlog without an open store. It is intended for tools: it only reads,
+// and does not take the lease of cfg.Node.
 func ReadBacklog(ctx context.Context, cfg Config) (Backlog, error) {
 	s, err := openReader(ctx, cfg)
 	if err != nil {
@@ -39,8 +47,8 @@ func ReadBacklog(ctx context.Context, cfg Config) (Backlog, error) {
 	return s.Backlog(ctx)
 }
 
-// CountHalfUndone counts the sagas whose last compensation has failed, and returns the id of one. It is for tools, as it
-// scans all instances.
+// CountHalfUndone counts the sagas whose last compensation failed, and returns the id of one of them as an example. It
+// scans all instances, so it is intended for tools only.
 func CountHalfUndone(ctx context.Context, cfg Config) (count int, example string, err error) {
 	s, err := openReader(ctx, cfg)
 	if err != nil {
@@ -86,8 +94,9 @@ func (s *SQL) Backlog(ctx context.Context) (b Backlog, err error) {
 	return b, err
 }
 
-// countUnreported sets Unreported, UnreportedSince and FailedAfterSuccess. A coordinator's outage can leave very many
-// notices, so it reads instances only until it has a full sample for UnreportedSince.
+// countUnreported sets b.Unreported, b.UnreportedSince and b.FailedAfterSuccess. An outage of the coordinator can leave
+// a very large number of notices. So the function stops reading instances once it has a sample of purgeChunk sagas for
+// UnreportedSince.
 func (s *SQL) countUnreported(ctx context.Context, b *Backlog) error {
 	ids, err := s.noticed(ctx, machine.Unreported)
 	if err != nil {
@@ -116,8 +125,10 @@ func (s *SQL) countUnreported(ctx context.Context, b *Backlog) error {
 	return nil
 }
 
+// countUnowned counts the running sagas that belong to a node with an expired lease, including the placeholders that
+// own released sagas. since is the earliest time at which one of these nodes was last known to hold its sagas.
 func (s *SQL) countUnowned(ctx context.Context) (count int, since time.Time, err error) {
-	// The epoch of a node that was taken over is the time of that.
+	// A takeover sets alive_until to takenOver, and stores the time of the takeover in the epoch column.
 	nodes, err := s.readNodes(ctx, fmt.Sprintf("SELECT node, CASE WHEN alive_until = %d THEN epoch ELSE alive_until END AS alive_until "+
 		"FROM qiao_saga_node WHERE alive_until < ?", takenOver), time.Now().UnixMilli())
 	if err != nil {

@@ -13,15 +13,19 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// request is the work of one caller: changes that are written together, and only if all conditions hold.
+// request is one caller's write: a list of row changes, and the conditions under which they may be made. The changes
+// are written atomically, and only if all conditions hold. The dispatcher combines the requests of concurrent callers
+// into a group, which it writes in one transaction.
 type request struct {
 	conditions []condition
 	changes    []change
-	// fromRun means that the caller is a running saga, which settles an unknown outcome by itself.
+	// fromRun is true if the caller is a running saga. A running saga recovers from a write with an unknown outcome by
+	// itself. See pingIfIdle.
 	fromRun bool
 }
 
-// requestOf turns a Batch into a request. The error is ErrValue if the tables do not accept one of its values.
+// requestOf converts a Batch to a request. It returns an error that wraps ErrValue if the tables cannot store one of
+// the Batch's values.
 func (s *SQL) requestOf(b *machine.Batch) (request, error) {
 	l := &changeList{s: s}
 	if i := b.Guard; i != nil {
@@ -59,23 +63,26 @@ func (s *SQL) requestOf(b *machine.Batch) (request, error) {
 	return l.request, l.err
 }
 
-// changeList builds a request. err is set if a value does not fit into the tables.
+// changeList builds a request. It sets err if a value does not fit into the tables.
 type changeList struct {
 	s *SQL
 	request
 	err error
 }
 
+// add appends a change, and checks its arguments against the limits of the columns.
 func (l *changeList) add(kind changeKind, args ...any) {
 	l.changes = append(l.changes, change{kind, args})
 	l.err = errors.Join(l.err, l.s.checkLimits(kind, args))
 }
 
+// require appends a condition on the row with the given key.
 func (l *changeList) require(kind conditionKind, key ...any) {
 	l.conditions = append(l.conditions, condition{kind, key})
 }
 
-// requireUnchanged refuses the request if another run has restarted the instance since the given time.
+// requireUnchanged adds the condition that the instance's gmt_updated still equals updated. Every restart changes that
+// column, so the request is refused if another run has restarted the instance in the meantime.
 func (l *changeList) requireUnchanged(i *machine.Instance, updated time.Time) {
 	l.require(instanceUnchanged, i.ID, l.s.stamp(updated))
 }
@@ -92,12 +99,14 @@ func (l *changeList) insertInstance(i *machine.Instance) {
 		true, string(machine.Running), nil, nil, nil, s.stamp(i.Updated), nil)
 }
 
+// encode returns v as JSON text for a column, or nil for NULL. It records a failure in l.err.
 func (l *changeList) encode(v any) any {
 	text, err := l.s.encode(v)
 	l.err = errors.Join(l.err, err)
 	return null(text)
 }
 
+// params is like encode, but returns NULL for a nil map.
 func (l *changeList) params(m map[string]any) any {
 	if m == nil {
 		return nil
@@ -105,7 +114,8 @@ func (l *changeList) params(m map[string]any) any {
 	return l.encode(m)
 }
 
-// withMarks is markTexts, unless the marks would make a value too long for its column.
+// withMarks adds text marks to encoded, the JSON form of v (see markTexts). If the marks would make the value too long
+// for the column, it returns encoded unchanged.
 func (l *changeList) withMarks(column string, encoded, v, view any) any {
 	text, _ := encoded.(string)
 	text = l.s.markTexts(text, v, view)
@@ -115,6 +125,7 @@ func (l *changeList) withMarks(column string, encoded, v, view any) any {
 	return null(text)
 }
 
+// rows adds the changes and conditions for the step rows that the Batch begins, reuses or ends.
 func (l *changeList) rows(b *machine.Batch) {
 	s := l.s
 	table := s.cfg.TablePrefix + "state_inst."
@@ -142,8 +153,9 @@ func (l *changeList) rows(b *machine.Batch) {
 	}
 }
 
-// input writes the arguments of a run. Those of a call can be computed again, so a
-// note stands for what is too long; what a signal brings cannot.
+// input encodes the arguments of a step for the column input_params. The arguments of a call can be computed again, so
+// if they are too long, a short note with their size is stored instead. The payload of a signal cannot be computed
+// again, and is never replaced.
 func (l *changeList) input(r *machine.Row) any {
 	text := l.encode(r.Input)
 	if long, ok := text.(string); ok && history.Kind(r.Type) != history.Signal {
@@ -154,15 +166,20 @@ func (l *changeList) input(r *machine.Row) any {
 	return text
 }
 
-// The variables of an instance, which grow with each result, may be longer than their column. They are then in rows of
-// their own: pieces of input_params, of an instance that does not exist, so that Java engines do not see them. An empty
-// object, written like no other, stands for them: Java then computes the variables from the runs.
+// An instance's variables grow with each result, and may become too long for the column end_params. They are then split
+// into pieces, which are stored in the column input_params of overflow rows in state_inst. These rows belong to the
+// instance id plus overflowSuffix. No instance has that id, so Java engines do not see them.
+//
+// end_params then holds an empty JSON object that begins with overflowMarker. The space after the brace distinguishes
+// it from all other objects. A Java engine reads it as empty, and computes the variables from the step rows.
 const (
 	overflowMarker = "{ "
 	overflowSuffix = "#end"
 	overflowType   = "EndParams"
 )
 
+// endParams returns the value of the column end_params. If the variables are too long for it, endParams adds the
+// changes that store them in overflow rows, and returns the marker object.
 func (l *changeList) endParams(i *machine.Instance) any {
 	text, _ := l.params(i.EndParams).(string)
 	text = l.s.markTexts(text, i.EndParams, i.EndText)
@@ -185,13 +202,13 @@ func (l *changeList) endParams(i *machine.Instance) any {
 		l.add(insertRow, fmt.Sprintf("%06d", n), id, overflowType, overflowType, l.s.stamp(i.Started), nil, nil, nil, false, piece,
 			string(machine.Succeeded), nil, nil, nil, l.s.stamp(i.Started), nil)
 	}
-	if l.s.cfg.Jackson { // which wants the class of an empty object, too
+	if l.s.cfg.Jackson { // Jackson requires a class name even for an empty object.
 		return overflowMarker + `"@type":"java.util.LinkedHashMap"}`
 	}
 	return overflowMarker + "}"
 }
 
-// failure writes an error; its texts are cut if the column is short.
+// failure encodes an error for the column excep, and truncates its texts if they do not fit. It returns nil for NULL.
 func (s *SQL) failure(f *machine.Failure) any {
 	limit := s.limits.packet / 4
 	if w := s.limits.columns[s.cfg.TablePrefix+"state_inst.excep"]; w.bytes > 0 {
@@ -203,7 +220,8 @@ func (s *SQL) failure(f *machine.Failure) any {
 	return nil
 }
 
-// checkLimits returns an ErrValue if a parameter exceeds its column, or all of them a packet.
+// checkLimits returns an error that wraps ErrValue if an argument is too long for its column, or if all arguments
+// together are too large for one network packet.
 func (s *SQL) checkLimits(kind changeKind, args []any) error {
 	f := templates[kind]
 	table := s.tableName(f.table)
@@ -219,7 +237,7 @@ func (s *SQL) checkLimits(kind changeKind, args []any) error {
 	return nil
 }
 
-// size estimates the bytes of parameters in a packet.
+// size estimates how many bytes the arguments occupy in a network packet.
 func size(args []any) (n int) {
 	for _, arg := range args {
 		switch v := arg.(type) {
@@ -232,7 +250,7 @@ func size(args []any) (n int) {
 	return n
 }
 
-// stamp writes a time, or NULL.
+// stamp formats a time for the tables, in the configured time zone. It returns nil, which is NULL, for the zero time.
 func (s *SQL) stamp(t time.Time) any {
 	if t.IsZero() {
 		return nil
@@ -240,6 +258,7 @@ func (s *SQL) stamp(t time.Time) any {
 	return t.In(s.cfg.Location).Format(timeLayout)
 }
 
+// null returns text, or nil, which is NULL, if text is empty.
 func null(text string) any {
 	if text == "" {
 		return nil

@@ -11,28 +11,33 @@ import (
 	"time"
 )
 
-// When a replica shuts down, the others find its released sagas at different moments. If the first to look took them all,
-// a deployment would pile them up on one replica. So each claims only what brings it level with the others.
+// A node releases a saga when it gives the saga up for other nodes to run (see release.go). When a replica shuts down,
+// the other replicas notice its released sagas at different moments. If the first replica took them all, a rolling
+// deployment would pile them up there. So each replica claims only as many sagas as make its load equal to that of the
+// other replicas.
 
 const (
-	// claimBatch is how many sagas one transaction claims.
+	// claimBatch is the number of sagas that one transaction claims.
 	claimBatch = 100
-	// fewReleased is the number of released sagas up to which a node takes them all.
+	// fewReleased is the largest number of released sagas that a node claims without sharing them.
 	fewReleased = 16
-	// sharePeriod is how long released sagas are left for the other nodes, which search every five seconds. After that any
-	// node takes them all: the others may lack their code, or belong to another application.
+	// sharePeriod is how long a node leaves the other nodes' shares of the released sagas alone. Nodes search every
+	// five seconds. After this period any node claims all remaining sagas, because the other nodes may lack the code
+	// for them, or belong to another application.
 	sharePeriod = 7 * time.Second
 )
 
-// releasedSaga is a running instance that belongs to a placeholder.
+// releasedSaga is a running instance that its node has released. Until it is claimed, its owner is that node's
+// placeholder.
 type releasedSaga struct {
 	id, definition, placeholder string
-	// since is when that placeholder was last given a saga.
+	// since is the last time that a saga was released to the placeholder.
 	since time.Time
 }
 
-// claimReleased moves this node's share of the released sagas to it, and returns their ids. Another node may have been
-// faster for some of those. A node that is starting takes them all: it probably replaces the one that has released them.
+// claimReleased transfers this node's share of the released sagas to this node, and returns their ids. The list may
+// include sagas that another node claimed first. If starting is true, the node claims all released sagas, because it
+// probably replaces the node that released them.
 func (s *SQL) claimReleased(ctx context.Context, starting bool) (ids []string, err error) {
 	share, err := s.releasedByOthers(ctx)
 	if err != nil {
@@ -59,6 +64,7 @@ func (s *SQL) claimReleased(ctx context.Context, starting bool) (ids []string, e
 	return ids, nil
 }
 
+// claimBatch transfers the given sagas from a placeholder to this node in one transaction.
 func (s *SQL) claimBatch(ctx context.Context, ids []string, from string) error {
 	if err := s.lockAdopted(ctx); err != nil {
 		return err
@@ -75,7 +81,7 @@ func (s *SQL) claimBatch(ctx context.Context, ids []string, from string) error {
 	return err
 }
 
-// releasedByOthers lists the sagas that other nodes have released and this one may be able to run, ordered by id.
+// releasedByOthers lists the sagas that other nodes have released and that this node may be able to run, ordered by id.
 func (s *SQL) releasedByOthers(ctx context.Context) (all []releasedSaga, err error) {
 	err = s.each(ctx, "SELECT i.id, i.machine_id, n.node, n.alive_until FROM qiao_saga_node n JOIN qiao_saga_owner o ON o.node = n.node "+
 		"JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id WHERE i.is_running = ? AND n.node <> ? AND n.node"+likePlaceholder,
@@ -97,7 +103,8 @@ func (s *SQL) releasedByOthers(ctx context.Context) (all []releasedSaga, err err
 	}), nil
 }
 
-// shareOf returns those of the released sagas that this node should claim.
+// shareOf selects the released sagas that this node should claim: all sagas that have waited longer than sharePeriod,
+// and a fair share of the rest.
 func (s *SQL) shareOf(ctx context.Context, released []releasedSaga) ([]releasedSaga, error) {
 	var overdue, recent []releasedSaga
 	for _, saga := range released {
@@ -119,8 +126,9 @@ func (s *SQL) shareOf(ctx context.Context, released []releasedSaga) ([]releasedS
 	return append(overdue, recent[from:to]...), nil
 }
 
-// loadsOfLiveNodes counts the sagas of this node and of the others that may claim some. A node that has just released
-// sagas is left out: it has probably stopped, although its lease has not expired.
+// loadsOfLiveNodes returns the number of sagas owned by this node, and by each other live node that adopts sagas. It
+// omits a node that has recently released sagas. That node has probably stopped, although its lease has not expired
+// yet.
 func (s *SQL) loadsOfLiveNodes(ctx context.Context) (map[string]int, error) {
 	loads := map[string]int{}
 	releasing := map[string]bool{}
@@ -139,9 +147,9 @@ func (s *SQL) loadsOfLiveNodes(ctx context.Context) (map[string]int, error) {
 	return loads, err
 }
 
-// fairShare divides some sagas among nodes so that their loads become as equal as possible, and returns the range of
-// one node. Nodes that look at the same moment get ranges that do not overlap. For example, with loads of a=300, b=100
-// and c=200, and 330 sagas, a gets [0, 10), b gets [10, 220) and c gets [220, 330).
+// fairShare divides a number of sagas among nodes so that their loads become as equal as possible. It returns the index
+// range [from, to) of the given node's share. Nodes that see the same loads get ranges that do not overlap. For
+// example, with loads of a=300, b=100 and c=200, and 330 sagas, a gets [0, 10), b gets [10, 220) and c gets [220, 330).
 func fairShare(loads map[string]int, node string, sagas int) (from, to int) {
 	level := sort.Search(loads[node]+sagas, func(level int) bool {
 		room := 0

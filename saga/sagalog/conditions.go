@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// condition requires that the row with a key exists, or that it does not. A request is written only if all of its
-// conditions hold.
+// condition is a precondition of a write: the row with the given key must exist, or must not exist, depending on the
+// kind. A request is written only if all of its conditions hold. The table rules describes each kind.
 type condition struct {
 	kind conditionKind
 	key  []any
@@ -18,7 +18,8 @@ type conditionKind uint8
 
 // The kinds of conditions, in the order in which a transaction checks them.
 const (
-	// instanceUnchanged: no other run has restarted the instance. It locks the instance until the commit.
+	// instanceUnchanged requires that no other run has restarted the instance. Checking it locks the instance's row
+	// until the commit.
 	instanceUnchanged conditionKind = iota
 	instanceRunning
 	instanceIsNew
@@ -27,21 +28,23 @@ const (
 	rowIsNew
 	rowExists
 	noUndoRequest
-	// nodeInEpoch: this process still has its node's name and lease. It keeps a takeover waiting until the commit. It comes
-	// last, so that a transaction which waits for an instance does not hold up the heartbeat.
+	// nodeInEpoch requires that this process still holds its node's name and lease. Checking it locks the node's row,
+	// so a takeover must wait until the commit. It is checked last, so that a transaction that is waiting for an
+	// instance's lock does not block the heartbeat.
 	nodeInEpoch
 	conditionKinds
 )
 
-// rule describes a kind of condition.
+// rule describes how a kind of condition is checked, and which error is returned if it does not hold.
 type rule struct {
 	table string
 	key   []string
-	// exists is whether the row must exist.
+	// exists is true if the row must exist, and false if it must not.
 	exists bool
-	// implied means that a unique index enforces the condition. It is then evaluated only to explain a failure.
+	// implied is true if a unique index enforces the condition. The condition is then evaluated only to diagnose a
+	// failed write.
 	implied bool
-	// subject and refusal make the error for a condition that does not hold.
+	// subject names the row in the error message. refusal is the error for a condition that does not hold.
 	subject string
 	refusal error
 }
@@ -61,7 +64,7 @@ var rules = [conditionKinds]rule{
 // errCondition means that a condition of some request in a group did not hold, and that nothing was written.
 var errCondition = errors.New("a condition of the write does not hold")
 
-// refusal returns the error of a request for which the condition does not hold.
+// refusal returns the error to report to the caller when the condition does not hold.
 func (c condition) refusal() error {
 	r := rules[c.kind]
 	if r.subject == "" {
@@ -70,8 +73,9 @@ func (c condition) refusal() error {
 	return fmt.Errorf("saga log: %s %v: %w", r.subject, c.key[0], r.refusal)
 }
 
-// conditionsOf returns the conditions that a transaction has to check for a group. Instances are sorted, so that
-// concurrent transactions lock them in the same order.
+// conditionsOf returns the conditions that a transaction must check for a group of requests, ending with the check of
+// the node's epoch. The conditions are sorted by kind and key, so that concurrent transactions lock instances in the
+// same order.
 func (s *SQL) conditionsOf(group []request, epoch int64) []condition {
 	var all []condition
 	for _, r := range group {
@@ -90,15 +94,20 @@ func (s *SQL) conditionsOf(group []request, epoch int64) []condition {
 	return append(all, condition{nodeInEpoch, []any{s.cfg.Node, epoch}})
 }
 
-// A statement that waits for the lock of an instance still reads the other tables as they were when it began. It would miss
-// a request to undo that the holder of the lock has stored. So either the instances are locked by a statement of their own,
-// or the one statement does not wait: a locked instance then fails its condition, and the group is sent again in stages.
+// These constants select how a statement treats an instance that another transaction has locked.
+//
+// A statement that waits for an instance's lock still reads the other tables from the snapshot taken when it began. It
+// would miss an undo request that the lock's holder has stored in the meantime. There are two safe options:
+//   - With waitForLocks, a separate statement locks the instances before the other conditions are checked. See stages.
+//   - With skipLocked, one statement checks all conditions and does not wait. A locked instance then fails its
+//     condition, and the group is sent again in stages.
 const (
 	waitForLocks = ""
 	skipLocked   = " SKIP LOCKED"
 )
 
-// stages splits sorted conditions into those that lock instances, and the others.
+// stages splits sorted conditions into at most two lists, to be checked by separate statements: first the conditions
+// that lock instances, and then the rest.
 func stages(conditions []condition) [][]condition {
 	n := slices.IndexFunc(conditions, func(c condition) bool { return c.kind > instanceRunning })
 	if n <= 0 {
@@ -107,7 +116,8 @@ func stages(conditions []condition) [][]condition {
 	return [][]condition{conditions[:n], conditions[n:]}
 }
 
-// lockClause returns the clause with which a transaction reads the row of a condition. ifLocked is waitForLocks or skipLocked.
+// lockClause returns the SQL locking clause, such as FOR UPDATE, for reading the row of a condition. ifLocked is
+// waitForLocks or skipLocked.
 func (s *SQL) lockClause(kind conditionKind, ifLocked string) string {
 	switch kind {
 	case instanceUnchanged, instanceRunning:
@@ -128,7 +138,7 @@ func predicate(kind conditionKind, lockClause string) string {
 	return text
 }
 
-// maxConditions bounds the conditions of one statement. SQLite limits the depth of an expression.
+// maxConditions limits the number of conditions in one statement, because SQLite limits the depth of an expression.
 const maxConditions = 400
 
 // conjunction returns the expression that locks the rows of the conditions, and is true if they all hold.

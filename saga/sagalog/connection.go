@@ -13,12 +13,13 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// connection is a database connection for writing, with its prepared statements. One goroutine uses it at a time.
+// connection is a database connection that writes groups of requests and heartbeats, with a cache of prepared
+// statements. It connects on first use, and reconnects after a failure. Only one goroutine may use it at a time.
 type connection struct {
 	store *SQL
 	// conn is nil before the first use, and after a failure.
 	conn *sql.Conn
-	// prepared has the most recently used statement last.
+	// prepared is an LRU cache of statements. The most recently used statement is last.
 	prepared []preparedStatement
 	lastUsed time.Time
 }
@@ -28,11 +29,12 @@ type preparedStatement struct {
 	*sql.Stmt
 }
 
-// maxPrepared bounds the prepared statements of a connection. MySQL limits their number for the whole server.
+// maxPrepared limits the number of prepared statements per connection, because MySQL has a server-wide limit on them.
 const maxPrepared = 48
 
 func (s *SQL) newConnection() *connection { return &connection{store: s} }
 
+// drop closes the database connection instead of returning it to the pool. The next use of c opens a new one.
 func (c *connection) drop() {
 	for _, p := range c.prepared {
 		_ = p.Close()
@@ -71,7 +73,9 @@ func (c *connection) connect(ctx context.Context) error {
 	return nil
 }
 
-// use runs f on an open connection. If the database had closed the idle connection, it runs f again on a new one.
+// use connects if necessary, and runs f. It drops the connection if f fails, unless the write was merely refused. If a
+// reused connection fails before any change was sent, the database has probably closed it while it was idle. In that
+// case use runs f again on a new connection.
 func (c *connection) use(ctx context.Context, f func() error) error {
 	reused := c.conn != nil
 	if err := c.connect(ctx); err != nil {
@@ -89,23 +93,25 @@ func (c *connection) use(ctx context.Context, f func() error) error {
 	return err
 }
 
-// isRefusal reports whether a write has failed for a reason that diagnose can find.
+// isRefusal reports whether a write failed because of a violated condition or a duplicate key. diagnose can find the
+// responsible request for these errors.
 func isRefusal(err error) bool { return errors.Is(err, errCondition) || sqlerr.Duplicate(err) }
 
-// writeMode says how a group is sent.
+// writeMode selects how a group of requests is sent to the database.
 type writeMode uint8
 
 const (
-	// packed sends a single statement if the database has one for the group.
+	// packed sends the whole group as a single statement (see onestatement.go). If that is not possible, it falls back
+	// to an ordinary transaction.
 	packed writeMode = iota
 	// stepwise sends an ordinary transaction.
 	stepwise
-	// patient is stepwise for a request that may wait for a lock. It locks the node's row only after its changes, so that
-	// it does not hold up the heartbeat.
+	// patient sends an ordinary transaction for a request that may have to wait for a lock. It locks the node's row
+	// only after making the changes, so that the wait does not block the heartbeat.
 	patient
 )
 
-// write makes all requests durable, or none. It fails with errCondition if one of their conditions does not hold.
+// write stores all requests of the group atomically. It returns errCondition if one of their conditions does not hold.
 func (c *connection) write(ctx context.Context, group []request, epoch int64, mode writeMode) error {
 	s := c.store
 	err := c.use(ctx, func() error {
@@ -125,12 +131,14 @@ func (c *connection) write(ctx context.Context, group []request, epoch int64, mo
 	return err
 }
 
-// pingAfter is how long a connection may have been idle before pingIfIdle tests it.
+// pingAfter is the idle time after which pingIfIdle tests a connection.
 const pingAfter = 5 * time.Millisecond
 
-// pingIfIdle finds out whether the database has closed the connection, as after its restart. A single statement would
-// fail with an unknown outcome then. A running saga gets over that by itself, so the extra round trip is spent only on
-// writes that have no run behind them and return their error to the application, such as a start or a signal.
+// pingIfIdle checks whether the database has closed an idle connection, for example because it was restarted. On a
+// closed connection, a single-statement write would fail with an unknown outcome.
+//
+// A running saga recovers from an unknown outcome by itself. So the extra round trip is made only if the group contains
+// a write whose error would reach the application, such as a start or a signal.
 func (c *connection) pingIfIdle(ctx context.Context, group []request) error {
 	if time.Since(c.lastUsed) < pingAfter || !slices.ContainsFunc(group, func(r request) bool { return !r.fromRun }) {
 		return nil
@@ -143,7 +151,8 @@ func (c *connection) pingIfIdle(ctx context.Context, group []request) error {
 	return nil
 }
 
-// sendPacked executes the statement of a oneStatement.
+// sendPacked executes a single-statement write that was built by a oneStatement. It returns errCondition if a condition
+// did not hold, and an error that wraps ErrUnanswered if the outcome is unknown.
 func (c *connection) sendPacked(ctx context.Context, st statement) error {
 	ctx, cancel := c.limit(ctx)
 	defer cancel()
@@ -192,7 +201,7 @@ func (c *connection) transact(ctx context.Context, group []request, epoch int64,
 	})
 }
 
-// inTransaction runs f between BEGIN and COMMIT, each of which has the time limit of a statement.
+// inTransaction runs f between BEGIN and COMMIT. Each of these two statements has its own statement timeout.
 func (c *connection) inTransaction(ctx context.Context, f func(context.Context) error) error {
 	exec := func(text string) error {
 		ctx, cancel := c.limit(ctx)
@@ -218,8 +227,9 @@ func (c *connection) check(ctx context.Context, conditions []condition, ifLocked
 	return nil
 }
 
-// diagnose finds the requests that have made a group fail, with one query. It returns the refusal of each request, which
-// is nil if its conditions hold, and the node's present epoch, which is 0 if the node has no row.
+// diagnose finds out which requests caused a group to be refused. It evaluates their conditions in one query per
+// maxConditions conditions. It returns one error per request, which is nil if the request's conditions hold. It also
+// returns the epoch that is stored in the node's row, or 0 if the node has no row.
 func (c *connection) diagnose(ctx context.Context, group []request) (refusals []error, epoch int64, err error) {
 	type owned struct {
 		condition
@@ -257,14 +267,14 @@ func (c *connection) diagnose(ctx context.Context, group []request) (refusals []
 	return refusals, epoch, nil
 }
 
-// statementTimeout ends the wait for a statement's answer, so that a connection which has gone silent does not hold its
-// sagas for ever while the heartbeat uses another one.
+// statementTimeout limits the wait for the response to a statement. Without it, an unresponsive connection would block
+// its sagas forever, while heartbeats on another connection keep the node's lease alive.
 const statementTimeout = 30 * time.Second
 
-// limit returns the context for one statement.
+// limit returns a context with the timeout for one statement.
 func (c *connection) limit(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx = sqlctx.Bookkeeping(ctx)
-	if c.store.dialect == sqlite { // the application chooses its busy_timeout
+	if c.store.dialect == sqlite { // For SQLite, the application sets busy_timeout instead.
 		return ctx, func() {}
 	}
 	return context.WithTimeout(ctx, max(statementTimeout, c.store.cfg.Lease))
@@ -291,13 +301,13 @@ func (c *connection) scan(ctx context.Context, st statement, into ...any) error 
 	return prepared.QueryRowContext(ctx, st.args...).Scan(into...)
 }
 
-// runner executes one statement.
+// runner executes one statement. It is either a *sql.Stmt or an unprepared.
 type runner interface {
 	ExecContext(ctx context.Context, args ...any) (sql.Result, error)
 	QueryRowContext(ctx context.Context, args ...any) *sql.Row
 }
 
-// unprepared leaves it to the driver whether a statement is prepared.
+// unprepared is a runner that passes the SQL text to the driver, which decides whether to prepare it.
 type unprepared struct {
 	conn *sql.Conn
 	text string
@@ -311,8 +321,9 @@ func (u unprepared) QueryRowContext(ctx context.Context, args ...any) *sql.Row {
 	return u.conn.QueryRowContext(ctx, u.text, args...)
 }
 
-// prepare returns the runner of a statement. On PostgreSQL it prepares nothing: pgx has a cache of its own, which its users
-// turn off behind a pooler that cannot keep prepared statements.
+// prepare returns a runner for a statement, using the connection's cache of prepared statements. On PostgreSQL it
+// prepares nothing. The pgx driver has its own cache, and users disable that cache behind a connection pooler that does
+// not support prepared statements.
 func (c *connection) prepare(ctx context.Context, text string) (runner, error) {
 	if c.store.dialect == postgresql {
 		return unprepared{c.conn, c.store.q(text)}, nil

@@ -10,9 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/script/ddl"
 )
 
-// DDL is the script that makes the tables of a database: "mysql" (MariaDB too),
-// "postgresql" or "sqlite". It is that of script/client/saga/db, and changes
-// nothing where the tables are.
+// DDL returns the SQL script that creates the tables for a database: "mysql" (also for MariaDB), "postgresql" or
+// "sqlite". It is the same script as in script/client/saga/db. Running it leaves existing tables unchanged.
 func DDL(database string) (string, error) {
 	script, err := schema.Scripts.ReadFile(database + ".sql")
 	if err != nil {
@@ -21,7 +20,7 @@ func DDL(database string) (string, error) {
 	return string(script), nil
 }
 
-// CreateTables makes the tables where they are missing, with Seata's own names. It is an error if one is there that
+// CreateTables creates the missing tables, using Seata's default table names. It returns an error if an existing table
 // lacks columns.
 func CreateTables(ctx context.Context, db *sql.DB) error {
 	d, err := dialectOf(ctx, db)
@@ -38,7 +37,7 @@ func CreateTables(ctx context.Context, db *sql.DB) error {
 	return nil
 }
 
-// dialectOf asks the database what it is.
+// dialectOf detects the kind of database by querying its version.
 func dialectOf(ctx context.Context, db *sql.DB) (dialect, error) {
 	var version string
 	if db.QueryRowContext(ctx, "SELECT sqlite_version()").Scan(&version) == nil {

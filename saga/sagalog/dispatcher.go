@@ -7,48 +7,57 @@ import (
 )
 
 const (
-	// maxInFlight bounds the requests that are being written at the same time, on all connections together.
+	// maxInFlight limits the number of requests that are being written at the same time, across all connections.
 	maxInFlight = 512
-	// maxWriters bounds the connections that write groups. With several, a write need not wait for the round trip of the
-	// one before it.
+	// maxWriters limits the number of connections that write groups. With several connections, a write need not wait
+	// for the round trip of the previous write.
 	maxWriters = 4
-	// spareIdle is how long a connection other than the first is kept without work.
+	// spareIdle is how long a spare connection may stay idle before it is closed.
 	spareIdle = 2 * time.Second
-	// spareTimeout bounds the attempt to open such a connection, and is the pause after a failed attempt.
+	// spareTimeout limits an attempt to open a spare connection. After a failed attempt, the next one starts only when
+	// this time has passed.
 	spareTimeout = time.Second
-	// heartbeatPatience is how long a heartbeat waits for an idle connection before another is opened for it.
+	// heartbeatPatience is how long a heartbeat waits for an idle connection before a new connection is opened for it.
 	heartbeatPatience = 100 * time.Millisecond
-	// slowRead is how long a query may take before it counts as waiting for a connection, as it does behind a pooler that
-	// has none left.
+	// slowRead is the duration after which a query is assumed to be waiting for a connection. That happens behind a
+	// connection pooler that has no free connections.
 	slowRead = 500 * time.Millisecond
-	// shortagePause is how long no spare connections are used after somebody has waited for a connection.
+	// shortagePause is how long the dispatcher avoids spare connections after any user of the pool has had to wait for
+	// a connection.
 	shortagePause = 30 * time.Second
 )
 
-// dispatcher is the group commit. It hands the waiting entries to an idle connection as one group, and sends the
-// heartbeats ahead of them. One goroutine owns its fields; each job runs in a goroutine of its own, and reports back
-// through finished.
+// dispatcher implements group commit. It takes the queued entries, and gives them to an idle connection as one group,
+// which is written in one transaction. It also sends the node's heartbeats, which have priority over the queue.
+//
+// The dispatcher always keeps one connection. Under load it opens more, called spare connections, and closes them when
+// they are idle or the pool is short of connections.
+//
+// Only the goroutine in run accesses the fields. Each job (a group, a heartbeat or a connection attempt) runs in its
+// own goroutine, and reports back through the channel finished.
 type dispatcher struct {
 	s *SQL
-	// writers is how many connections may write groups.
+	// writers is the maximum number of connections that write groups.
 	writers int
 	queue   []*entry
-	// idle has the most recently used connection last. open counts these, and the ones that have a job.
+	// idle holds the connections that have no job. The most recently used connection is last.
 	idle []*connection
+	// open counts the idle connections and the connections that are running a job.
 	open int
-	// finished takes the end of a job, which runs in the dispatcher's goroutine.
+	// finished receives a callback from each job that has ended. The callback runs in the dispatcher's goroutine.
 	finished chan func()
 
-	// heartbeatLate means that a heartbeat is due, and that no connection has become idle within heartbeatPatience.
+	// heartbeatLate is true if a heartbeat is due and no connection has become idle within heartbeatPatience.
 	heartbeatDue, heartbeatLate, heartbeatRunning bool
-	// connecting means that a spare connection is being opened. It counts in open.
+	// connecting is true while a spare connection is being opened. That connection is already counted in open.
 	connecting bool
 
-	// readSlots is how many places of the store's semaphore for reads the spare connections have taken. So the store needs
-	// no more connections at its peak than it would without them.
+	// readSlots is the number of slots of the read semaphore, SQL.reading, that spare connections hold. Because spare
+	// connections use these slots, they do not raise the store's peak number of connections.
 	readSlots int
-	// waits is the last count of waits for a connection, and shortUntil is the end of the shortagePause.
-	waits      int64
+	// waits is the last result of countWaits.
+	waits int64
+	// shortUntil is the end of the current shortagePause.
 	shortUntil time.Time
 }
 
@@ -64,10 +73,13 @@ func (s *SQL) newDispatcher() *dispatcher {
 		waits: s.countWaits()}
 }
 
+// countWaits returns how often a user of the connection pool has had to wait for a connection so far. Slow reads count
+// as waits.
 func (s *SQL) countWaits() int64 { return s.cfg.DB.Stats().WaitCount + s.slowReads.Load() }
 
-// allowed returns how many connections may write now. The application and the reads come first: if one of them has had to
-// wait for a connection, the dispatcher gives its spare ones back.
+// allowed returns the number of connections that may write at the moment. The application and the store's reads have
+// priority. If either has had to wait for a connection, only one writer is allowed for the next shortagePause, so the
+// spare connections are closed.
 func (d *dispatcher) allowed() int {
 	if waits := d.s.countWaits(); waits != d.waits {
 		d.waits = waits
@@ -79,7 +91,7 @@ func (d *dispatcher) allowed() int {
 	return d.writers
 }
 
-// takeReadSlot reports whether the semaphore for reads has a free place, and takes it.
+// takeReadSlot tries to take a slot of the read semaphore without blocking, and reports whether it succeeded.
 func (d *dispatcher) takeReadSlot() bool {
 	select {
 	case d.s.reading <- struct{}{}:
@@ -123,6 +135,7 @@ func (d *dispatcher) run(ctx context.Context) {
 	}
 }
 
+// close waits for the running jobs, closes all connections and releases their read slots.
 func (d *dispatcher) close() {
 	for len(d.idle) < d.open {
 		(<-d.finished)()
@@ -135,7 +148,8 @@ func (d *dispatcher) close() {
 	}
 }
 
-// dispatch gives the idle connections work.
+// dispatch assigns a due heartbeat and the queued entries to idle connections. If work remains, it may open a spare
+// connection.
 func (d *dispatcher) dispatch(ctx context.Context) {
 	for range len(d.s.entries) {
 		d.queue = append(d.queue, <-d.s.entries)
@@ -143,8 +157,8 @@ func (d *dispatcher) dispatch(ctx context.Context) {
 	if d.heartbeatDue && len(d.idle) > 0 {
 		d.startHeartbeat(ctx)
 	}
-	// No group starts during a heartbeat. A write takes a shared lock on the node's row, and PostgreSQL would let it
-	// overtake the heartbeat's request for an exclusive one.
+	// Do not start a group during a heartbeat. A write takes a shared lock on the node's row, and PostgreSQL would
+	// grant it ahead of the heartbeat's request for an exclusive lock.
 	for len(d.queue) > 0 && len(d.idle) > 0 && !d.heartbeatRunning {
 		d.startGroup(ctx)
 	}
@@ -169,7 +183,8 @@ func (d *dispatcher) start(job func(*connection) (finish func())) {
 	}()
 }
 
-// takeBack makes a connection idle. It closes one that has failed or is surplus, unless that is the last.
+// takeBack returns a connection to the idle list after its job. If the connection has failed or exceeds the allowed
+// number, takeBack closes it instead, unless it is the last connection.
 func (d *dispatcher) takeBack(c *connection) {
 	if n := d.established(); n > 1 && (c.conn == nil || n > d.allowed() && !d.heartbeatDue) {
 		d.closeSpare(c)
@@ -178,8 +193,8 @@ func (d *dispatcher) takeBack(c *connection) {
 	d.idle = append(d.idle, c)
 }
 
-// established counts the connections without one that is still being opened. That attempt may fail, so no other connection
-// must be closed in its favour.
+// established counts the connections, excluding a spare connection that is still being opened. That attempt may fail,
+// so it must not cause a working connection to be closed.
 func (d *dispatcher) established() int {
 	if d.connecting {
 		return d.open - 1
@@ -193,9 +208,10 @@ func (d *dispatcher) closeSpare(c *connection) {
 		d.readSlots--
 		<-d.s.reading
 	}
-	d.s.stopped.Go(c.drop) // which may wait for the network
+	d.s.stopped.Go(c.drop) // Closing may block on the network.
 }
 
+// closeSpares closes the spare connections that have been idle for spareIdle or that exceed the allowed number.
 func (d *dispatcher) closeSpares() {
 	for d.established() > 1 && len(d.idle) > 0 && (d.established() > d.allowed() || time.Since(d.idle[0].lastUsed) > spareIdle) {
 		d.closeSpare(d.idle[0])
@@ -203,7 +219,8 @@ func (d *dispatcher) closeSpares() {
 	}
 }
 
-// openSpare adds a connection. No work waits for it, because the pool or the database may have none to give.
+// openSpare opens a spare connection in the background. No work is assigned to it until it is open, because the pool or
+// the database may have no connection available.
 func (d *dispatcher) openSpare(ctx context.Context) {
 	d.connecting = true
 	d.open++
@@ -211,7 +228,8 @@ func (d *dispatcher) openSpare(ctx context.Context) {
 	d.start(func(c *connection) func() {
 		attempt, cancel := context.WithTimeout(ctx, spareTimeout)
 		defer cancel()
-		// A pooler accepts the login, and only lets the first statement wait for a server.
+		// Ping as well, because a connection pooler accepts the login at once. Only the first statement waits for a
+		// free server connection.
 		if c.connect(attempt) != nil || c.conn.PingContext(attempt) != nil {
 			c.drop()
 			<-attempt.Done()
@@ -230,8 +248,11 @@ func (d *dispatcher) startHeartbeat(ctx context.Context) {
 	})
 }
 
+// startGroup takes a group from the queue and writes it on an idle connection. Entries that must be retried return to
+// the front of the queue.
 func (d *dispatcher) startGroup(ctx context.Context) {
-	// The epoch is read before any entry counts as sent. So if a caller abandons one, a later epoch makes it fail.
+	// Read the epoch before any entry is marked as sending. If a caller then abandons its entry, the new epoch that
+	// awaitPendingCommit stores is certain to differ from this one, and fences the write off.
 	epoch, term := d.s.epochs.present()
 	group := d.takeGroup(term)
 	if len(group) == 0 {
@@ -246,14 +267,16 @@ func (d *dispatcher) startGroup(ctx context.Context) {
 	})
 }
 
-// takeGroup takes entries from the front of the queue, up to the first that does not fit into the group.
+// takeGroup removes entries from the front of the queue, until it reaches an entry that does not fit into the group. It
+// drops abandoned entries, and fails the entries of an earlier term with ErrFenced.
 func (d *dispatcher) takeGroup(term int64) (group []*entry) {
 	limit := maxInFlight / d.writers
 	claimed := map[exclusiveKey]bool{}
 	var skipped []*entry
 	for ; len(d.queue) > 0 && len(skipped) < limit; d.queue = d.queue[1:] {
 		e := d.queue[0]
-		// On MySQL only steps have a single statement. In a group with other writes they would need a whole transaction.
+		// On MySQL, only writes that change nothing but step rows can be sent as a single statement. Keep them apart
+		// from other writes, because a mixed group would need a full transaction.
 		if d.s.upsertsRows && len(group) > 0 && e.changesOnlyRows() != group[0].changesOnlyRows() {
 			skipped = append(skipped, e)
 			continue
@@ -276,14 +299,16 @@ func (d *dispatcher) takeGroup(term int64) (group []*entry) {
 	return group
 }
 
-// exclusiveKey identifies an instance, a business key or a row that only one request of a group may use. The conditions of
-// a group are checked before any of its changes, so they could not tell that one request invalidates another.
+// exclusiveKey identifies an instance, a business key or a step row that at most one request of a group may use. All
+// conditions of a group are checked before any of its changes are made. So the check would not detect that one request
+// invalidates another request's condition.
 type exclusiveKey struct {
 	kind          conditionKind
 	first, second any
 }
 
-// claim adds the keys of a request to those of its group, and reports whether they were all free.
+// claim reports whether all exclusive keys of a request's conditions are still unused in the group. If so, it adds them
+// to claimed.
 func claim(claimed map[exclusiveKey]bool, conditions []condition) bool {
 	var keys []exclusiveKey
 	for _, c := range conditions {

@@ -11,20 +11,27 @@ import (
 	"time"
 )
 
-// The epoch in a node's row is a fencing token: every write checks it, under a lock of the row. Whoever changes it
-// therefore waits for the writes in progress, and makes all later ones with the old epoch fail. Another node does that in
-// a takeover, a new process of the same name when it joins, and the process itself after a write with an unknown outcome.
+// Each process that shares the log is a node, and has a row in qiao_saga_node with its lease (alive_until) and its
+// epoch. The epoch is a fencing token: every write locks the node's row and checks the epoch. So a transaction that
+// changes the epoch waits for the writes in progress, and all later writes with the old epoch fail.
+//
+// The epoch is changed in these cases:
+//   - Another node takes over the sagas of this node.
+//   - A new process joins under the same node name.
+//   - The process itself has made a write with an unknown outcome (see awaitPendingCommit).
 
-// An epoch also tells other nodes what its process does. It is a multiple of epochStep if the process posts and reads notices;
-// releases up to 0.4.0 count their epochs up by one. It is a multiple of adoptingStep if the process also searches for
-// sagas to adopt, and so will take its share of the released ones.
+// The value of an epoch also advertises the process's capabilities to other nodes. It is a multiple of epochStep if the
+// process posts and reads notices. Qiao releases up to 0.4.0 do not, and increment their epochs by one. The epoch is a
+// multiple of adoptingStep if the process also searches for sagas to adopt, and will therefore claim its share of the
+// released sagas.
 const (
 	epochStep    = 4096
 	adoptingStep = 2 * epochStep
 )
 
-// newEpoch is random, so that it differs from the epoch of any other process, even if Purge has deleted the node's row.
-// It is less than the present time in milliseconds, which a takeover stores there.
+// newEpoch returns a random epoch. Randomness makes it differ from the epoch of any other process, even if Purge has
+// deleted the node's row. The epoch is less than the current Unix time in milliseconds, which a takeover stores in the
+// same column.
 func newEpoch(adopting bool) int64 {
 	epoch := (1 + rand.Int64N(1<<26)) * adoptingStep
 	if !adopting {
@@ -33,35 +40,42 @@ func newEpoch(adopting bool) int64 {
 	return epoch
 }
 
-// takenOver is the alive_until of a node that another one has taken over from, until a process joins under its name.
+// takenOver is the value of alive_until for a node whose sagas another node has taken over. It remains until a process
+// joins under the node's name.
 const takenOver = 0
 
-// epochs is what a process knows about the epoch of its node.
+// epochs tracks the epoch of this process's node, including the epochs that may have been stored by a commit with an
+// unknown outcome.
 type epochs struct {
 	// changing serializes the transactions that change the epoch.
 	changing lock
-	// returning means that a call of Return has begun, and is not known to have committed. changing guards it.
+	// returning is true if a call of Return has begun and is not known to have committed. It is guarded by changing.
 	returning bool
 
-	mu      sync.Mutex
+	mu sync.Mutex
+	// current is the epoch that writes use.
 	current int64
-	// proposed are the last epochs that this process has tried to store. One may be in the row although its commit was
-	// not answered.
+	// proposed lists the most recent epochs that this process has tried to store, oldest first. The node's row may
+	// contain one of them even if the response to its commit was lost.
 	proposed []int64
-	// term counts the calls of Return that have found the node taken over. A request of an earlier term is refused.
+	// term counts the calls of Return that found the node taken over. A request that was submitted in an earlier term
+	// is refused.
 	term int64
-	// adopting means that Adopt has been called.
+	// adopting is true once Adopt has been called.
 	adopting bool
 }
 
+// maxProposed limits the number of earlier proposals that epochs.proposed keeps.
 const maxProposed = 1024
 
+// present returns the current epoch and term.
 func (e *epochs) present() (epoch, term int64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.current, e.term
 }
 
+// propose generates a new epoch, and records it as a candidate that confirm will recognize.
 func (e *epochs) propose() int64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -69,8 +83,8 @@ func (e *epochs) propose() int64 {
 	return e.proposed[len(e.proposed)-1]
 }
 
-// confirm reports whether an epoch that was read from the node's row is this process's. If it is the newest that was
-// seen there, later writes use it.
+// confirm reports whether an epoch that was read from the node's row belongs to this process. If the epoch was proposed
+// later than the current epoch, it becomes the current epoch.
 func (e *epochs) confirm(stored int64) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -95,7 +109,8 @@ func (e *epochs) nextTerm() {
 
 func (s *SQL) fenced() error { return fmt.Errorf("node %s: %w", s.cfg.Node, ErrFenced) }
 
-// join takes the node's name, which fences off an older process.
+// join registers this process under the node's name and takes its lease. This fences off any older process with the
+// same name.
 func (s *SQL) join(ctx context.Context) error {
 	return s.beginEpoch(ctx, func(int64, int64) error { return nil })
 }
@@ -121,15 +136,16 @@ func (s *SQL) Return(ctx context.Context) error {
 	return nil
 }
 
-// noteOutcome counts a write whose outcome is unknown, for awaitPendingCommit.
+// noteOutcome increments s.doubts if a write has failed with an unknown outcome. awaitPendingCommit uses that count.
 func (s *SQL) noteOutcome(err error) {
 	if errors.Is(err, ErrUnanswered) {
 		s.doubts.Add(1)
 	}
 }
 
-// awaitPendingCommit settles the writes with an unknown outcome, so that a read which follows sees their final result.
-// Waiting for their locks would not do: a single statement can be delayed in the network, and commit much later.
+// awaitPendingCommit makes sure that no earlier write with an unknown outcome can still commit, so that a following
+// read sees the final result. It does so by renewing the node's epoch. Waiting for the locks of these writes would not
+// be enough: a single-statement write can be delayed in the network, and commit much later.
 func (s *SQL) awaitPendingCommit(ctx context.Context) error {
 	needed := s.doubts.Load()
 	if needed <= s.settled.Load() {
@@ -144,15 +160,18 @@ func (s *SQL) awaitPendingCommit(ctx context.Context) error {
 	}
 	doubts := s.doubts.Load()
 	err := s.renewEpoch(ctx)
-	if err != nil && !errors.Is(err, ErrFenced) { // if another process has changed the epoch, that has settled them too
-		// Not wrapped: the caller must not take this for the unknown outcome of a write of its own.
+	if err != nil && !errors.Is(err, ErrFenced) {
+		// If another process has changed the epoch (ErrFenced), that has settled the writes too.
+		// Report any other error without wrapping it. If it matched ErrUnanswered, the caller would conclude that its
+		// own write has an unknown outcome.
 		return errors.Join(fmt.Errorf("saga log: settle a write with an unknown outcome: %v", err), context.Cause(ctx))
 	}
 	s.settled.Store(doubts)
 	return nil
 }
 
-// announceAdopting makes the node's epoch say that it adopts sagas, unless it says so already.
+// announceAdopting advertises to other nodes that this node adopts sagas, by storing an epoch that is a multiple of
+// adoptingStep. It does nothing if the current epoch already advertises this.
 func (s *SQL) announceAdopting(ctx context.Context) error {
 	s.epochs.mu.Lock()
 	s.epochs.adopting = true
@@ -168,7 +187,8 @@ func (s *SQL) announceAdopting(ctx context.Context) error {
 	return s.renewEpoch(ctx)
 }
 
-// renewEpoch replaces an epoch of this process with another. The caller holds epochs.changing.
+// renewEpoch stores a new epoch for this process. It returns ErrFenced if the stored epoch belongs to another process.
+// The caller must hold epochs.changing.
 func (s *SQL) renewEpoch(ctx context.Context) error {
 	return s.beginEpoch(ctx, func(epoch, _ int64) error {
 		if !s.epochs.confirm(epoch) {
@@ -178,13 +198,13 @@ func (s *SQL) renewEpoch(ctx context.Context) error {
 	})
 }
 
-// beginEpoch stores a new epoch and renews the lease, unless allow refuses that for the values in the node's row. A row
-// that is missing counts as taken over.
+// beginEpoch stores a new epoch and renews the lease. It first locks the node's row and passes its values to allow; if
+// allow returns an error, nothing changes. A missing row is treated as the row of a node that was taken over.
 func (s *SQL) beginEpoch(ctx context.Context, allow func(epoch, aliveUntil int64) error) error {
 	var next int64
 	err := s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
-		// The INSERT comes first because MySQL locks the gap for a row that it does not find. Replicas that start
-		// together would then deadlock when they insert into that gap.
+		// Insert before selecting, because MySQL takes a gap lock when SELECT FOR UPDATE finds no row. Replicas that
+		// start at the same time would then deadlock when they insert into that gap.
 		_, err := c.ExecContext(ctx, s.q("INSERT INTO qiao_saga_node (node, epoch, alive_until) VALUES (?, 1, ?)"+s.ignoreDuplicate()),
 			s.cfg.Node, takenOver)
 		if err != nil {
@@ -209,11 +229,12 @@ func (s *SQL) beginEpoch(ctx context.Context, allow func(epoch, aliveUntil int64
 	return nil
 }
 
+// aliveUntil returns the expiry time, in Unix milliseconds, of a lease that is renewed at this moment.
 func (s *SQL) aliveUntil() int64 { return time.Now().Add(s.cfg.Lease).UnixMilli() }
 
 const epochQuery = "SELECT epoch FROM qiao_saga_node WHERE node = ?"
 
-// checkEpoch returns ErrFenced if another process has taken this one's name or its sagas.
+// checkEpoch returns ErrFenced if another process has taken over this node's name or its sagas.
 func (s *SQL) checkEpoch(ctx context.Context) error {
 	own := false
 	err := s.each(ctx, epochQuery, []any{s.cfg.Node}, func(r *record) error {
@@ -226,7 +247,8 @@ func (s *SQL) checkEpoch(ctx context.Context) error {
 	return err
 }
 
-// lockNode is checkEpoch within a transaction. It keeps the epoch from changing until the transaction ends.
+// lockNode performs the check of checkEpoch inside a transaction. It takes a shared lock on the node's row, so the
+// epoch cannot change until the transaction ends.
 func (s *SQL) lockNode(ctx context.Context, c *sql.Conn) error {
 	var epoch int64
 	err := c.QueryRowContext(ctx, s.q(epochQuery+s.forShare()), s.cfg.Node).Scan(&epoch)
@@ -236,10 +258,11 @@ func (s *SQL) lockNode(ctx context.Context, c *sql.Conn) error {
 	return err
 }
 
-// heartbeat renews the lease. If heartbeats keep failing the lease runs out, and another node may take over.
+// heartbeat renews the node's lease. If heartbeats keep failing, the lease expires, and another node may take over the
+// sagas.
 func (c *connection) heartbeat(ctx context.Context) {
 	s := c.store
-	for range 2 { // the connection may have been closed, or the epoch renewed
+	for range 2 { // Try twice, because the connection may have been closed, or the epoch may have been renewed.
 		epoch, _ := s.epochs.present()
 		var renewed int64
 		renew := func(ctx context.Context) error {

@@ -10,10 +10,13 @@ import (
 	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 )
 
-// textMark follows a value that arrived as text. To every other reader of the tables it is white space in JSON.
+// textMark is appended to a JSON value that arrived as text, such as the body 0 of a text/plain response. A state
+// machine may compare that value with either 0 or '0' (see package fromtext), and the mark preserves this across a
+// recovery. The mark is a tab, so all other readers of the tables ignore it as JSON white space.
 const textMark = "\t"
 
-// markTexts returns encoded, the JSON of v, with marks for the values of which view has the text.
+// markTexts returns the JSON form of v with a textMark after each value that arrived as text. view is the text view of
+// v, which identifies these values. encoded is the JSON form without marks, and is returned unchanged if view is nil.
 func (s *SQL) markTexts(encoded string, v, view any) string {
 	if view == nil || encoded == "" {
 		return encoded
@@ -24,14 +27,15 @@ func (s *SQL) markTexts(encoded string, v, view any) string {
 	return s.limits.escaped(marked(v))
 }
 
-// marked encodes a value by hand, as encoding/json drops white space.
+// marked encodes v as JSON with a textMark after each fromtext.Scalar. It builds the text by hand, because
+// encoding/json would remove the marks as white space.
 func marked(v any) string {
 	var parts []string
 	switch v := v.(type) {
 	case nil:
 		return "null"
 	case fromtext.Scalar:
-		return string([]rune(v.Text)) + textMark // valid UTF-8, as in its value
+		return string([]rune(v.Text)) + textMark // The conversion makes the text valid UTF-8, like the Scalar's value.
 	case []any:
 		for _, item := range v {
 			parts = append(parts, marked(item))
@@ -43,14 +47,16 @@ func marked(v any) string {
 		}
 		return "{" + strings.Join(parts, ",") + "}"
 	}
-	text, _ := encodeValue(v, false) // the whole value was encoded before
+	text, _ := encodeValue(v, false) // This cannot fail, because the whole value has been encoded before.
 	return text.(string)
 }
 
-// markable matches all strings, so that nothing matches within one, and the other scalars that have a mark.
+// markable matches every JSON string, and every other scalar that is followed by a textMark. It matches unmarked
+// strings too, so that it cannot match anything inside a string.
 var markable = regexp.MustCompile(`"(?:[^"\\]|\\.)*"\t?|[\w.+-]+\t`)
 
-// textView returns the text view of a column with JSON, or nil if it has no marks.
+// textView decodes a JSON column into its text view: the same tree, with each marked value replaced by a string that
+// holds its JSON text. It returns nil if the column has no marks.
 func (r *record) textView(column string) any {
 	text := r.text(column)
 	if !strings.Contains(text, textMark) {
@@ -62,6 +68,6 @@ func (r *record) textView(column string) any {
 			return string(quoted)
 		}
 		return token
-	})) // record.value reports a column that is not JSON
+	})) // record.value reports the error if the column is not valid JSON.
 	return view
 }

@@ -10,13 +10,14 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// Seata's column for business keys holds 48 characters, which a prefix and a UUID easily exceed. A saga in code with a
-// longer key has it among its parameters, and the column gets a short form.
+// Seata's column business_key holds 48 characters, and a prefix plus a UUID easily exceeds that. If a saga in code has
+// a longer business key, the full key is stored among its start parameters, and the column holds a short form.
 
-// maxKeyLength bounds a business key that needs the short form, in characters.
+// maxKeyLength is the maximum length, in characters, of a business key that is stored in the short form.
 const maxKeyLength = 255
 
-// shortKey returns a key that fits into Seata's column: the key itself, or else its beginning and its digest.
+// shortKey returns the form of a key that fits into Seata's column. That is the key itself if it is short enough, and
+// otherwise a prefix of the key followed by "#" and a hash.
 func shortKey(key string) string {
 	if utf8.RuneCountInString(key) <= history.KeyColumn {
 		return key
@@ -34,7 +35,8 @@ func (l *changeList) storedKey(i *machine.Instance) string {
 	}
 	excess, _ := l.s.limits.columns[l.s.cfg.TablePrefix+"state_machine_inst.business_key"].excess(key)
 	if excess == 0 {
-		// The column is wider than Seata's. It may have been widened after a saga was stored with the short form.
+		// The column is wider than in Seata's schema. It may have been widened after a saga with this key was stored in
+		// the short form, so check for that duplicate too.
 		l.require(shortKeyIsNew, shortKey(key), i.Tenant)
 		return key
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// Adopt implements Store. It takes the sagas of dead nodes, a fair share of the released sagas, and the
-// orphans, which have no owner.
+// Adopt implements Store. It takes over the sagas of nodes whose lease has expired, a fair share of the released sagas,
+// and the orphans, which are running sagas without an owner.
 func (s *SQL) Adopt(ctx context.Context) ([]*machine.Log, error) {
 	starting := !s.epochs.isAdopting()
 	ids, locked, err := s.adopt(ctx)
@@ -41,7 +41,7 @@ func (s *SQL) Adopt(ctx context.Context) ([]*machine.Log, error) {
 	return logs, nil
 }
 
-// able reports whether the engine can run the sagas of a definition.
+// able reports whether the engine can run the sagas of the definition with the given id. See AdoptOnly.
 func (s *SQL) able(ctx context.Context, definition string) bool {
 	canRun := s.canRun.Load()
 	return canRun == nil || (*canRun)(ctx, definition)
@@ -52,14 +52,15 @@ func (s *SQL) AdoptOnly(able func(ctx context.Context, definition string) bool) 
 	s.canRun.Store(&able)
 }
 
-// expiredNode is another node whose lease has run out.
+// expiredNode is another node whose lease has expired. until is the value of its column alive_until.
 type expiredNode struct {
 	node  string
 	until int64
 }
 
-// adopt takes over from nodes whose lease has expired. It first waits for a late heartbeat, as they may only have
-// suffered from an outage of the database, or from clock skew. locked are the nodes that are frozen in a transaction.
+// adopt takes over the sagas of nodes whose lease has expired, and returns the sagas' ids. It first waits half a lease
+// for a late heartbeat, because a node may only have been affected by a database outage or by clock skew. locked names
+// the nodes that could not be taken over because they are frozen in a transaction that locks their row.
 func (s *SQL) adopt(ctx context.Context) (ids, locked []string, err error) {
 	if err := s.checkEpoch(ctx); err != nil {
 		return nil, nil, err
@@ -78,7 +79,7 @@ func (s *SQL) adopt(ctx context.Context) (ids, locked []string, err error) {
 	case <-ctx.Done():
 		return nil, nil, context.Cause(ctx)
 	}
-	nodes, err := s.expiredNodes(ctx) // again, so as not to lock the rows of nodes that live
+	nodes, err := s.expiredNodes(ctx) // Read the nodes again, to avoid locking the row of a node that has renewed its lease.
 	if err != nil {
 		return nil, nil, err
 	}
@@ -99,7 +100,8 @@ func (s *SQL) adopt(ctx context.Context) (ids, locked []string, err error) {
 	return ids, locked, nil
 }
 
-// adoptable returns the definitions that this node can run, by the expired nodes that own instances of them.
+// adoptable returns, for each expired node, the ids of the definitions that the node owns instances of and that this
+// node can run.
 func (s *SQL) adoptable(ctx context.Context) (map[expiredNode][]string, error) {
 	nodes, err := s.expiredNodes(ctx)
 	if err != nil {
@@ -120,6 +122,8 @@ func (s *SQL) adoptable(ctx context.Context) (map[expiredNode][]string, error) {
 	return definitions, nil
 }
 
+// expiredNodes lists the other nodes that own sagas and whose lease has expired. It omits the placeholders of released
+// sagas.
 func (s *SQL) expiredNodes(ctx context.Context) ([]expiredNode, error) {
 	return s.readNodes(ctx, "SELECT node, alive_until FROM qiao_saga_node n WHERE alive_until < ? AND node <> ? "+
 		"AND node NOT"+likePlaceholder+" AND EXISTS (SELECT 1 FROM qiao_saga_owner o WHERE o.node = n.node)", time.Now().UnixMilli(), s.cfg.Node)
@@ -133,15 +137,18 @@ func (s *SQL) readNodes(ctx context.Context, query string, args ...any) (nodes [
 	return nodes, err
 }
 
-// takeOver makes a node's instances of some definitions this one's, unless the node has sent a heartbeat. It tries once,
-// and locks the other node's row first: while it waits for that, this node's own writes go on.
+// takeOver fences off an expired node, and transfers its instances of the given definitions to this node. It does
+// nothing if the expired node has sent a heartbeat in the meantime, and it does not retry after an error.
+//
+// It locks the expired node's row before this node's row, so that this node's writes continue while it waits for the
+// first lock.
 func (s *SQL) takeOver(ctx context.Context, from expiredNode, definitions []string) (ids []string, err error) {
 	if err := s.lockAdopted(ctx); err != nil {
 		return nil, err
 	}
 	defer s.adopted.changing.release()
 	err = s.session.run(ctx, s.cfg.DB, func(ctx context.Context, c *sql.Conn) error {
-		now := time.Now().UnixMilli() // Purge reads from the epoch how long the node has been gone
+		now := time.Now().UnixMilli() // Store the time as the epoch, so that Purge can see how long the node has been gone.
 		result, err := c.ExecContext(ctx, s.q("UPDATE qiao_saga_node SET epoch = CASE WHEN epoch < ? THEN ? ELSE epoch + 1 END, "+
 			"alive_until = ? WHERE node = ? AND alive_until = ?"), now, now, takenOver, from.node, from.until)
 		if err != nil {
@@ -166,7 +173,8 @@ func (s *SQL) takeOver(ctx context.Context, from expiredNode, definitions []stri
 	return ids, err
 }
 
-// transfer gives instances of one node to another.
+// transfer changes the owner of the given instances from one node to another. It skips the instances that from does not
+// own.
 func (s *SQL) transfer(ctx context.Context, c *sql.Conn, ids []string, from, to string) error {
 	for some := range slices.Chunk(ids, loadChunk) {
 		in, args := inList(some)
@@ -178,7 +186,8 @@ func (s *SQL) transfer(ctx context.Context, c *sql.Conn, ids []string, from, to 
 	return nil
 }
 
-// Interrupted implements Store. For a process that is fenced off there are none: another one runs them.
+// Interrupted implements Store. It returns no sagas if this process has been fenced off, because another process runs
+// them then.
 func (s *SQL) Interrupted(ctx context.Context) ([]*machine.Log, error) {
 	ids, err := s.ownedIDs(ctx)
 	if err != nil {
@@ -196,6 +205,8 @@ func (s *SQL) Owns(ctx context.Context, id string) (bool, error) {
 	return len(found) > 0, nil
 }
 
+// ownedIDs returns the ids of the sagas that belong to this node or to its placeholder. It returns none if this process
+// has been fenced off.
 func (s *SQL) ownedIDs(ctx context.Context) ([]string, error) {
 	if err := s.awaitPendingCommit(ctx); err != nil {
 		return nil, err
@@ -213,9 +224,11 @@ func (s *SQL) ownedIDs(ctx context.Context) ([]string, error) {
 	return ids, nil
 }
 
-// loadOwned reads instances, then checks their owner again and keeps only this node's. Another node may have
-// restarted one of them before the read, and this node could then take it from that node. Values that cannot be read
-// are left out here; Load reports them.
+// loadOwned reads the given instances, then checks their owner again, and returns only the instances that this node
+// still owns. Without the second check, another node could have restarted an instance just before the read, and this
+// node would then take the instance away from it.
+//
+// Unreadable values are omitted here; Load reports them.
 func (s *SQL) loadOwned(ctx context.Context, ids []string) ([]*machine.Log, error) {
 	logs, err := s.loadAll(ctx, ids, true)
 	if err != nil || len(logs) == 0 {

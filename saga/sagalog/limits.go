@@ -10,25 +10,25 @@ import (
 	"github.com/qiao-tx/qiao/internal/clip"
 )
 
-// limits are the sizes and characters that the tables accept. They are read when the store opens, as the columns may
-// have been widened.
+// limits describes the value sizes and the characters that the tables accept. The store reads the limits from the
+// database when it opens, because an administrator may have widened the columns.
 type limits struct {
-	// columns are those with a limit, by table and column.
+	// columns holds the width of each column that has a limit. The key is "table.column".
 	columns map[string]width
-	// maxRune is the highest character that JSON has as it is: others are written as
-	// \u escapes, which every character set takes and every parser reads.
+	// maxRune is the highest character that is written literally in JSON. Higher characters are written as \u escapes,
+	// which every character set can store and every JSON parser can read.
 	maxRune rune
-	// packet bounds the parameters of one statement, in bytes.
+	// packet is the maximum total size of one statement's parameters, in bytes.
 	packet int
 }
 
-// width bounds a column in characters or in bytes; zero means no limit.
+// width is the capacity of a column, in characters or in bytes. Zero means no limit.
 type width struct{ characters, bytes int }
 
-// unlimited are the limits of a database that accepts everything.
+// unlimited describes a database that accepts values of any size, with any characters.
 var unlimited = limits{maxRune: utf8.MaxRune, packet: math.MaxInt}
 
-// packetOverhead is what a packet needs for other things than the parameters.
+// packetOverhead is the number of bytes in a MySQL packet that are reserved for everything except the parameters.
 const packetOverhead = 4096
 
 func (s *SQL) readLimits(ctx context.Context) (limits, error) {
@@ -75,7 +75,7 @@ func (s *SQL) readMySQLLimits(ctx context.Context, r *limits, tables []string) e
 				return err
 			}
 			w := width{characters: int(min(characters, math.MaxInt32))}
-			if !strings.HasSuffix(kind, "char") { // of a text or a blob the bytes count
+			if !strings.HasSuffix(kind, "char") { // TEXT and BLOB columns are limited in bytes.
 				w = width{bytes: int(min(bytes, math.MaxInt32))}
 			}
 			r.columns[table+"."+column] = w
@@ -90,7 +90,7 @@ func (s *SQL) readMySQLLimits(ctx context.Context, r *limits, tables []string) e
 	return nil
 }
 
-// maxRuneOf returns the character up to which a MySQL character set has them all.
+// maxRuneOf returns the highest character up to which a MySQL character set can store all characters.
 func maxRuneOf(charset string) rune {
 	switch strings.ToLower(charset) {
 	case "utf8mb4", "utf16", "utf32":
@@ -131,7 +131,8 @@ func (s *SQL) readPostgreSQLLimits(ctx context.Context, r *limits, tables []stri
 	return nil
 }
 
-// excess returns by how much a text is too long for a column, and the unit.
+// excess returns the amount by which text is too long for the column, and its unit: "characters" or "bytes". It returns
+// 0 if the text fits.
 func (w width) excess(text string) (n int, unit string) {
 	if w.characters > 0 && len(text) > w.characters {
 		if n := utf8.RuneCountInString(text) - w.characters; n > 0 {
@@ -159,7 +160,7 @@ func (r *limits) fitLabel(column, text string) string {
 	return text
 }
 
-// escaped writes the characters of a JSON text that the tables may not have as escapes.
+// escaped replaces the characters above maxRune in a JSON text with \u escapes.
 func (r *limits) escaped(text string) string {
 	if r.maxRune == utf8.MaxRune || !strings.ContainsFunc(text, func(c rune) bool { return c > r.maxRune }) {
 		return text

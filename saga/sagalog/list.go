@@ -18,33 +18,36 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// Lister is a Store that can list its sagas. Its Write and Signals also accept the id of a [Mailbox] in place of an instance's.
+// Lister is a Store that can list its sagas. Its methods Write and Signals also accept the id of a [Mailbox] in place
+// of an instance id.
 type Lister interface {
-	// List yields the sagas that match a filter, in descending order of their ids, which is the newest first. It reads
-	// them in pages, so stopping early is cheap. An error ends the sequence.
+	// List yields the sagas that match a filter, in descending order of their ids, so the newest saga comes first. It
+	// reads the sagas in pages, so stopping early is cheap. An error ends the sequence.
 	List(ctx context.Context, f Filter) iter.Seq2[Summary, error]
-	// EarlySignals returns the signals that wait for the start of their sagas, the oldest first. An empty tenant means all.
+	// EarlySignals returns the signals that are waiting for their sagas to start, oldest first. An empty tenant selects
+	// all tenants.
 	EarlySignals(ctx context.Context, tenant string) ([]Signal, error)
 }
 
-// State says how far a saga has come. It sums up the columns status, compensation_status and is_running.
+// State is the overall progress of a saga. It is derived from the columns status, compensation_status and is_running.
 type State string
 
 // The states. A saga is in exactly one of them.
 const (
-	// StateRunning: it has not ended. It may be waiting, or undoing its steps.
+	// StateRunning means that the saga has not ended. It may be waiting, or undoing its steps.
 	StateRunning State = "running"
-	// StateSucceeded: it has succeeded, and was not undone afterwards.
+	// StateSucceeded means that the saga has succeeded, and was not undone afterwards.
 	StateSucceeded State = "succeeded"
-	// StateUndone: it has failed or was cancelled, and has left nothing behind.
+	// StateUndone means that the saga has failed or was cancelled, and that none of its effects remain.
 	StateUndone State = "undone"
-	// StateHalted: it has stopped half-way without being undone. Forward or Compensate continues it.
+	// StateHalted means that the saga has stopped half-way without being undone. Forward or Compensate continues it.
 	StateHalted State = "halted"
-	// StateUndoFailed: one of its compensations has failed, so it is half undone.
+	// StateUndoFailed means that one of the saga's compensations has failed, so the saga is only partly undone.
 	StateUndoFailed State = "undo-failed"
 )
 
-// stateConditions select the instances i of each state, as StateOf defines it. {ended} stands for "not running".
+// stateConditions holds the SQL condition that selects the instances in each state. The conditions must agree with
+// StateOf. "i" is the alias of the instance table, and pageOf replaces {ended} with "is not running".
 var stateConditions = map[State]string{
 	StateRunning:    "NOT ({ended})",
 	StateSucceeded:  "{ended} AND i.compensation_status IS NULL AND i.status = 'SU'",
@@ -70,16 +73,16 @@ func StateOf(i *machine.Instance) State {
 	return StateHalted
 }
 
-// Filter selects sagas. They must match every field that is set.
+// Filter selects the sagas to list. A saga must match every field that is set.
 type Filter struct {
 	State       State
 	BusinessKey string
-	// Name is the name of a saga in code, without its version, or of a state machine.
+	// Name is the name of a state machine, or the name of a saga in code without its version.
 	Name string
 	// Tenant is set by saga.Engine.List.
 	Tenant string
-	// InDoubt selects the sagas that have Summary.StepsInDoubt, and UnreadSignals those that have Summary.UnreadSignals.
-	// Only these two also select nested sagas.
+	// InDoubt selects the sagas whose Summary.StepsInDoubt is not empty. UnreadSignals selects the sagas whose
+	// Summary.UnreadSignals is not empty. Nested sagas are listed only if one of these two fields is set.
 	InDoubt, UnreadSignals bool
 }
 
@@ -93,27 +96,27 @@ func (f Filter) validate() error {
 // Summary describes a saga in a list.
 type Summary struct {
 	ID string `json:"id"`
-	// Name is that of its definition, such as "order@1" for a saga in code.
+	// Name is the name of the saga's definition, such as "order@1" for a saga in code.
 	Name        string    `json:"name"`
 	BusinessKey string    `json:"businessKey,omitempty"`
 	State       State     `json:"state"`
 	Started     time.Time `json:"started"`
 	Ended       time.Time `json:"ended,omitzero"`
-	// Failure is the message of the error that ended it.
+	// Failure is the message of the error that ended the saga.
 	Failure string `json:"failure,omitempty"`
-	// UndoFailure names the last compensation that has failed and has not succeeded since, with its error.
+	// UndoFailure holds the name and error of the last compensation that failed and has not succeeded since.
 	UndoFailure string `json:"undoFailure,omitempty"`
-	// Retrying means that the engines will retry that compensation. A coordinator's retries are not shown.
+	// Retrying is true if the engines will retry that compensation. It does not reflect retries by a coordinator.
 	Retrying bool `json:"retrying,omitempty"`
 	// StepsInDoubt names the steps of a succeeded saga in code that failed with an unknown outcome, and were not undone.
 	StepsInDoubt []string `json:"stepsInDoubt,omitempty"`
-	// UnreadSignals were accepted for the saga, but it has ended without receiving them.
+	// UnreadSignals lists the signals that were accepted for the saga, but that it had not received when it ended.
 	UnreadSignals []Signal `json:"unreadSignals,omitempty"`
 }
 
-// Signal is a signal that no saga has received.
+// Signal describes a signal that no saga has received.
 type Signal struct {
-	// Saga is the id of the saga that it was sent to. It is empty if that has not started.
+	// Saga is the id of the saga that the signal was sent to. It is empty if that saga has not started.
 	Saga        string `json:"saga,omitempty"`
 	BusinessKey string `json:"businessKey,omitempty"`
 	Name        string `json:"name"`
@@ -122,13 +125,14 @@ type Signal struct {
 	Sent    time.Time       `json:"sent"`
 }
 
-// SignalOf describes the row of a signal to an instance.
+// SignalOf converts the row r of a signal that was sent to instance i into a Signal.
 func SignalOf(r *machine.Row, i *machine.Instance) Signal {
 	text, _ := r.Input.(string)
 	return Signal{Saga: i.ID, BusinessKey: i.BusinessKey, Name: r.Name, Payload: json.RawMessage(cmp.Or(text, "null")), Sent: r.Started}
 }
 
-// summarize describes a saga, and reports whether it matches the filter.
+// summarize builds the Summary of a saga, and reports whether the saga matches the filter. The caller must check
+// f.BusinessKey.
 func (f Filter) summarize(log *machine.Log, d Definition) (Summary, bool) {
 	i := log.Instance
 	s := Summary{ID: i.ID, Name: d.Name, BusinessKey: i.BusinessKey, State: StateOf(i), Started: i.Started}
@@ -162,6 +166,7 @@ func (f Filter) summarize(log *machine.Log, d Definition) (Summary, bool) {
 	return s, matches
 }
 
+// undoFailure returns the value of Summary.UndoFailure, or "" if no compensation is in a failed state.
 func undoFailure(h *history.History) string {
 	for _, r := range slices.Backward(h.Rows()) {
 		if r.IsCompensation() && r.Failure != nil && h.Undo(&machine.Row{ID: r.CompensatedFor}).Status != machine.Succeeded {
@@ -171,7 +176,8 @@ func undoFailure(h *history.History) string {
 	return ""
 }
 
-// List is SQL.List for tools. It only reads, and does not join cfg.Node.
+// List lists sagas like SQL.List, but without an open store. It is intended for tools: it only reads, and does not take
+// the lease of cfg.Node.
 func List(ctx context.Context, cfg Config, f Filter) iter.Seq2[Summary, error] {
 	s, err := openReader(ctx, cfg)
 	if err != nil {
@@ -180,7 +186,8 @@ func List(ctx context.Context, cfg Config, f Filter) iter.Seq2[Summary, error] {
 	return s.List(ctx, f)
 }
 
-// EarlySignals is SQL.EarlySignals for tools. It only reads, and does not join cfg.Node.
+// EarlySignals lists signals like SQL.EarlySignals, but without an open store. It is intended for tools: it only reads,
+// and does not take the lease of cfg.Node.
 func EarlySignals(ctx context.Context, cfg Config, tenant string) ([]Signal, error) {
 	s, err := openReader(ctx, cfg)
 	if err != nil {
@@ -189,10 +196,10 @@ func EarlySignals(ctx context.Context, cfg Config, tenant string) ([]Signal, err
 	return s.EarlySignals(ctx, tenant)
 }
 
-// listPage is how many sagas List reads at once.
+// listPage is the number of sagas that List reads at once.
 const listPage = 100
 
-// List implements Lister. Only a filter with a business key has an index; the others scan the table.
+// List implements Lister. Only a filter with a business key can use an index; all other filters scan the table.
 func (s *SQL) List(ctx context.Context, f Filter) iter.Seq2[Summary, error] {
 	return func(yield func(Summary, error) bool) {
 		if err := s.list(ctx, f, func(found Summary) bool { return yield(found, nil) }); err != nil {
@@ -247,7 +254,8 @@ func (s *SQL) list(ctx context.Context, f Filter, yield func(Summary) bool) erro
 	}
 }
 
-// pageOf returns the ids of the next sagas that may match a filter. before is the last id of the previous page.
+// pageOf returns the ids of the next page of sagas that may match a filter. summarize makes the exact check. before is
+// the last id of the previous page, or "" for the first page.
 func (s *SQL) pageOf(ctx context.Context, f Filter, before string) ([]string, error) {
 	where := []string{"1 = 1"}
 	var args []any
@@ -281,7 +289,7 @@ func (m *Memory) List(ctx context.Context, f Filter) iter.Seq2[Summary, error] {
 		ids := slices.Sorted(maps.Keys(m.instances))
 		m.mu.Unlock()
 		for _, id := range slices.Backward(ids) {
-			log, _ := m.Load(ctx, id) // a Memory deletes nothing
+			log, _ := m.Load(ctx, id) // This cannot fail, because a Memory never deletes an instance.
 			d, _ := m.ByID(ctx, log.Instance.MachineID)
 			found, matches := f.summarize(log, d)
 			if matches && (f.BusinessKey == "" || f.BusinessKey == found.BusinessKey) && !yield(found, nil) {

@@ -13,11 +13,14 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// A signal that is sent to a business key before its saga has started waits in a mailbox: it is a row of seata_state_inst
-// whose instance does not exist. Its ServiceName is the tenant, and its ServiceMethod and Input are a signal's. The row's
-// BusinessKey is only for people, and may be shortened.
+// A signal can be sent to a business key before the saga with that key has started. The signal then waits in a mailbox:
+// it is stored as a row of seata_state_inst whose instance id is the mailbox's id. No instance with that id exists.
+//
+// The row's ServiceName holds the tenant. Its ServiceMethod and Input are the same as for any other signal. Its
+// BusinessKey is only for display, and may be truncated.
 
-// The ids of mailboxes lie between these two in every collation, so the index of machine_inst_id finds them.
+// In every collation, all mailbox ids sort between mailboxPrefix and afterMailbox. So the range condition isMailbox can
+// use the index on machine_inst_id.
 const (
 	mailboxPrefix = "mailbox"
 	afterMailbox  = "mailboy"
@@ -56,6 +59,8 @@ func (m *Memory) EarlySignals(_ context.Context, tenant string) (all []Signal, e
 	return all, nil
 }
 
+// appendEarly appends the signal in a mailbox row to all, if the signal is still waiting and belongs to the tenant. An
+// empty tenant matches all rows.
 func appendEarly(all []Signal, r *machine.Row, tenant string) []Signal {
 	if r.Finished() || tenant != "" && r.ServiceName != tenant {
 		return all
@@ -63,8 +68,8 @@ func appendEarly(all []Signal, r *machine.Row, tenant string) []Signal {
 	return append(all, SignalOf(r, &machine.Instance{BusinessKey: r.BusinessKey}))
 }
 
-// purgeEarlySignals deletes the rows of mailboxes that were passed on to their sagas before a time. A signal whose saga
-// has never started stays, so that it can still be listed.
+// purgeEarlySignals deletes the mailbox rows whose signals were passed on to their sagas before the given time. It
+// keeps a signal whose saga has never started, so that the signal can still be listed.
 func (s *SQL) purgeEarlySignals(ctx context.Context, before time.Time) error {
 	old, args := " AND status <> ? AND gmt_end < ?", []any{string(machine.Running), s.stamp(before)}
 	mailboxes, err := s.column(ctx, "SELECT DISTINCT machine_inst_id FROM {p}state_inst WHERE "+isMailbox+old, args...)

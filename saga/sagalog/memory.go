@@ -12,20 +12,23 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// Memory is a Store that is not durable: for tests, and for sagas that may be lost with their process.
+// Memory is a Store that keeps the log in memory only. Use it for tests, and for sagas that may be lost when their
+// process exits.
 type Memory struct {
 	mu          sync.Mutex
 	instances   map[string]*machine.Log
 	definitions []Definition
-	// mailboxes hold the signals that were sent before their saga's start.
+	// mailboxes holds the signals that were sent before their saga started, by mailbox id.
 	mailboxes map[string]*machine.Log
-	// children has the ids of instances by their ParentID, oldest first.
+	// children maps a ParentID to the ids of its instances, oldest first. The key "" lists the top-level sagas.
 	children map[string][]string
-	// rows has the index of each row in its log, by id; pending has those of undelivered signals, by name.
-	rows    map[rowKey]int
+	// rows maps an instance id and a row id to the row's index in Log.Rows.
+	rows map[rowKey]int
+	// pending maps an instance id and a signal name to the indexes of the undelivered signals in Log.Rows.
 	pending map[rowKey]map[int]bool
 }
 
+// rowKey is a map key made of an instance id and either a row id or a signal name.
 type rowKey struct{ instance, key string }
 
 // NewMemory returns an empty Memory.
@@ -73,6 +76,8 @@ func (m *Memory) Write(_ context.Context, b *machine.Batch) error {
 	return nil
 }
 
+// put inserts or replaces a copy of the row, and updates the indexes. If the row's instance does not exist, the row
+// goes into a mailbox.
 func (m *Memory) put(r *machine.Row) {
 	if m.logOf(r.InstanceID) == nil {
 		m.mailboxes[r.InstanceID] = &machine.Log{}
@@ -176,8 +181,7 @@ func (m *Memory) Signals(_ context.Context, ids []string) ([]*machine.Row, error
 	return rows, nil
 }
 
-// Interrupted implements Store: there may be some when one Memory serves two
-// engines one after the other.
+// Interrupted implements Store. It can find sagas if an earlier engine has used the same Memory.
 func (m *Memory) Interrupted(context.Context) ([]*machine.Log, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -190,7 +194,7 @@ func (m *Memory) Interrupted(context.Context) ([]*machine.Log, error) {
 	return logs, nil
 }
 
-// Adopt implements Store: there are no other nodes.
+// Adopt implements Store. It returns nothing, because a Memory has no other nodes.
 func (m *Memory) Adopt(context.Context) ([]*machine.Log, error) { return nil, nil }
 
 // Define implements Store.

@@ -10,18 +10,24 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// A notice is a row of qiao_saga_owner, with its kind in the place of a node. That needs no new table, index or
-// privilege, and earlier releases overlook it, because neither its node nor its instance exists.
+// A notice asks the engines that share the log to act on a saga, for example to undo it (see machine.Notice). It is
+// stored as a row of qiao_saga_owner: the column node holds the notice's kind, and machine_inst_id holds
+// "instance#tag".
+//
+// This layout needs no new table, index or privilege. Earlier Qiao releases ignore these rows, because they refer to
+// neither an existing node nor an existing instance.
 
 // maxKey is the length of qiao_saga_owner.machine_inst_id.
 const maxKey = 128
 
+// keyOf returns the primary key of a notice's row.
 func keyOf(n machine.Notice) string { return n.Instance + "#" + n.Tag }
 
+// fits reports whether a notice's key fits into its column.
 func fits(n machine.Notice) bool { return len(keyOf(n)) <= maxKey }
 
-// notices adds the changes for the notices of a Batch. One whose key is too long is left out, so that its saga runs as
-// on a store without notices.
+// notices adds the changes and the condition for the notices of a Batch. It omits a notice whose key is too long. That
+// saga then runs as it would on a store without notices.
 func (l *changeList) notices(b *machine.Batch) {
 	for _, n := range b.Post {
 		if fits(n) {
@@ -41,7 +47,8 @@ func (s *SQL) Notices(ctx context.Context, kinds ...machine.NoticeKind) (all []m
 	if s.isClosed() {
 		return nil, ErrClosed
 	}
-	// With literals, PostgreSQL plans for these rare values instead of for a node that owns most rows.
+	// Use literals instead of parameters. PostgreSQL then plans the query for these rare values, and not for a node
+	// that owns most rows.
 	var quoted []string
 	for _, kind := range kinds {
 		quoted = append(quoted, "'"+strings.ReplaceAll(string(kind), "'", "''")+"'")
@@ -74,7 +81,8 @@ func (s *SQL) RemoveNotices(ctx context.Context, notices []machine.Notice) error
 	return nil
 }
 
-// RequestUndo implements NoticeBoard. It locks the instance, so that the request comes either before or after its end.
+// RequestUndo implements NoticeBoard. It locks the instance's row, so the request is stored either before or after the
+// write that ends the saga.
 func (s *SQL) RequestUndo(ctx context.Context, i *machine.Instance, notice machine.Notice) (bool, error) {
 	readers, err := s.column(ctx, fmt.Sprintf("SELECT n.node FROM qiao_saga_owner o JOIN qiao_saga_node n ON n.node = o.node "+
 		"WHERE o.machine_inst_id = ? AND (n.epoch %% %d = 0 OR n.alive_until < ? OR n.node%s)", epochStep, likePlaceholder), i.ID, time.Now().UnixMilli())
@@ -116,7 +124,7 @@ func (s *SQL) Instances(ctx context.Context, ids []string) (all []*machine.Insta
 	return all, nil
 }
 
-// noticed returns the ids of the instances that have a notice of some kinds.
+// noticed returns the sorted ids of the instances that have a notice of one of the given kinds.
 func (s *SQL) noticed(ctx context.Context, kinds ...machine.NoticeKind) (ids []string, err error) {
 	notices, err := s.Notices(ctx, kinds...)
 	for _, n := range notices {

@@ -15,17 +15,20 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// A transaction of the log needs up to eight round trips. This file packs it into a single statement, which the database
-// commits by itself. Each database needs another construct for that.
+// An ordinary transaction of the log needs up to eight round trips. This file packs the whole transaction into a single
+// statement, which the database commits automatically. Each database needs a different SQL construct for that: see
+// withQueries for PostgreSQL, compoundStatement for MariaDB, and rowUpsert for MySQL.
 
-// oneStatement returns a statement that checks the conditions and makes the changes of a group, or false if it cannot
-// express that group. If the statement is a query, its one value says whether the conditions held.
+// oneStatement builds a single statement that checks the conditions and makes the changes of a group. It returns false
+// if it cannot express that group. If the statement is a query, it returns one boolean, which is true if the conditions
+// held.
 type oneStatement func(group []request, conditions []condition) (statement, bool)
 
-// maxPackedChanges bounds the changes in a single statement, which keeps it below the limit of 65,535 parameters.
+// maxPackedChanges limits the number of changes in a single statement, to stay below the limit of 65,535 parameters.
 const maxPackedChanges = 1024
 
-// pack returns the single statement for a group, if there is one.
+// pack uses build to make the single statement for a group. It returns false if build is nil or cannot express the
+// group, or if the statement would be too large.
 func (s *SQL) pack(build oneStatement, group []request, epoch int64) (statement, bool) {
 	changes := 0
 	for _, r := range group {
@@ -39,8 +42,9 @@ func (s *SQL) pack(build oneStatement, group []request, epoch int64) (statement,
 	return packed, ok && len(packed.text)+size(packed.args) < s.limits.packet/2
 }
 
-// chooseOneStatement selects the first construct that the database, and any proxy before it, understands. It tries each
-// with a write that must be refused, because no node has a negative epoch.
+// chooseOneStatement sets s.atOnce to the first construct that the database supports, together with any proxy in front
+// of it. It tests each construct with a write that must be refused, because the write requires epoch -1 and no node has
+// a negative epoch.
 func (s *SQL) chooseOneStatement(ctx context.Context) {
 	c := s.newConnection()
 	defer c.drop()
@@ -71,20 +75,21 @@ func (s *SQL) autocommits(ctx context.Context) bool {
 	return err == nil && slices.Equal(on, []string{"1"})
 }
 
-// certainlyFailed reports whether the error of a single statement proves that it was rolled back. Any other error may
-// have come from its commit.
+// certainlyFailed reports whether the error of a single-statement write proves that the statement was rolled back. Any
+// other error may have occurred during the commit, which leaves the outcome unknown.
 func certainlyFailed(err error) bool {
-	const mysqlSignal = 1644 // a trigger has refused a row
+	const mysqlSignal = 1644 // returned when a trigger rejects a row
 	state := sqlerr.SQLState(err)
 	return sqlerr.Duplicate(err) || sqlerr.BadValue(err) || sqlerr.LockTimeout(err) || sqlerr.Deadlock(err) ||
 		sqlerr.NoTable(err) || sqlerr.Denied(err) || sqlerr.ReadOnly(err) || sqlerr.MySQLNumber(err) == mysqlSignal ||
 		strings.HasPrefix(state, "23") || strings.HasPrefix(state, "42") || strings.HasPrefix(state, "P0")
 }
 
-// compoundStatement wraps the ordinary statements of a transaction in MariaDB's BEGIN NOT ATOMIC.
+// compoundStatement is the oneStatement for MariaDB. It wraps the ordinary statements of a transaction in a BEGIN NOT
+// ATOMIC block.
 func (s *SQL) compoundStatement(group []request, conditions []condition) (statement, bool) {
-	// A server prepares each combination of changes anew. Restarts come in bursts of ever different sizes, and would only
-	// evict the statements of ordinary steps.
+	// Each combination of changes needs its own prepared statement. Restarts come in bursts of varying size, so their
+	// statements would rarely be reused, and would evict the statements of ordinary steps from the cache.
 	if len(groupByKind(group)[restartInstance]) > 0 {
 		return statement{}, false
 	}
@@ -104,27 +109,28 @@ func (s *SQL) compoundStatement(group []request, conditions []condition) (statem
 	return statement{text.String(), args}, true
 }
 
-// mysqlNullRefused is MySQL's error for a NULL in a NOT NULL column. Both of the statements for MySQL and MariaDB fail
-// with it if a condition does not hold.
+// mysqlNullRefused is MySQL's error number for a NULL in a NOT NULL column. Both rowUpsert and compoundStatement
+// deliberately fail with this error if a condition does not hold.
 const mysqlNullRefused = 1048
 
-// rowUpsert is for MySQL, which has no compound statement outside of stored programs. It covers the most frequent write,
-// in which steps end and begin: one INSERT adds the new rows, and updates the others as duplicates.
+// rowUpsert is the oneStatement for MySQL, which has no compound statements outside of stored programs. It handles only
+// the most frequent write, in which steps end and begin. One INSERT … ON DUPLICATE KEY UPDATE adds the rows of the new
+// steps, and updates the rows of the finished steps.
 func (s *SQL) rowUpsert(group []request, conditions []condition) (statement, bool) {
 	byKind := groupByKind(group)
 	if slices.ContainsFunc(group, func(r request) bool { return !r.changesOnlyRows() }) || touchesARowTwice(byKind) {
 		return statement{}, false
 	}
 	columns := slices.Concat(templates[insertRow].columns, []string{"excep", "output_params"})
-	// The name of the first row is NULL, which fails the statement, unless the conditions hold. The derived table lets
-	// them read the table that is being written.
+	// If a condition does not hold, the first row's name evaluates to NULL, which makes the statement fail. The derived
+	// table allows the conditions to read the table that is being written.
 	check := s.conjunction(conditions, skipLocked)
 	guard := "IF((SELECT holds FROM (SELECT " + check.text + " AS holds) AS checked), ?, NULL)"
 	var rows []string
 	var args []any
 	for _, c := range slices.Concat(byKind[insertRow], byKind[updateRow]) {
 		values := valuesOf(c)
-		if c.kind == updateRow { // the row exists, but the INSERT needs values for the NOT NULL columns
+		if c.kind == updateRow { // The row exists, but the INSERT still needs values for the NOT NULL columns.
 			values["name"] = ""
 			values["gmt_started"] = values["gmt_updated"]
 		}
@@ -139,7 +145,8 @@ func (s *SQL) rowUpsert(group []request, conditions []condition) (statement, boo
 		}
 		rows = append(rows, "("+strings.Join(marks, ", ")+")")
 	}
-	// A row without an end is a new one. It must not be a duplicate, so that case assigns NULL too.
+	// A row without gmt_end is a new row, and must not be a duplicate. If it is, the statement assigns NULL to status
+	// and so fails.
 	return statement{"INSERT INTO " + rowTable + " (" + strings.Join(columns, ", ") + ") VALUES " + strings.Join(rows, ", ") +
 		" ON DUPLICATE KEY UPDATE status = IF(VALUES(gmt_end) IS NULL, NULL, VALUES(status)), gmt_end = VALUES(gmt_end), " +
 		"excep = VALUES(excep), output_params = VALUES(output_params), gmt_updated = VALUES(gmt_updated)", args}, len(rows) > 0
@@ -150,7 +157,7 @@ func (r request) changesOnlyRows() bool {
 	return !slices.ContainsFunc(r.changes, func(c change) bool { return c.kind != insertRow && c.kind != updateRow })
 }
 
-// valuesOf returns the args of a change by their column.
+// valuesOf maps the column names of a change to its arguments.
 func valuesOf(c change) map[string]any { return named(templates[c.kind].fields(), c.args) }
 
 func named(columns []string, args []any) map[string]any {
@@ -161,7 +168,8 @@ func named(columns []string, args []any) map[string]any {
 	return values
 }
 
-// touchesARowTwice reports whether the order of the changes matters, as when a batch inserts a row and also ends it.
+// touchesARowTwice reports whether several changes may affect the same row, so that their order matters. An example is
+// a batch that inserts a row and also ends it.
 func touchesARowTwice(byKind [changeKinds][]change) bool {
 	if len(byKind[dropOverflow]) > 0 {
 		return true
@@ -175,7 +183,7 @@ func touchesARowTwice(byKind [changeKinds][]change) bool {
 		t := templates[kind]
 		for _, c := range changes {
 			key := c.args[len(t.columns):]
-			if t.inserts() { // their columns begin with the primary key
+			if t.inserts() { // The columns of an INSERT begin with the primary key.
 				key = c.args
 			}
 			r := row{table: t.table, key: [2]any{key[0]}}
@@ -191,11 +199,12 @@ func touchesARowTwice(byKind [changeKinds][]change) bool {
 	return false
 }
 
-// withQueries is for PostgreSQL: each kind of change is a data-modifying query of one WITH statement. Its rows are
-// passed as one JSON parameter, so the text does not depend on the size of the group, and its plan is reused.
+// withQueries is the oneStatement for PostgreSQL. It builds a WITH statement that has one data-modifying query for each
+// kind of change. The rows of each query are passed as one JSON parameter. So the statement's text does not depend on
+// the size of the group, and PostgreSQL can reuse its plan.
 func (s *SQL) withQueries(group []request, conditions []condition) (statement, bool) {
 	byKind := groupByKind(group)
-	if touchesARowTwice(byKind) { // the queries of a WITH statement have no order
+	if touchesARowTwice(byKind) { // The queries of a WITH statement run in no defined order.
 		return statement{}, false
 	}
 	var p jsonParameters
@@ -223,6 +232,8 @@ func (s *SQL) withQueries(group []request, conditions []condition) (statement, b
 	return statement{text + " SELECT holds FROM checked", p.args}, !p.failed
 }
 
+// modifyingQuery returns the INSERT, UPDATE or DELETE of withQueries for changes of one kind. The query has no effect
+// unless the conditions hold.
 func (s *SQL) modifyingQuery(p *jsonParameters, changes []change) string {
 	kind := changes[0].kind
 	t := templates[kind]
@@ -239,8 +250,9 @@ func (s *SQL) modifyingQuery(p *jsonParameters, changes []change) string {
 		}
 		return text
 	}
-	// The planner expects 100 rows from a function, and would scan a young table for them. It keeps that plan while the
-	// table grows. The comparison of lengths is always true, but makes it expect one row, and use the primary key.
+	// The planner assumes that a function returns 100 rows, and would choose a sequential scan while the table is
+	// small. It then keeps that plan as the table grows. The comparison of lengths is always true, but it makes the
+	// planner expect one row and use the primary key.
 	source += fmt.Sprintf(" AND length(r.%s) = length(r.%[1]s || '') AND ", t.key[0]) + sameKey(t.key)
 	if len(t.columns) == 0 {
 		return "DELETE FROM " + t.table + " t USING " + source
@@ -248,7 +260,8 @@ func (s *SQL) modifyingQuery(p *jsonParameters, changes []change) string {
 	return "UPDATE " + t.table + " t SET (" + columns + ") = ROW(r." + strings.Join(t.columns, ", r.") + ") FROM " + source
 }
 
-// sameKey returns the condition that joins the table t to the parameter's rows r.
+// sameKey returns the SQL condition that joins the table, with alias t, to the rows of the JSON parameter, with alias
+// r.
 func sameKey(key []string) string {
 	var terms []string
 	for _, column := range key {
@@ -263,7 +276,8 @@ type jsonParameters struct {
 	failed bool
 }
 
-// rows adds a parameter, and returns the expression that reads it as rows r with the column types of a table.
+// rows adds the rows as one JSON parameter. It returns the FROM expression that reads the parameter back as rows with
+// alias r, using the column types of the table.
 func (p *jsonParameters) rows(table string, rows []map[string]any) string {
 	for _, row := range rows {
 		for column, value := range row {

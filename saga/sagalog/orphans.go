@@ -14,13 +14,15 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// A running saga normally has a row in qiao_saga_owner. This file has the two exceptions: a state machine that a Java engine
-// runs, as Java knows no owners, and an orphan, whose row a release up to 0.5.0 has deleted by mistake.
+// A running saga normally has a row in qiao_saga_owner that names its node. This file handles the two exceptions:
+//   - A state machine that a Java engine runs has no owner row, because Java engines do not know that table.
+//   - An orphan is a saga whose owner row was deleted by mistake, which Qiao releases up to 0.5.0 could do.
 
-// adoptedSet has the sagas that this node has taken from other nodes, and has not yet restarted. Such a saga carries the
-// gmt_updated of its previous owner, so it could be mistaken for a saga that Java has restarted.
+// adoptedSet holds the ids of the sagas that this node has taken from other nodes and has not yet restarted. These
+// sagas still have the gmt_updated of their previous owner. Without this set, disown could mistake them for sagas that
+// a Java engine has restarted.
 type adoptedSet struct {
-	// changing is held while sagas are adopted or disowned, until that has been committed.
+	// changing is held from the start of an adoption or a disowning until its commit.
 	changing lock
 
 	mu  sync.Mutex
@@ -56,7 +58,8 @@ func (a *adoptedSet) list() []string {
 	return slices.Sorted(maps.Keys(a.ids))
 }
 
-// lockAdopted acquires adopted.changing. No write of an earlier holder can take effect afterwards.
+// lockAdopted acquires adopted.changing, and settles the writes with an unknown outcome. After it returns nil, no write
+// of an earlier holder of the lock can take effect.
 func (s *SQL) lockAdopted(ctx context.Context) error {
 	if err := s.adopted.changing.acquire(ctx); err != nil {
 		return err
@@ -68,8 +71,8 @@ func (s *SQL) lockAdopted(ctx context.Context) error {
 	return nil
 }
 
-// forgetLost removes the sagas from the adopted set that this node does not own, for example because another node's claim
-// came first.
+// forgetLost removes from the adopted set all sagas that this node does not own, for example because another node
+// claimed them first.
 func (s *SQL) forgetLost(ctx context.Context) error {
 	if err := s.lockAdopted(ctx); err != nil {
 		return err
@@ -90,9 +93,12 @@ func (s *SQL) forgetLost(ctx context.Context) error {
 	return nil
 }
 
-// disown deletes this node's owner row of a state machine that a Java engine has taken over, after a batch was refused
-// for that reason. Otherwise this node would resume the saga at its next start, while Java runs it. If the instance's
-// time is older than the batch's, nobody has taken it over: the database has lost its last writes.
+// disown deletes this node's owner row for a state machine that a Java engine has taken over. Otherwise this node would
+// resume the saga at its next start, while Java is running it. Write calls disown after batch b was refused with
+// ErrTaken.
+//
+// If the instance's gmt_updated is older than the time in the batch, no engine has taken it over. Instead, the database
+// has lost its most recent writes, and the owner row is kept.
 func (s *SQL) disown(ctx context.Context, b *machine.Batch) {
 	id, known := b.Instance().ID, b.Instance().Updated
 	if b.Restart != nil {
@@ -113,29 +119,32 @@ func (s *SQL) disown(ctx context.Context, b *machine.Batch) {
 	}
 	l := &changeList{s: s}
 	l.add(disown, id, s.cfg.Node)
-	_ = s.submit(ctx, l.request) // after a failure the row stays, which does not lose the saga
+	_ = s.submit(ctx, l.request) // If this fails, the owner row stays, so the saga is not lost.
 }
 
-// isCode is true for an instance i of a saga in code.
+// isCode is an SQL condition that is true if the instance with alias i is a saga in code.
 const isCode = "EXISTS (SELECT 1 FROM {p}state_machine_def d WHERE d.id = i.machine_id AND d.type = '" + Code + "')"
 
-// javaTimeout is the default time-out of Seata's engine. A state machine that has had no owner for less may be Java's.
+// javaTimeout is the default timeout of Seata's Java engine. A state machine without an owner that was updated more
+// recently than this may still be running in a Java engine.
 const javaTimeout = 30 * time.Minute
 
-// orphan is a running saga without an owner that no Java engine can be running.
+// orphan is a running saga that has no owner row, and that no Java engine can be running.
 type orphan struct {
 	*machine.Instance
+	// inCode is true for a saga in code, and false for a state machine.
 	inCode bool
 }
 
-// goID matches the ids of NewID.
+// goID matches the ids that NewID generates.
 var goID = regexp.MustCompile(`^[0-9a-f]{26}$`)
 
-// adoptable reports whether resuming the orphan is up to a Go engine. A state machine with another kind of id may have been
-// started by Java. If it has a coordinator, its time-out makes that roll it back.
+// adoptable reports whether a Go engine should resume the orphan. That is the case for a saga in code, and for a state
+// machine whose id came from NewID. A state machine with another kind of id may have been started by Java. If it uses a
+// coordinator, the coordinator rolls it back after its timeout.
 func (o orphan) adoptable() bool { return o.inCode || goID.MatchString(o.ID) }
 
-// readOrphans lists the orphans among the instances that a condition selects.
+// readOrphans lists the orphans among the instances that match an SQL condition.
 func (s *SQL) readOrphans(ctx context.Context, condition string, args []any) (all []orphan, err error) {
 	err = s.each(ctx, "SELECT i.id, i.machine_id, i.business_key, i.gmt_updated, "+isCode+" AS in_code FROM {p}state_machine_inst i WHERE "+condition+
 		" AND i.is_running = ? AND i.parent_id IS NULL AND NOT EXISTS (SELECT 1 FROM qiao_saga_owner o WHERE o.machine_inst_id = i.id)",
@@ -148,25 +157,28 @@ func (s *SQL) readOrphans(ctx context.Context, condition string, args []any) (al
 	return all, err
 }
 
-// orphanSearch remembers the last scan for orphans. No index helps to find running instances, so the scan reads the whole
-// table. It therefore runs in the background, and the longer it takes, the less often.
+// orphanSearch holds the result and the schedule of the scan for orphans. No index helps to find running instances, so
+// the scan reads the whole table. It therefore runs in the background, and a slow scan is repeated less often than a
+// fast one.
 type orphanSearch struct {
-	// report is the function of OnOrphan.
+	// report is the callback that was passed to OnOrphan.
 	report atomic.Pointer[func(*machine.Instance)]
 
-	mu  sync.Mutex
+	mu sync.Mutex
+	// ids lists the orphans that the last successful scan found.
 	ids []string
-	// err is the failure of the last scan, until a caller has been told.
-	err  error
+	// err is the error of the last scan. It is cleared once findOrphans has returned it.
+	err error
+	// next is the earliest time for the next scan.
 	next time.Time
-	// running is closed when the present scan ends. It is nil between scans.
+	// running is closed when the current scan ends. It is nil between scans.
 	running chan struct{}
 }
 
 const (
-	// scanPatience is how long a caller waits for a scan, before it makes do with the last result.
+	// scanPatience is how long findOrphans waits for a new scan before it uses the result of the previous scan.
 	scanPatience = time.Second
-	// The pause after a scan is scanRest times its duration, within these bounds.
+	// The pause after a scan is scanRest times the scan's duration, but at least minScanPause and at most maxScanPause.
 	scanRest     = 1000
 	minScanPause = 10 * time.Second
 	maxScanPause = 6 * time.Hour
@@ -174,9 +186,9 @@ const (
 	failedScanPause = 5 * time.Minute
 )
 
-// findOrphans returns the orphans of the last scan that still have no owner.
+// findOrphans starts a scan if one is due, and returns the orphans of the latest scan that still have no owner.
 func (s *SQL) findOrphans(ctx context.Context) (all []orphan, err error) {
-	if s.closed == nil { // a tool can wait for the scan
+	if s.closed == nil { // The store is read-only, so the caller is a tool, which can wait for the full scan.
 		return s.readOrphans(ctx, "1 = 1", nil)
 	}
 	if running := s.startScan(ctx); running != nil {
@@ -204,7 +216,8 @@ func (s *SQL) findOrphans(ctx context.Context) (all []orphan, err error) {
 	return all, nil
 }
 
-// startScan starts a scan if one is due, and returns the channel that its end closes. Otherwise it returns nil.
+// startScan starts a background scan if one is due, and returns a channel that is closed when the scan ends. It returns
+// nil if it starts no scan.
 func (s *SQL) startScan(ctx context.Context) <-chan struct{} {
 	o := &s.orphans
 	o.mu.Lock()
@@ -240,7 +253,8 @@ func (s *SQL) startScan(ctx context.Context) <-chan struct{} {
 // OnOrphan implements Owner.
 func (s *SQL) OnOrphan(f func(i *machine.Instance)) { s.orphans.report.Store(&f) }
 
-// claimOrphans makes this node the owner of the orphans that it can run, and returns their ids, also after an error.
+// claimOrphans makes this node the owner of the orphans that it can run, and returns their ids. After an error, it
+// still returns the ids claimed so far.
 func (s *SQL) claimOrphans(ctx context.Context) (ids []string, err error) {
 	orphans, err := s.findOrphans(ctx)
 	if err != nil {
@@ -274,7 +288,8 @@ func (s *SQL) claimOrphan(ctx context.Context, i *machine.Instance) error {
 	l := &changeList{s: s}
 	l.requireUnchanged(i, i.Updated)
 	l.require(instanceRunning, i.ID, true)
-	// The node that lost the owner row may still be running the saga. A new time refuses its writes.
+	// The node that lost the owner row may still be running the saga. Changing gmt_updated makes its further writes
+	// fail.
 	l.add(fenceInstance, s.stamp(i.Updated.Add(time.Millisecond)), i.ID)
 	l.add(insertOwner, i.ID, s.cfg.Node)
 	return s.submit(ctx, l.request)

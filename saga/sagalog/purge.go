@@ -12,22 +12,30 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// purgeChunk is how many instances one transaction deletes, those inside them not counted, and how many keys one
-// statement lists. From 200 keys on, MySQL plans by averages, for which all NULLs of parent_id are one frequent value.
+// purgeChunk is the number of instances that one transaction deletes, not counting nested instances. It is also the
+// number of keys in one IN list. With 200 or more keys, MySQL plans a query from average statistics, and these are
+// skewed because all NULLs in parent_id count as one frequent value.
 const purgeChunk = 150
 
-// purgePage is how many instances one statement looks at.
+// purgePage is the number of instances that one query of Purge examines.
 const purgePage = 10 * purgeChunk
 
-// reportDelay is how long the notice of an end may outlast its report. Purge cannot tell from a younger notice whether
-// the coordinator still needs the instance.
+// reportDelay is how long an "unreported" notice may remain after the saga's outcome was reported to the coordinator.
+// From a more recent notice, Purge cannot conclude whether the coordinator still needs the instance.
 const reportDelay = time.Minute
 
-// Purge deletes the instances that ended before a time, with all that the log has of them, and returns how many there
-// were. Instances inside others go with these. What an operator may still have to repair stays: an instance that has
-// failed half-way and is not undone. So does one whose end the coordinator has not heard of, or for which
-// an undo is being retried or a handler of unread signals is pending. It also deletes the nodes
-// that own nothing and whose last heartbeat is older than both that time and one day.
+// Purge deletes the instances that ended before the given time, with all their rows and nested instances. It returns
+// the number of deleted instances, not counting nested ones.
+//
+// Purge keeps an instance in these cases:
+//   - It failed half-way and is not undone, so an operator may still have to repair it.
+//   - Its outcome has not been reported to the coordinator. This is checked only if the given time is more than a
+//     minute in the past.
+//   - Its compensation is being retried.
+//   - Its unread signals have not yet been passed to their handler.
+//
+// Purge also deletes the nodes that own no saga and whose last heartbeat is both before the given time and more than
+// one day old.
 func (s *SQL) Purge(ctx context.Context, before time.Time) (deleted int, err error) {
 	if deleted, err = s.purgeInstances(ctx, before); err != nil {
 		return deleted, fmt.Errorf("saga log: delete old instances: %w", err)
@@ -35,7 +43,8 @@ func (s *SQL) Purge(ctx context.Context, before time.Time) (deleted int, err err
 	if err := s.purgeEarlySignals(ctx, before); err != nil {
 		return deleted, fmt.Errorf("saga log: delete old signals: %w", err)
 	}
-	if err := s.purgeNodes(ctx, before); err != nil && !sqlerr.Denied(err) { // nothing else needs DELETE on that table
+	if err := s.purgeNodes(ctx, before); err != nil && !sqlerr.Denied(err) {
+		// A missing privilege is not an error, because no other operation needs DELETE on that table.
 		return deleted, fmt.Errorf("saga log: delete old nodes: %w", err)
 	}
 	return deleted, nil
@@ -55,7 +64,7 @@ func (s *SQL) purgeInstances(ctx context.Context, before time.Time) (deleted int
 	}
 	keep = append(keep, followedUp...)
 	slices.Sort(keep)
-	// As a CASE, the condition tempts no database to read by another index than the primary key.
+	// The condition is a CASE expression so that no database tries to use an index other than the primary key.
 	old := `CASE WHEN parent_id IS NULL AND is_running = ` + s.falseLiteral() + ` AND gmt_end < ?
 		AND (compensation_status = ? OR compensation_status IS NULL AND status IN (?, ?)) THEN 1 ELSE 0 END`
 	args := []any{s.stamp(before), string(machine.Succeeded), string(machine.Succeeded), string(machine.Failed)}
@@ -85,8 +94,9 @@ func (s *SQL) purgeInstances(ctx context.Context, before time.Time) (deleted int
 	return deleted, nil
 }
 
-// followedUp returns the instances whose undo is being retried or whose unread signals wait for their handler, together with
-// the sagas that they are nested in.
+// followedUp returns the ids of the finished instances that still have pending work: their compensation is being
+// retried, or their unread signals are waiting for the handler. The result also includes all sagas that these instances
+// are nested in.
 func (s *SQL) followedUp(ctx context.Context) ([]string, error) {
 	ids, err := s.noticed(ctx, machine.RetryUndo, machine.CheckSignals)
 	if err != nil {
@@ -100,7 +110,7 @@ func (s *SQL) followedUp(ctx context.Context) ([]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		for _, parent := range parents { // "instance:row"
+		for _, parent := range parents { // parent_id has the form "instance:row".
 			ids = append(ids, parent[:max(strings.LastIndexByte(parent, ':'), 0)])
 		}
 	}
@@ -118,10 +128,12 @@ func (s *SQL) Prune(ctx context.Context, ids []string) error {
 	return nil
 }
 
-// deleteIf deletes the instances that still meet a condition once they are locked: somebody may have continued one.
+// deleteIf locks the given instances, and deletes each instance that still meets the condition, with its nested
+// instances. The condition is checked again because an instance may have been resumed since it was selected.
 func (s *SQL) deleteIf(ctx context.Context, ids []string, condition string, args []any) (deleted int, err error) {
 	err = s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
-		if s.dialect == postgresql { // without fresh statistics it expects a list of keys to match most rows
+		if s.dialect == postgresql {
+			// Without fresh statistics, PostgreSQL expects a list of keys to match most rows, and would scan the table.
 			if _, err := c.ExecContext(ctx, "SET LOCAL enable_seqscan = off"); err != nil {
 				return err
 			}
@@ -138,7 +150,7 @@ func (s *SQL) deleteIf(ctx context.Context, ids []string, condition string, args
 	return deleted, err
 }
 
-// falseLiteral is false as the column is_running has it.
+// falseLiteral returns the SQL literal for false in the column is_running.
 func (s *SQL) falseLiteral() string {
 	if s.dialect == postgresql {
 		return "FALSE"
@@ -146,7 +158,8 @@ func (s *SQL) falseLiteral() string {
 	return "0"
 }
 
-// deleteInstances deletes some of them, and returns the rest with those inside the deleted.
+// deleteInstances deletes the first purgeChunk instances of ids, with their step rows, overflow rows and owner rows. It
+// returns the ids that remain to be deleted: the instances nested in the deleted ones, and the rest of ids.
 func (s *SQL) deleteInstances(ctx context.Context, c *sql.Conn, ids []string) (rest []string, err error) {
 	n := min(len(ids), purgeChunk)
 	in, args := inList(ids[:n])
@@ -172,8 +185,9 @@ func (s *SQL) deleteInstances(ctx context.Context, c *sql.Conn, ids []string) (r
 	return append(inside, ids[n:]...), nil
 }
 
-// nestedInstances returns the instances that the runs of some others have started. It lists their keys itself, since
-// a database may answer a join on a computed key with a scan.
+// nestedInstances returns the ids of the instances that steps of the given instances have started. It reads the
+// possible parent ids first and then looks them up, because a database may execute a join on a computed key as a table
+// scan.
 func (s *SQL) nestedInstances(ctx context.Context, c *sql.Conn, ids []string) (inside []string, err error) {
 	key := "machine_inst_id || ':' || id"
 	if s.dialect == mysql {
@@ -195,14 +209,15 @@ func (s *SQL) nestedInstances(ctx context.Context, c *sql.Conn, ids []string) (i
 	return inside, nil
 }
 
-// nodeGrace is how long a silent node keeps its row at least. It may only be cut off, and processes of earlier releases
-// cannot come back without the row.
+// nodeGrace is the minimum time for which a node's row is kept after its last heartbeat. The node may only be
+// disconnected, and processes of earlier Qiao releases cannot rejoin without their row.
 const nodeGrace = 24 * time.Hour
 
-// purgeNodes deletes the nodes that own nothing and have been silent since a time.
+// purgeNodes deletes the nodes that own no saga and have sent no heartbeat since the given time, nor within nodeGrace.
 func (s *SQL) purgeNodes(ctx context.Context, before time.Time) error {
 	const idle = " AND NOT EXISTS (SELECT 1 FROM qiao_saga_owner o WHERE o.node = qiao_saga_node.node)"
-	// The epoch of a node that was taken over is the time of that. Where it is a mere count, the time begins now.
+	// The epoch of a node that was taken over is normally the time of the takeover. An epoch below this constant is
+	// only a counter. It is replaced with the current time, so the node's grace period starts with this call.
 	const counts = 1 << 32
 	now := time.Now()
 	limit := min(before.UnixMilli(), now.Add(-nodeGrace).UnixMilli())
@@ -219,13 +234,14 @@ func (s *SQL) purgeNodes(ctx context.Context, before time.Time) error {
 	if err != nil {
 		return err
 	}
-	for _, n := range nodes { // one by one, so as to lock no row of a live node
+	for _, n := range nodes { // Handle the nodes one by one, to avoid locking the row of a live node.
 		statement, args := "DELETE FROM qiao_saga_node", []any{}
 		if n.until == takenOver && n.epoch < counts {
 			statement, args = "UPDATE qiao_saga_node SET epoch = ?", []any{now.UnixMilli()}
 		}
 		err := s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
-			// Whoever gives the node an instance holds this lock, so the next statement sees all that it owns.
+			// Every transaction that assigns an instance to the node locks this row, so the next statement sees all of
+			// the node's instances.
 			_, err := scanStrings(c.QueryContext(ctx, s.q("SELECT node FROM qiao_saga_node WHERE node = ?"+s.forUpdate()), n.name))
 			if err == nil {
 				_, err = c.ExecContext(ctx, s.q(statement+" WHERE node = ? AND epoch = ? AND alive_until = ?"+idle),

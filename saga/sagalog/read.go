@@ -15,7 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// scanStrings reads a column of strings.
+// scanStrings reads and closes a result that has one string column. It takes both return values of QueryContext.
 func scanStrings(rows *sql.Rows, err error) ([]string, error) {
 	if err != nil {
 		return nil, err
@@ -97,7 +97,7 @@ func (s *SQL) Signals(ctx context.Context, ids []string) ([]*machine.Row, error)
 	return all, nil
 }
 
-// inList is the right side of an IN, and its parameters.
+// inList returns the placeholders of an SQL IN list, such as "(?, ?)", and the ids as its arguments.
 func inList(ids []string) (in string, args []any) {
 	for _, id := range ids {
 		args = append(args, id)
@@ -105,11 +105,11 @@ func inList(ids []string) (in string, args []any) {
 	return "(" + repeat("?", ", ", len(ids)) + ")", args
 }
 
-// loadChunk is how many instances one SELECT reads.
+// loadChunk is the number of instances that one SELECT reads.
 const loadChunk = 200
 
-// loadAll reads instances with their rows. With partly, values that cannot be read are left out: the other instances
-// are not to suffer from them.
+// loadAll reads instances together with their step rows. If partly is true, it omits unreadable values instead of
+// failing, so that one corrupt instance does not prevent the other instances from being loaded.
 func (s *SQL) loadAll(ctx context.Context, ids []string, partly bool) ([]*machine.Log, error) {
 	var all []*machine.Log
 	for len(ids) > 0 {
@@ -159,7 +159,8 @@ func (s *SQL) loadChunk(ctx context.Context, ids []string, partly bool) ([]*mach
 	return all, s.loadOverflow(ctx, byID, rest, partly)
 }
 
-// loadOverflow reads the variables that are longer than their column.
+// loadOverflow reads the variables that were too long for the column end_params from their overflow rows, and stores
+// them in the instances of byID. Each of the ids ends in overflowSuffix.
 func (s *SQL) loadOverflow(ctx context.Context, byID map[string]*machine.Log, ids []string, partly bool) error {
 	if len(ids) == 0 {
 		return nil
@@ -184,7 +185,8 @@ func (s *SQL) loadOverflow(ctx context.Context, byID map[string]*machine.Log, id
 	return nil
 }
 
-// read runs a query outside of a transaction, as one of at most maxReads. f must not read again.
+// read runs a query outside of a transaction, and passes the result to f. It holds a slot of the read semaphore, which
+// allows maxReads concurrent queries. So f must not start another read, which could deadlock.
 func (s *SQL) read(ctx context.Context, query string, args []any, f func(*sql.Rows) error) error {
 	select {
 	case s.reading <- struct{}{}:
@@ -202,7 +204,7 @@ func (s *SQL) read(ctx context.Context, query string, args []any, f func(*sql.Ro
 	return f(rows)
 }
 
-// column reads the one column of a query.
+// column runs a query with one result column, and returns the values as strings.
 func (s *SQL) column(ctx context.Context, query string, args ...any) (all []string, err error) {
 	err = s.read(ctx, query, args, func(rows *sql.Rows) error {
 		all, err = scanStrings(rows, nil)
@@ -211,7 +213,7 @@ func (s *SQL) column(ctx context.Context, query string, args ...any) (all []stri
 	return all, err
 }
 
-// each calls f for the rows of a query. f must not keep the record.
+// each runs a query, and calls f for each row of the result. The record is reused, so f must not keep it.
 func (s *SQL) each(ctx context.Context, query string, args []any, f func(r *record) error) error {
 	return s.read(ctx, query, args, func(rows *sql.Rows) error { return s.scanRecords(rows, f) })
 }
@@ -241,8 +243,8 @@ func (s *SQL) scanRecords(rows *sql.Rows, f func(r *record) error) error {
 	return rows.Err()
 }
 
-// record is a row of a result by its columns; err is the first value that could
-// not be read.
+// record is one row of a query result, with its values keyed by lower-case column name. Its methods convert the values
+// to Go types. err holds the first conversion error.
 type record struct {
 	columns  map[string]any
 	location *time.Location
@@ -286,8 +288,8 @@ func (r *record) flag(column string) bool {
 	return false
 }
 
-// time reads a time of the tables. A driver that makes a time of it has put it
-// into a zone that the tables do not have.
+// time reads a timestamp column and returns it in UTC. The tables store times without a zone. If the driver has already
+// converted the value to a time.Time, it has assumed a zone, so the clock time is reinterpreted in r.location.
 func (r *record) time(column string) time.Time {
 	switch v := r.columns[column].(type) {
 	case nil:
@@ -342,7 +344,7 @@ func (r *record) row() *machine.Row {
 		Input: r.value("input_params"), Output: r.value("output_params"), OutputText: r.textView("output_params"),
 		Status: machine.Status(r.text("status")), Failure: javaerror.Decode(r.bytes("excep")),
 	}
-	if row.Status == machine.Running { // Java's table for PostgreSQL fills the column from the start
+	if row.Status == machine.Running { // Java's table for PostgreSQL fills gmt_end as soon as the row is inserted.
 		row.Ended = time.Time{}
 	}
 	return row
@@ -360,7 +362,8 @@ func (s *SQL) Define(ctx context.Context, d Definition) (Definition, error) {
 	if d.Type == "" {
 		d.Type = StateLanguage
 	}
-	if err == nil && !d.Created.After(old.Created) { // the newest is found by its time
+	if err == nil && !d.Created.After(old.Created) {
+		// Newest orders by creation time, so the new definition must have a later time.
 		d.Created = old.Created.Add(time.Millisecond)
 	}
 	if err != nil && !errors.Is(err, ErrNotFound) {
@@ -407,8 +410,8 @@ func (s *SQL) definition(ctx context.Context, what, where string, args ...any) (
 	return *found, nil
 }
 
-// Read returns an instance and its definition without joining the node that cfg
-// names: for tools that look and change nothing.
+// Read returns the log of an instance and its definition, without an open store. It is intended for tools: it only
+// reads, and does not take the lease of cfg.Node.
 func Read(ctx context.Context, cfg Config, id string) (*machine.Log, Definition, error) {
 	s, err := openReader(ctx, cfg)
 	if err != nil {

@@ -11,10 +11,13 @@ import (
 	"time"
 )
 
-// A released instance belongs to a placeholder node whose lease has expired, so that earlier releases adopt it as they
-// do the instances of a dead node. Each node has its own placeholder, by which it finds its instances after a restart.
-// Other nodes claim released instances by moving their owner rows. Forward, Compensate and earlier releases take one
-// with its Batch.Restart instead.
+// A node releases an instance when it gives the instance up for other nodes to run, for example at shutdown. The
+// instance's owner is then a placeholder: a row in qiao_saga_node with an expired lease. So earlier Qiao releases adopt
+// the instance just as they adopt the instances of a dead node. Each node has its own placeholder, which lets it find
+// its released instances after a restart.
+//
+// Other nodes claim released instances by updating their owner rows (see claim.go). Forward, Compensate and earlier
+// Qiao releases take a released instance by writing a Batch.Restart instead.
 const (
 	placeholderPrefix = "(released) "
 	likePlaceholder   = " LIKE '" + placeholderPrefix + "%'"
@@ -23,7 +26,7 @@ const (
 func (s *SQL) placeholder() string { return placeholderOf(s.cfg.Node) }
 
 func placeholderOf(node string) string {
-	sum := sha256.Sum256([]byte(node)) // the name itself may fill the column
+	sum := sha256.Sum256([]byte(node)) // Use a hash, because the node's name alone may fill the column.
 	return placeholderPrefix + hex.EncodeToString(sum[:16])
 }
 
@@ -33,7 +36,7 @@ func (s *SQL) Release(ctx context.Context, instances map[string]time.Time) error
 	if s.dialect == mysql {
 		upsert = "ON DUPLICATE KEY UPDATE"
 	}
-	if err := s.awaitPendingCommit(ctx); err != nil { // the next owner must not miss a write of this one
+	if err := s.awaitPendingCommit(ctx); err != nil { // The next owner must not miss a late write of this node.
 		return fmt.Errorf("saga log: release instances: %w", err)
 	}
 	err := s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {

@@ -18,12 +18,13 @@ var ErrCoordinatorRetries = errors.New("the coordinator retries this saga's comp
 
 // RetryStopper is a Store in which the retries of a failed compensation can be stopped.
 type RetryStopper interface {
-	// StopRetries stops the engines' retries for a saga, and reports whether any were scheduled. It first waits for an
-	// attempt that is in progress. When it returns nil, no further attempt begins until Compensate is called.
+	// StopRetries stops the engines from retrying a saga's compensation, and reports whether any retries were
+	// scheduled. If an attempt is in progress, it waits for the attempt to end. After it returns a nil error, no
+	// further attempt begins until Compensate is called.
 	StopRetries(ctx context.Context, id string) (stopped bool, err error)
 }
 
-// retryNotices lists the notices that may schedule retries, by their instance.
+// retryNotices returns the notices of the kinds that can schedule retries, keyed by instance id.
 func (s *SQL) retryNotices(ctx context.Context) (map[string][]machine.Notice, error) {
 	all, err := s.Notices(ctx, machine.RetryUndo, machine.Unreported)
 	byInstance := map[string][]machine.Notice{}
@@ -33,9 +34,11 @@ func (s *SQL) retryNotices(ctx context.Context) (map[string][]machine.Notice, er
 	return byInstance, err
 }
 
-// retriesOf returns those of an instance's retryNotices that make the engines retry its compensation. The notice of an
-// unreported end does so only if the undo of a success has failed. Their tags are not compared with the instance's time,
-// because a tool may read that in another time zone than the engines.
+// retriesOf filters an instance's retryNotices, and returns the notices that make the engines retry its compensation.
+// An Unreported notice does so only if the saga succeeded and its later compensation failed.
+//
+// The notices' tags are derived from the instance's gmt_updated, but are not compared with it here. A tool may read
+// that time in a different time zone than the engines.
 func retriesOf(i *machine.Instance, notices []machine.Notice) []machine.Notice {
 	state := StateOf(i)
 	return slices.DeleteFunc(slices.Clone(notices), func(n machine.Notice) bool {
@@ -46,7 +49,8 @@ func retriesOf(i *machine.Instance, notices []machine.Notice) []machine.Notice {
 	})
 }
 
-// StopRetries is SQL.StopRetries for tools. It does not join cfg.Node.
+// StopRetries stops retries like SQL.StopRetries, but without an open store. It is intended for tools, and does not
+// take the lease of cfg.Node.
 func StopRetries(ctx context.Context, cfg Config, id string) (stopped bool, err error) {
 	s, err := openReader(ctx, cfg)
 	if err != nil {
@@ -81,8 +85,9 @@ func (s *SQL) StopRetries(ctx context.Context, id string) (stopped bool, err err
 	}
 }
 
-// removeRetries deletes the notices of an instance's retries. It also changes the instance's time, so that an attempt
-// which has already read the saga cannot begin. The error is ErrTaken if one has begun since the instance was read.
+// removeRetries deletes the notices that schedule an instance's retries. It also changes the instance's gmt_updated, so
+// that an attempt that has already read the saga cannot begin. It returns ErrTaken if an attempt has begun since the
+// caller read the instance.
 func (s *SQL) removeRetries(ctx context.Context, i *machine.Instance) (removed bool, err error) {
 	notices, err := s.retryNotices(ctx)
 	if err != nil {
@@ -117,7 +122,8 @@ func (s *SQL) removeRetries(ctx context.Context, i *machine.Instance) (removed b
 		if err != nil || !removed {
 			return err
 		}
-		// An instance stays ended while a step in doubt is undone, so only the undo's own row shows that it is in progress.
+		// While a step with an unknown outcome is being compensated, the instance remains marked as ended. Only the
+		// compensation's own row shows that an attempt is in progress.
 		undoing, err := scanStrings(c.QueryContext(ctx, s.q("SELECT id FROM {p}state_inst WHERE machine_inst_id = ? AND status = ? "+
 			"AND state_id_compensated_for IS NOT NULL"), i.ID, string(machine.Running)))
 		if err != nil {

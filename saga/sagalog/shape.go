@@ -10,10 +10,12 @@ import (
 
 // shape describes the schema and the server settings that the writer depends on. An administrator may have changed them.
 type shape struct {
-	// standard means that the faster statements are correct for these tables. On MySQL they need the primary keys of Seata's
-	// script, which partitioning or a view changes. On PostgreSQL they need ordinary column types, and not json.
+	// standard is true if the optimized statements are correct for these tables. On MySQL they require the primary keys
+	// of Seata's script, which a partitioned table or a view does not have. On PostgreSQL they require ordinary column
+	// types, and do not work with json.
 	standard bool
-	// serializable means that PostgreSQL runs transactions at that level, where concurrent writers abort each other.
+	// serializable is true if PostgreSQL's default isolation level is SERIALIZABLE. At that level concurrent writers
+	// abort each other, so the dispatcher uses only one.
 	serializable bool
 }
 
@@ -33,13 +35,14 @@ func (s *SQL) readShape(ctx context.Context) (shape, error) {
 	return shape{}, nil
 }
 
-// tableName returns the name of one of the tables, with its prefix.
+// tableName replaces {p} in a table name with the configured prefix.
 func (s *SQL) tableName(table string) string {
 	return strings.Replace(table, "{p}", s.cfg.TablePrefix, 1)
 }
 
+// hasStandardKeys reports whether the MySQL tables have the primary keys that the statement templates assume.
 func (s *SQL) hasStandardKeys(ctx context.Context) (bool, error) {
-	for _, kind := range []changeKind{finishInstance, updateRow, deleteOwner} { // one for each table
+	for _, kind := range []changeKind{finishInstance, updateRow, deleteOwner} { // one kind of change for each table
 		t := templates[kind]
 		where, args := "table_schema = DATABASE() AND table_name = ?", []any{s.tableName(t.table)}
 		if schema, name, ok := strings.Cut(s.tableName(t.table), "."); ok {
@@ -50,16 +53,17 @@ func (s *SQL) hasStandardKeys(ctx context.Context) (bool, error) {
 		if sqlerr.Transient(err) {
 			return false, err
 		}
-		if !slices.Equal(key, t.key) { // also if a proxy refuses the query
+		if !slices.Equal(key, t.key) { // This is also the case if a proxy has refused the query.
 			return false, nil
 		}
 	}
 	return true, nil
 }
 
+// hasStandardTypes reports whether all PostgreSQL columns that the store writes have types that withQueries supports.
 func (s *SQL) hasStandardTypes(ctx context.Context) (bool, error) {
 	for _, t := range templates {
-		if !t.inserts() { // the inserts name every table
+		if !t.inserts() { // The INSERT templates cover every table.
 			continue
 		}
 		unusual, err := s.column(ctx, "SELECT attname::text FROM pg_attribute WHERE attrelid = ?::text::regclass AND attnum > 0 AND NOT attisdropped "+

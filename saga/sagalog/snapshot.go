@@ -9,8 +9,10 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// Snapshot copies sagas from a database into memory, for saga.Engine.Replay: those with the given ids, or else all
-// unfinished ones, with their nested sagas and all definitions. It only reads, and does not join cfg.Node.
+// Snapshot copies sagas from a database into a Memory, for use with saga.Engine.Replay. It copies the sagas with the
+// given ids, or all unfinished sagas if there are no ids. It also copies their nested sagas and all definitions. It
+// only reads, and does not take the lease of cfg.Node.
+//
 // Do not call Recover on the copy: it would run the sagas' steps a second time.
 func Snapshot(ctx context.Context, cfg Config, ids ...string) (*Memory, error) {
 	m := NewMemory()
@@ -38,7 +40,7 @@ func Snapshot(ctx context.Context, cfg Config, ids ...string) (*Memory, error) {
 	return m, nil
 }
 
-// copyTo copies instances, and returns the ids of those nested in them.
+// copyTo copies the given instances into m, and returns the ids of the instances that are nested in them.
 func (s *SQL) copyTo(ctx context.Context, m *Memory, ids []string) (nested []string, err error) {
 	logs, err := s.loadAll(ctx, ids, false)
 	if err != nil {
@@ -64,7 +66,8 @@ func (s *SQL) copyTo(ctx context.Context, m *Memory, ids []string) (nested []str
 	return nested, nil
 }
 
-// Unfinished lists the instances of all nodes that are running, in doubt or partly undone, except nested ones.
+// Unfinished returns the ids of the top-level instances, on any node, that are running, have an unknown outcome, or are
+// partly undone.
 func (s *SQL) Unfinished(ctx context.Context) ([]string, error) {
 	ids, err := s.column(ctx, "SELECT id FROM {p}state_machine_inst WHERE parent_id IS NULL "+
 		"AND (is_running = ? OR compensation_status <> ? OR compensation_status IS NULL AND status = ?) ORDER BY id",
@@ -75,7 +78,8 @@ func (s *SQL) Unfinished(ctx context.Context) ([]string, error) {
 	return ids, nil
 }
 
-// Unfinished lists the instances that are running, in doubt or partly undone, except nested ones.
+// Unfinished returns the ids of the top-level instances that are running, have an unknown outcome, or are partly
+// undone.
 func (m *Memory) Unfinished(context.Context) (ids []string, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -18,27 +18,27 @@ import (
 	"github.com/qiao-tx/qiao/internal/placeholder"
 )
 
-// Config says where a SQL store is and who uses it.
+// Config specifies the database of a SQL store, and identifies the process that uses it.
 type Config struct {
-	// DB is a MySQL, MariaDB, PostgreSQL or SQLite database with the tables of
-	// script/client/saga/db. The store keeps one connection of it for writing. Under
-	// load it borrows more, as long as nobody waits for one.
-	// Open SQLite with journal_mode(WAL) and busy_timeout.
+	// DB is a MySQL, MariaDB, PostgreSQL or SQLite database with the tables of script/client/saga/db. The store keeps
+	// one of its connections for writing. Under load it borrows more connections, as long as no other user of the pool
+	// has to wait for one. Open SQLite with journal_mode(WAL) and busy_timeout.
 	DB *sql.DB
-	// Node names this process among those that share the tables: equal after a
-	// restart, different from all others that run at the same time. Default the
-	// host's name, which does while one process a host uses the tables. A process
-	// that starts under the name of a running one takes over from it.
+	// Node identifies this process among the processes that share the tables. It must stay the same after a restart,
+	// and must differ from the names of all other running processes. A process that starts under the name of a running
+	// process takes over from it.
+	//
+	// The default is the host name, which is sufficient if only one process per host uses the tables.
 	Node string
-	// TablePrefix begins the names of Seata's tables. Default "seata_".
+	// TablePrefix is the prefix of the names of Seata's tables. The default is "seata_".
 	TablePrefix string
-	// Location is the time zone of the tables' times. Default time.Local, as in
-	// Java; processes that share tables need the same.
+	// Location is the time zone of the times in the tables. The default is time.Local, as in Java. All processes that
+	// share the tables must use the same zone.
 	Location *time.Location
-	// Jackson: Java engines that share the tables read parameters with Jackson (client.rm.sagaJsonParser), not with
-	// fastjson, their default.
+	// Jackson makes the store write parameters in the format of Jackson. Set it if Java engines that share the tables
+	// use Jackson (client.rm.sagaJsonParser) instead of their default, fastjson.
 	Jackson bool
-	// Lease is how long a node counts as alive after its last heartbeat. Default 10 s.
+	// Lease is how long a node counts as alive after its last heartbeat. The default is 10 s.
 	Lease time.Duration
 }
 
@@ -85,44 +85,51 @@ const (
 	sqlite
 )
 
-// SQL is a Store in a database. Close it before the database.
+// SQL is a Store that keeps the log in a relational database. Create it with [OpenSQL], and close it before closing the
+// database.
+//
+// Several processes, called nodes, can share the tables. Each node owns the sagas that it runs, and renews a lease with
+// heartbeats. When a node's lease expires, other nodes adopt its sagas. Concurrent writes are combined into one
+// transaction.
 type SQL struct {
 	cfg     Config
 	dialect dialect
 	limits  limits
 	session session
 	shape   shape
-	// upsertsRows means that atOnce is rowUpsert, which also proves that the server has SKIP LOCKED.
+	// upsertsRows is true if atOnce is rowUpsert. This also proves that the server supports SKIP LOCKED.
 	upsertsRows bool
-	// slowReads counts the queries that have taken so long that they may be waiting for a connection.
+	// slowReads counts the queries that took longer than slowRead, and so may have been waiting for a connection.
 	slowReads atomic.Int64
-	// atOnce builds the single statement that writes a whole group. It is nil if the database has none.
-	atOnce  oneStatement
-	epochs  epochs
+	// atOnce builds the single statement that writes a whole group. It is nil if the database does not support one.
+	atOnce oneStatement
+	epochs epochs
+	// entries passes write requests to the dispatcher.
 	entries chan *entry
-	// adopted are the sagas that this node has taken over and not yet restarted.
+	// adopted holds the sagas that this node has taken over and not yet restarted.
 	adopted adoptedSet
 	orphans orphanSearch
-	// reading and retrying are semaphores: for the queries of readers, and for writes that have met a lock.
+	// reading and retrying are semaphores. reading limits concurrent queries, and retrying limits the writes that are
+	// retried after a lock timeout.
 	reading, retrying chan struct{}
-	// doubts counts the writes that have returned with an unknown outcome, and settled those of them that the database
-	// has certainly ended.
+	// doubts counts the writes that have returned with an unknown outcome. settled counts how many of these writes can
+	// no longer commit late. See awaitPendingCommit.
 	doubts, settled atomic.Int64
-	// canRun is that of AdoptOnly.
+	// canRun is the callback that was passed to AdoptOnly.
 	canRun atomic.Pointer[func(context.Context, string) bool]
-	// refused is that of AdoptExcept.
+	// refused is the callback that was passed to AdoptExcept.
 	refused atomic.Pointer[func(string) bool]
-	// closed is nil in a store that only reads.
+	// closed is closed by Close. It is nil in a read-only store from openReader.
 	closed  <-chan struct{}
 	stop    context.CancelFunc
 	stopped sync.WaitGroup
 }
 
-// maxReads bounds the concurrent queries, so that a recovery does not exhaust the database's connections when the pool
-// has no limit.
+// maxReads limits the number of concurrent queries, so that a recovery does not exhaust the database's connections when
+// the pool has no limit.
 const maxReads = 8
 
-// openReader returns a store that can only read, and needs no Close.
+// openReader returns a read-only store. It takes no lease and starts no dispatcher, so it need not be closed.
 func openReader(ctx context.Context, cfg Config) (*SQL, error) {
 	if err := cfg.applyDefaults(); err != nil {
 		return nil, err
@@ -185,19 +192,19 @@ func (s *SQL) whileOpen(ctx context.Context) (context.Context, context.CancelFun
 // Location implements Local.
 func (s *SQL) Location() *time.Location { return s.cfg.Location }
 
-// Close implements Store. It waits a second at most for a database that does not answer.
+// Close implements Store. It waits at most one second for a database that does not respond.
 func (s *SQL) Close() error {
 	s.stop()
 	done := make(chan struct{})
 	go func() { defer close(done); s.stopped.Wait() }()
 	select {
 	case <-done:
-	case <-time.After(time.Second): // the writer discards its connection when the driver returns
+	case <-time.After(time.Second): // The dispatcher still discards its connections once the driver returns.
 	}
 	return nil
 }
 
-// probe finds out which database it is and whether the tables are there.
+// probe detects the kind of database, and checks that the tables exist.
 func (s *SQL) probe(ctx context.Context) error {
 	var err error
 	if s.dialect, err = dialectOf(ctx, s.cfg.DB); err != nil {
@@ -216,7 +223,8 @@ func (s *SQL) probe(ctx context.Context) error {
 	return nil
 }
 
-// q writes a statement for the database: {p} is the tables' prefix, ? a parameter.
+// q adapts a statement to the database. It replaces {p} with the table prefix, and on PostgreSQL it replaces each ?
+// with a numbered parameter such as $1.
 func (s *SQL) q(statement string) string {
 	statement = strings.ReplaceAll(statement, "{p}", s.cfg.TablePrefix)
 	if s.dialect != postgresql {
@@ -227,12 +235,11 @@ func (s *SQL) q(statement string) string {
 
 const timeLayout = "2006-01-02 15:04:05.000"
 
-// NewID returns an id that sorts after those made before, in 26 characters: it
-// suits seata_state_inst.id, whose rows are read in the order of their ids where
-// their times are equal.
+// NewID returns a unique id of 26 characters that sorts after the ids made for earlier times. This makes it suitable
+// for seata_state_inst.id, because rows with equal timestamps are read in the order of their ids.
 func NewID(now time.Time) string {
 	var b [13]byte
-	binary.BigEndian.PutUint64(b[:], uint64(now.UnixNano())) // finer than the times in the tables
+	binary.BigEndian.PutUint64(b[:], uint64(now.UnixNano())) // more precise than the tables' timestamps
 	_, _ = rand.Read(b[8:])                                  // crypto/rand never fails
 	return hex.EncodeToString(b[:])
 }

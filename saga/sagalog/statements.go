@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// change is the insertion, update or deletion of one row. Its args are the values of its template's columns, followed by
-// those of the template's key.
+// change is the insertion, update or deletion of one row. Its kind selects a statement template. args holds the values
+// of the template's columns, followed by the values of the template's key.
 type change struct {
 	kind changeKind
 	args []any
@@ -77,7 +77,7 @@ var templates = [changeKinds]template{
 
 func (t template) inserts() bool { return len(t.key) == 0 }
 
-// fields returns the names of a change's args.
+// fields returns the column names that correspond to a change's args.
 func (t template) fields() []string { return slices.Concat(t.columns, t.key) }
 
 // statement is SQL text with "?" for each of its args.
@@ -86,7 +86,7 @@ type statement struct {
 	args []any
 }
 
-// groupByKind sorts the changes of several requests by their kind.
+// groupByKind collects the changes of all requests in a group, indexed by kind.
 func groupByKind(group []request) (byKind [changeKinds][]change) {
 	for _, r := range group {
 		for _, c := range r.changes {
@@ -109,18 +109,19 @@ func (s *SQL) statementsOf(group []request) (all []statement) {
 	return all
 }
 
-// maxRows bounds the rows of one statement.
+// maxRows limits the number of rows that one statement changes.
 const maxRows = 64
 
-// rowsPerStatement returns how many of the changes, which have one kind, the next statement takes.
+// rowsPerStatement returns how many of the leading changes fit into the next statement. All changes must have the same
+// kind.
 func (s *SQL) rowsPerStatement(changes []change) int {
-	if kind := changes[0].kind; kind == dropOverflow || kind == disown { // their keys are not primary keys
+	if kind := changes[0].kind; kind == dropOverflow || kind == disown { // These kinds do not select rows by primary key.
 		return 1
 	}
 	bytes := 0
 	for n, c := range changes[:min(len(changes), maxRows)] {
 		bytes += size(c.args)
-		if n > 0 && bytes > s.limits.packet/2 { // an UPDATE repeats the keys
+		if n > 0 && bytes > s.limits.packet/2 { // Use only half a packet, because an UPDATE repeats the keys.
 			return n
 		}
 	}
@@ -141,13 +142,14 @@ func (s *SQL) statementOf(changes []change) statement {
 	}
 	where := " WHERE " + repeat(equalities(t.key, " AND "), " OR ", len(changes))
 	keys := argsFrom(changes, len(t.columns))
-	// For a list of keys MySQL may prefer to scan a small table, and would then lock the rows of other nodes.
+	// For a list of keys, MySQL may prefer to scan a small table, and would then lock the rows of other nodes. The hint
+	// prevents that.
 	hint := ""
 	if s.dialect == mysql && s.shape.standard && len(changes) > 1 {
 		hint = " FORCE INDEX (PRIMARY)"
 	}
 	switch {
-	case len(t.columns) == 0 && hint != "": // only the syntax for several tables takes a hint
+	case len(t.columns) == 0 && hint != "": // Only the multiple-table syntax of DELETE accepts an index hint.
 		return statement{"DELETE " + t.table + " FROM " + t.table + hint + where, keys}
 	case len(t.columns) == 0:
 		return statement{"DELETE FROM " + t.table + where, keys}
@@ -174,7 +176,7 @@ func assignments(t template, changes []change) statement {
 	return statement{strings.Join(clauses, ", "), args}
 }
 
-// argsFrom concatenates the args of the changes, without the first skip of each.
+// argsFrom concatenates the args of the changes, omitting the first skip arguments of each change.
 func argsFrom(changes []change, skip int) (args []any) {
 	for _, c := range changes {
 		args = append(args, c.args[skip:]...)
@@ -192,7 +194,8 @@ func repeat(text, separator string, n int) string {
 	return strings.TrimSuffix(strings.Repeat(text+separator, n), separator)
 }
 
-// ignoreDuplicate is the clause that makes an INSERT into one of Qiao's two tables skip a row that exists.
+// ignoreDuplicate returns the clause that makes an INSERT into qiao_saga_node or qiao_saga_owner skip a row that
+// already exists.
 func (s *SQL) ignoreDuplicate() string {
 	if s.dialect == mysql {
 		return " ON DUPLICATE KEY UPDATE node = node"

@@ -10,74 +10,82 @@ import (
 
 // Errors of a Store. Match them with errors.Is.
 var (
-	// ErrNotFound: there is no such instance or definition.
+	// ErrNotFound means that the instance or definition does not exist.
 	ErrNotFound = errors.New("not in the log")
-	// ErrExists: an instance with that id, or that business key, is in the log.
+	// ErrExists means that the log already has an instance with the same id or business key.
 	ErrExists = errors.New("already in the log")
-	// ErrValue: the log cannot take a value, such as a text that is longer than its
-	// column. Trying again does not help.
+	// ErrValue means that the log cannot store a value, such as a text that is longer than its column. Retrying does
+	// not help.
 	ErrValue = errors.New("the log cannot take this value")
-	// ErrUnreadable: a value in the log is corrupt, and must be repaired by hand.
+	// ErrUnreadable means that a value in the log is corrupt, and must be repaired by hand.
 	ErrUnreadable = errors.New("the log has a value that cannot be read")
-	// ErrTaken: another engine has taken the instance over since it was read.
+	// ErrTaken means that another engine has taken over the instance since the caller read it.
 	ErrTaken = errors.New("another engine has taken the instance over")
-	// ErrUnanswered: the connection broke or the context ended during the commit, so its outcome is unknown.
+	// ErrUnanswered means that the outcome of a write is unknown, because the connection broke or the context ended
+	// during the commit.
 	ErrUnanswered = errors.New("whether it was written is unknown")
-	// ErrNotWritten: the context ended before the write began.
+	// ErrNotWritten means that the context ended before the write began.
 	ErrNotWritten = errors.New("nothing was written")
-	// ErrUndoRequested: the log has a request to undo the saga, which therefore starts no further step.
+	// ErrUndoRequested means that the log holds a request to undo the saga, so the saga may not start another step.
 	ErrUndoRequested = errors.New("a request to undo the saga is stored")
-	// ErrNodeLocked: a silent node has an open transaction, which prevents the takeover of its sagas.
+	// ErrNodeLocked means that the sagas of a node with an expired lease cannot be taken over, because that node has an
+	// open database transaction.
 	ErrNodeLocked = errors.New("a silent node has an open transaction; end its process or its database session")
-	// ErrClosed: the store is closed.
+	// ErrClosed means that the store is closed.
 	ErrClosed = errors.New("the saga log is closed")
-	// ErrFenced: another process has taken over this one's sagas, and its writes are refused. An engine that was
-	// considered dead rejoins by itself; one whose node name was taken must be restarted.
+	// ErrFenced means that another process has taken over this process's sagas, so this process's writes are refused.
+	// An engine that was wrongly considered dead rejoins by itself. An engine whose node name was taken by another
+	// process must be restarted.
 	ErrFenced = errors.New("another process runs under this node's name, or has taken over from it")
 )
 
-// Definition is a row of seata_state_machine_def.
+// Definition is the stored definition of a state machine or of a saga in code. It corresponds to a row of
+// seata_state_machine_def.
 type Definition struct {
 	ID, Name, Tenant, App, Comment, Version string
 	RecoverStrategy                         string
 	Content                                 string
-	// Type is the column type: StateLanguage, the default, or Code.
+	// Type is StateLanguage (the default) or Code. It is stored in the column "type".
 	Type    string
 	Created time.Time
 }
 
-// The types of definitions.
+// The values of Definition.Type: a state machine in Seata's JSON language, and a saga written in Go code.
 const (
 	StateLanguage = "STATE_LANG"
 	Code          = "GO"
 )
 
-// Store is where an engine keeps its log. All methods may be called concurrently.
+// Store persists the log of a saga engine: the definitions, the instances (one for each started saga), and a row for
+// each execution of a step. [SQL] and [Memory] implement it. The other interfaces of this package are optional features
+// of a Store. All methods may be called concurrently.
 type Store interface {
-	// Write makes a Batch durable, all of it or nothing. With ErrExists, ErrValue, ErrTaken, ErrFenced, ErrUndoRequested
-	// and ErrNotWritten nothing was written. After any other error it may have been; check with Load. With ErrUnanswered
-	// the engine looks there even if the Batch was an instance's first.
+	// Write stores a Batch atomically and durably.
+	//
+	// If it returns ErrExists, ErrValue, ErrTaken, ErrFenced, ErrUndoRequested or ErrNotWritten, nothing was written.
+	// After any other error the Batch may have been written; use Load to check. After ErrUnanswered, the engine makes
+	// that check even for the first Batch of an instance.
 	Write(ctx context.Context, b *machine.Batch) error
-	// Load reads an instance.
+	// Load reads an instance and its rows.
 	Load(ctx context.Context, id string) (*machine.Log, error)
-	// ByBusinessKey reads an instance by the key that it was started with.
+	// ByBusinessKey is like Load, but finds the instance by the business key that it was started with.
 	ByBusinessKey(ctx context.Context, tenant, key string) (*machine.Log, error)
-	// Children returns the ids of the instances that a state's run started, the
-	// newest first.
+	// Children returns the ids of the nested instances that one execution of a step has started, newest first. parentID
+	// has the form "instance:row".
 	Children(ctx context.Context, parentID string) ([]string, error)
-	// Signals returns the rows of signals for these instances that were not
-	// delivered, the oldest first (saga/history).
+	// Signals returns the rows of the undelivered signals for the given instances, oldest first. See package
+	// saga/history for their format.
 	Signals(ctx context.Context, ids []string) ([]*machine.Row, error)
-	// Interrupted returns the instances that this node was running when it
-	// stopped, without those inside others.
+	// Interrupted returns the instances that this node was running when it stopped. It omits nested instances.
 	Interrupted(ctx context.Context) ([]*machine.Log, error)
-	// Adopt takes over what nodes that have died were running, and returns it. It may wait for a node's heartbeat.
-	// It may return some instances together with an error, such as ErrNodeLocked for one of several nodes.
+	// Adopt takes over the instances that dead nodes were running, and returns them. It may first wait for a late
+	// heartbeat. It may return some instances together with an error, for example ErrNodeLocked if one of several nodes
+	// could not be taken over.
 	Adopt(ctx context.Context) ([]*machine.Log, error)
-	// Define stores a definition, unless the newest of its name and tenant has
-	// the same version and content. It returns the one that is in force.
+	// Define stores a definition and returns it. If the newest definition with the same name and tenant has the same
+	// version and content, Define stores nothing, and returns that definition instead.
 	Define(ctx context.Context, d Definition) (Definition, error)
-	// Newest returns the newest definition of a name; ByID a certain one.
+	// Newest returns the newest definition with the given name. ByID returns the definition with the given id.
 	Newest(ctx context.Context, tenant, name string) (Definition, error)
 	ByID(ctx context.Context, id string) (Definition, error)
 	// Close stops the Store. Queued writes are dropped.
@@ -91,28 +99,32 @@ type Checker interface {
 	Check(b *machine.Batch) error
 }
 
-// Local is a Store that keeps times without their zone.
+// Local is a Store that stores times without a time zone. Location returns the zone in which it writes and reads them.
 type Local interface {
 	Location() *time.Location
 }
 
-// Returning is a Store that can rejoin after another node has considered it dead.
+// Returning is a Store whose node can rejoin after another node has considered it dead and taken over its sagas.
 type Returning interface {
-	// Return ends ErrFenced, unless a newer process has this node's name. Write refuses contexts that ended before.
+	// Return rejoins, so that writes stop failing with ErrFenced. It fails if a newer process has taken this node's
+	// name. Write refuses a context that ended before Return was called, so a stopped run cannot write after the node
+	// has rejoined.
 	Return(ctx context.Context) error
 }
 
-// Selective is a Store that leaves to others what an engine cannot run: several applications may share the tables, or
-// versions of one.
+// Selective is a Store that can leave a saga to other nodes if its own engine cannot run that saga. This is needed
+// because several applications, or several versions of one application, may share the tables.
 type Selective interface {
-	// AdoptOnly makes Adopt leave instances alone unless able is true for the id of their definition.
+	// AdoptOnly restricts Adopt to the instances for whose definition id able returns true.
 	AdoptOnly(able func(ctx context.Context, definition string) bool)
 }
 
-// Releaser is a Store whose node can give up single instances. Adopt gives them to other nodes without waiting for a
-// lease. Until then, Interrupted returns them to this one.
+// Releaser is a Store whose node can release individual instances, that is, give them up for other nodes to run. Other
+// nodes get a released instance from Adopt, without waiting for a lease to expire. Until another node has adopted it,
+// Interrupted still returns the instance to the node that released it.
 type Releaser interface {
-	// Release gives up instances of this node, by id, if they still have the given Instance.Updated.
+	// Release gives up instances of this node. The map holds each instance's id and its expected Instance.Updated. An
+	// instance whose time has changed is not released.
 	Release(ctx context.Context, instances map[string]time.Time) error
 	// Released reports whether another node has released an instance.
 	Released(ctx context.Context, id string) (bool, error)
@@ -124,41 +136,49 @@ type Releaser interface {
 type Owner interface {
 	// Owns reports whether this node is the owner of a running saga.
 	Owns(ctx context.Context, id string) (bool, error)
-	// OnOrphan makes Adopt call f for each saga that had no owner at all, before it returns that saga.
+	// OnOrphan registers a callback. Adopt calls f for each saga that had no owner at all, before it returns that saga.
 	OnOrphan(f func(i *machine.Instance))
 }
 
-// Pruner is a Store that can delete the nested instances which retries have left behind.
+// Pruner is a Store that can delete the nested instances that retries have left behind.
 type Pruner interface {
-	// Prune deletes those of the instances that are nested, have ended and are undone.
+	// Prune deletes each of the given instances if it is nested, has ended and is undone.
 	Prune(ctx context.Context, ids []string) error
 }
 
-// SignalReader is a Store in which the cost of a signal does not grow with the log of its saga.
+// SignalReader is a Store that can handle signals without loading a saga's whole log. The cost of a signal then does
+// not grow with the length of the log.
 type SignalReader interface {
-	// ReadsSignalsFor reports whether the other two methods may replace Load and Signals of an engine's store.
-	// SQL and Memory say so only of themselves: a wrapper that embeds one inherits the methods, and would be
-	// bypassed. It opts in by returning true.
+	// ReadsSignalsFor reports whether an engine that uses store may call Instance and SignalsNamed instead of the
+	// store's Load and Signals.
+	//
+	// SQL and Memory return true only if store is the receiver itself. A wrapper that embeds one of them inherits these
+	// methods, and its own Load and Signals would otherwise be bypassed. A wrapper opts in by returning true.
 	ReadsSignalsFor(store Store) bool
-	// Instance reads at least the ID, MachineID, Status, Compensation and Live of an instance.
+	// Instance reads an instance without its rows. It fills at least the fields ID, MachineID, Status, Compensation and
+	// Live.
 	Instance(ctx context.Context, id string) (*machine.Instance, error)
-	// SignalsNamed is Signals for some names. The signals of one instance and name come oldest first.
+	// SignalsNamed is like Signals, but returns only the signals with the given names. Signals with the same instance
+	// and name are ordered oldest first.
 	SignalsNamed(ctx context.Context, ids, names []string) ([]*machine.Row, error)
 }
 
-// NoticeBoard is a Store through which engines leave work for each other. Its Write honours the notices of a Batch.
+// NoticeBoard is a Store that keeps notices, through which engines leave work for each other, such as a request to undo
+// a saga. Its Write method applies the fields Post, Remove and Unless of a Batch.
 type NoticeBoard interface {
-	// Notices lists the notices of some kinds.
+	// Notices lists all notices of the given kinds.
 	Notices(ctx context.Context, kinds ...machine.NoticeKind) ([]machine.Notice, error)
-	// RemoveNotices deletes those of the notices that are there.
+	// RemoveNotices deletes the given notices. It ignores a notice that does not exist.
 	RemoveNotices(ctx context.Context, notices []machine.Notice) error
-	// RequestUndo posts a notice for a running instance, and reports whether it did. It does not if the engine that
-	// runs the instance reads no notices. The error is ErrTaken if the instance was restarted since it was read.
+	// RequestUndo posts a notice that asks to undo a running instance, and reports whether it was posted. It posts
+	// nothing if the engine that runs the instance does not read notices. It returns ErrTaken if the instance was
+	// restarted since the caller read it.
 	RequestUndo(ctx context.Context, i *machine.Instance, request machine.Notice) (bool, error)
-	// AllPostNotices reports whether every node that was alive since a time posts notices. Earlier releases do not.
+	// AllPostNotices reports whether all nodes that have been alive since the given time post notices. Nodes that run
+	// an earlier Qiao release do not.
 	AllPostNotices(ctx context.Context, since time.Time) (bool, error)
-	// Instances reads those of the instances that exist, without their parameters and rows.
+	// Instances reads the given instances, without their parameters and rows. It skips the ids that do not exist.
 	Instances(ctx context.Context, ids []string) ([]*machine.Instance, error)
-	// Backlog counts the work that waits for an engine.
+	// Backlog counts the work that is waiting for an engine.
 	Backlog(ctx context.Context) (Backlog, error)
 }

@@ -12,29 +12,33 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// A process can freeze inside a transaction, and keep its locks. So the database ends a transaction of ours that stays
-// idle, and ours wait only briefly for a lock before they let go of their own.
+// A process can freeze inside a transaction, and would then hold its locks indefinitely. Two timeouts limit the damage.
+// The database aborts a transaction of the store that stays idle for idleTimeout. And a transaction waits only
+// lockTimeout for a lock before it fails and releases its own locks.
 const (
 	lockTimeout    = time.Second
 	minIdleTimeout = 5 * time.Second
 )
 
-// idleTimeout is longer than the time between two heartbeats, since MySQL also applies it outside of transactions.
+// idleTimeout returns the time after which the database ends an idle transaction. It is longer than the interval
+// between heartbeats, because MySQL also applies it to idle connections outside of transactions.
 func (s *SQL) idleTimeout() time.Duration {
-	const longest = 24 * time.Hour // every database accepts it
+	const longest = 24 * time.Hour // a value that every database accepts
 	return min(max(s.cfg.Lease/2, minIdleTimeout), longest)
 }
 
-// session has the statements that begin a transaction that will write.
+// session holds the SQL statements that prepare a connection for writing and begin a transaction on it.
 type session struct {
-	// setup limits the waits of a connection, which must then stay out of the application's pool. It may be empty.
+	// setup sets the timeouts of a new connection. It may be empty. If it is not, the connection must never return to
+	// the application's pool, because it keeps these settings.
 	setup string
 	begin string
-	// limited means that the database has accepted the time-outs.
+	// limited is true if the database has accepted the idle timeout and the lock timeout.
 	limited bool
 }
 
-// chooseSession returns the session with time-outs, or the plain one if a proxy or a compatible database refuses those.
+// chooseSession returns a session that sets the idle timeout and the lock timeout. If a proxy or a compatible database
+// rejects these settings, it returns a session without them.
 func (s *SQL) chooseSession(ctx context.Context) session {
 	var plain session
 	limited := session{limited: true}
@@ -45,7 +49,7 @@ func (s *SQL) chooseSession(ctx context.Context) session {
 		plain.begin = "START TRANSACTION"
 		limited.begin = plain.begin
 		limited.setup = fmt.Sprintf("SET SESSION wait_timeout = %d, innodb_lock_wait_timeout = %d", s.idleTimeout()/time.Second, lockTimeout/time.Second)
-	case postgresql: // LOCAL, because a pooler gives the session to other clients
+	case postgresql: // Use SET LOCAL, because a connection pooler passes the session on to other clients.
 		plain.begin = "BEGIN"
 		limited.begin = fmt.Sprintf("BEGIN; SET LOCAL idle_in_transaction_session_timeout = %d; SET LOCAL lock_timeout = %d",
 			s.idleTimeout().Milliseconds(), lockTimeout.Milliseconds())
@@ -56,7 +60,8 @@ func (s *SQL) chooseSession(ctx context.Context) session {
 	return limited
 }
 
-// inTx runs f in a transaction on a connection of its own. It starts again after a lock time-out or a deadlock.
+// inTx runs f in a transaction on a separate connection, bypassing the dispatcher. It retries after a lock timeout or a
+// deadlock, until ctx ends.
 func (s *SQL) inTx(ctx context.Context, f func(context.Context, *sql.Conn) error) error {
 	for {
 		err := s.session.run(ctx, s.cfg.DB, f)
@@ -69,7 +74,7 @@ func (s *SQL) inTx(ctx context.Context, f func(context.Context, *sql.Conn) error
 // lostRace reports whether the database has rolled a transaction back in favour of a concurrent one.
 func lostRace(err error) bool { return sqlerr.Deadlock(err) && !errors.Is(err, ErrUnanswered) }
 
-// run runs f in a transaction on a connection of its own.
+// run takes a connection from the pool, and runs f in a transaction on it. It does not retry.
 func (s session) run(ctx context.Context, db *sql.DB, f func(context.Context, *sql.Conn) error) error {
 	c, err := s.connect(ctx, db)
 	if err != nil {
@@ -100,14 +105,15 @@ func (s session) connect(ctx context.Context, db *sql.DB) (*sql.Conn, error) {
 	return c, nil
 }
 
-// errNotBegun marks a failure before any change was sent, such as that of a transaction's first statement.
+// errNotBegun marks a failure that occurred before any change was sent, for example in a transaction's BEGIN.
 var errNotBegun = errors.New("begin a transaction")
 
-// errNotRolledBack marks a transaction that may still be open after its failure.
+// errNotRolledBack marks a failure of ROLLBACK, after which the transaction may still be open.
 var errNotRolledBack = errors.New("roll back")
 
-// transact runs f in a transaction. exec sends a statement on f's connection. After an error that connection may still be
-// inside the transaction, so the caller discards it.
+// transact runs f in a transaction. exec must send a statement on the connection that f uses. If the outcome of the
+// commit is unknown, the error wraps ErrUnanswered. After an error the connection may still be inside the transaction,
+// so the caller should discard it.
 func (s session) transact(exec func(statement string) error, f func() error) error {
 	if err := exec(s.begin); err != nil {
 		return fmt.Errorf("%w: %w", errNotBegun, err)
@@ -118,7 +124,7 @@ func (s session) transact(exec func(statement string) error, f func() error) err
 		}
 		return err
 	}
-	const serializationFailure = "40001" // PostgreSQL has then rolled the transaction back
+	const serializationFailure = "40001" // With this SQLSTATE, PostgreSQL has certainly rolled the transaction back.
 	err := exec("COMMIT")
 	if err != nil && sqlerr.SQLState(err) != serializationFailure {
 		return fmt.Errorf("%w: %w", ErrUnanswered, err)
@@ -131,20 +137,21 @@ func discard(c *sql.Conn) {
 	_ = c.Raw(func(any) error { return driver.ErrBadConn })
 }
 
-// forUpdate is what makes a SELECT wait for others that write the row.
+// forUpdate returns the clause that makes a SELECT lock its rows exclusively, and wait for other writers of these rows.
 func (s *SQL) forUpdate() string {
-	if s.dialect == sqlite { // has one writer only
+	if s.dialect == sqlite { // SQLite has only one writer at a time.
 		return ""
 	}
 	return " FOR UPDATE"
 }
 
-// forShare makes a SELECT hold up the writers of a row, but not other readers that lock it this way.
+// forShare returns the clause that makes a SELECT take a shared lock on its rows. The lock blocks writers, but not
+// other shared locks.
 func (s *SQL) forShare() string {
 	return [...]string{mysql: " LOCK IN SHARE MODE", postgresql: " FOR SHARE", sqlite: ""}[s.dialect]
 }
 
-// lock is a mutex that may be held during a query, because a context ends the wait for it.
+// lock is a mutex whose waiters give up when their context ends. That makes it safe to hold during a database query.
 type lock chan struct{}
 
 func newLock() lock { return make(lock, 1) }

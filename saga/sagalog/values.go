@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 )
 
-// encode writes parameters as the tables take them; "" for none.
+// encode returns v as JSON text that the tables can store, or "" if v is nil. Its error wraps ErrValue.
 func (s *SQL) encode(v any) (string, error) {
 	text, err := encodeValue(v, s.cfg.Jackson)
 	if err != nil {
@@ -22,8 +22,8 @@ func (s *SQL) encode(v any) (string, error) {
 	return s.limits.escaped(written), nil
 }
 
-// encodeValue writes parameters as JSON. Seata's standard parser, fastjson, reads it
-// as it is; Jackson wants the classes of objects, lists and long numbers.
+// encodeValue returns v as a JSON string, or nil if v is nil. Seata's default parser, fastjson, reads plain JSON. If
+// jackson is true, the Java class names that Jackson requires are added to objects, lists and 64-bit integers.
 func encodeValue(v any, jackson bool) (any, error) {
 	if v == nil {
 		return nil, nil
@@ -41,8 +41,8 @@ func encodeValue(v any, jackson bool) (any, error) {
 	return string(bytes.TrimSuffix(b.Bytes(), []byte{'\n'})), nil
 }
 
-// withClasses names the classes as Jackson's default typing does (Seata's
-// JacksonJsonParser).
+// withClasses returns a copy of v with Java class names, in the format of Jackson's default typing, which Seata's
+// JacksonJsonParser uses. For example, [1] becomes ["java.util.ArrayList", [1]].
 func withClasses(v any) any {
 	switch v := v.(type) {
 	case map[string]any:
@@ -66,9 +66,8 @@ func withClasses(v any) any {
 	return v
 }
 
-// decodeValue reads parameters. Java writes them with the classes of their
-// values: as a key @type, as a list of class and value, or as a letter behind a
-// number.
+// decodeValue parses stored parameters, and removes the type information that Java adds. Java writes a value's class in
+// three ways: as a key "@type", as a two-element list of class name and value, or as a letter after a number, as in 5L.
 func decodeValue(text string) (any, error) {
 	if text == "" {
 		return nil, nil
@@ -82,11 +81,11 @@ func decodeValue(text string) (any, error) {
 	return Untyped(v), nil
 }
 
-// javaClass is a class name of the two-element lists that Jackson writes.
+// javaClass matches a Java class name, such as the first element of the two-element lists that Jackson writes.
 var javaClass = regexp.MustCompile(`^(\[+[A-Z]|([a-z_]\w*\.)+)?[\w$.;]*$`)
 
-// Untyped drops the names of Java's classes from a value, and turns numbers into
-// int64 or float64.
+// Untyped returns a copy of a decoded JSON value without Java's class names, and with numbers converted to int64 or
+// float64.
 func Untyped(v any) any {
 	switch v := v.(type) {
 	case map[string]any:
@@ -112,14 +111,15 @@ func Untyped(v any) any {
 	return expression.Plain(v)
 }
 
-// namesClass tells a class of Java, which has a package, from what an application calls
-// a type.
+// namesClass reports whether the value of a key "@type" or "@class" is a Java class name. A class name includes a
+// package, which distinguishes it from an application's own type names.
 func namesClass(v any) bool {
 	s, _ := v.(string)
 	return strings.Contains(s, ".") && javaClass.MatchString(s)
 }
 
-// isClass goes by the capital letter, too: texts of an application may look like packages.
+// isClass reports whether the first element of a two-element list is a Java class name. An application's strings may
+// look like package names, so it requires both a common package prefix and a capital letter after the last dot.
 func isClass(s string) bool {
 	if name := s[strings.LastIndexByte(s, '.')+1:]; name == "" || name[0] < 'A' || name[0] > 'Z' {
 		return false
@@ -132,7 +132,7 @@ func isClass(s string) bool {
 	return false
 }
 
-// withoutSuffixes drops the L, D, F, S and B that fastjson writes behind numbers.
+// withoutSuffixes removes the type suffixes L, D, F, S and B that fastjson writes after numbers.
 func withoutSuffixes(b []byte) []byte {
 	out := make([]byte, 0, len(b))
 	quoted, number := false, false

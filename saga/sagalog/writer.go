@@ -11,25 +11,29 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// entry is a request in the dispatcher's queue.
+// entry is a write request on its way through the dispatcher. Write converts a Batch to a request, submit queues it as
+// an entry, and connection.attempt writes it together with other entries and delivers the result.
 type entry struct {
 	request
-	// term is the node's term when the request was submitted.
+	// term is the value of epochs.term when the request was submitted. If the node has rejoined since then, the request
+	// is refused.
 	term int64
 	// state is one of queued, sending and abandoned.
 	state atomic.Int32
-	// groupLimit is the largest group that the entry may join. It shrinks while failed groups are split; 0 is no limit.
+	// groupLimit is the size of the largest group that the entry may join, or 0 for no limit. retryOrSplit lowers it to
+	// split a failed group.
 	groupLimit int
-	// failures counts the attempts that have failed for no reason of the entry's own, such as a deadlock.
+	// failures counts the attempts that failed for a reason unrelated to the entry, such as a deadlock.
 	failures int
-	done     chan error
+	// done receives the final result. It has room for one value.
+	done chan error
 }
 
 // The states of an entry.
 const (
 	queued int32 = iota
 	sending
-	// abandoned: the caller has stopped waiting, so the entry must not be sent again.
+	// abandoned means that the caller has stopped waiting, so the entry must not be sent again.
 	abandoned
 )
 
@@ -58,7 +62,8 @@ func (s *SQL) Check(b *machine.Batch) error {
 	return nil
 }
 
-// submit writes a request, and waits until it is durable or ctx ends.
+// submit writes a request, and waits until it is durable or ctx ends. It first writes the request as part of a group.
+// After a lock timeout, it retries the request alone.
 func (s *SQL) submit(ctx context.Context, r request) error {
 	_, term := s.epochs.present()
 	err := s.writeGrouped(ctx, r, term)
@@ -68,13 +73,15 @@ func (s *SQL) submit(ctx context.Context, r request) error {
 	return err
 }
 
-// writeGrace is how long a write is awaited after its context has ended. It spares the caller an unknown outcome
-// unless the database stalls.
+// writeGrace is how long a caller keeps waiting for a write after its context has ended. Unless the database stalls,
+// the caller then gets a definite result instead of an unknown outcome.
 const writeGrace = 100 * time.Millisecond
 
-// writeGrouped hands a request to the dispatcher.
+// writeGrouped queues a request for the dispatcher, and waits for the result.
 func (s *SQL) writeGrouped(ctx context.Context, r request, term int64) error {
-	if ctx.Err() != nil { // checked after the term was read: a context that ended before Return writes nothing after it
+	if ctx.Err() != nil {
+		// This check comes after the caller has read the term. So a context that ended before Return cannot write in
+		// the new term.
 		return notWritten(ctx)
 	}
 	e := &entry{request: r, term: term, done: make(chan error, 1)}
@@ -106,7 +113,8 @@ func (s *SQL) writeGrouped(ctx context.Context, r request, term int64) error {
 	return notWritten(ctx)
 }
 
-// abandon keeps an entry from being sent, and reports whether it has been sent already, so that it may still take effect.
+// abandon prevents any further sending of an entry. It reports whether the entry is being sent at this moment, in which
+// case it may still take effect.
 func (s *SQL) abandon(e *entry) bool {
 	sent := e.state.Swap(abandoned) == sending
 	if sent {
@@ -119,7 +127,7 @@ func notWritten(ctx context.Context) error {
 	return fmt.Errorf("saga log: %w: %w", ErrNotWritten, context.Cause(ctx))
 }
 
-// writeAlone writes a request on a connection of its own, so that its wait for a lock delays no other saga.
+// writeAlone writes a request on a separate connection, so that its wait for a lock does not delay other sagas.
 func (s *SQL) writeAlone(ctx context.Context, r request, term int64) error {
 	select {
 	case s.retrying <- struct{}{}:
@@ -148,15 +156,16 @@ func (s *SQL) writeAlone(ctx context.Context, r request, term int64) error {
 	return err
 }
 
-// maxFailures is how often an entry is sent again after a failure that is not its own.
+// maxFailures is the maximum number of retries of an entry after failures that are unrelated to it, such as deadlocks.
 const maxFailures = 5
 
-// attempt writes a group. It answers the entries whose outcome is final, and returns those that are to be sent again.
+// attempt tries once to write a group. It delivers the result to each entry whose outcome is final, and returns the
+// entries that must be sent again.
 func (c *connection) attempt(ctx context.Context, group []*entry, epoch int64, mode writeMode) (again []*entry) {
 	requests := make([]request, len(group))
 	for n, e := range group {
 		requests[n] = e.request
-		if e.failures > 0 && mode == packed { // an ordinary transaction gives a precise error
+		if e.failures > 0 && mode == packed { // An ordinary transaction returns a more precise error.
 			mode = stepwise
 		}
 	}
@@ -170,7 +179,8 @@ func (c *connection) attempt(ctx context.Context, group []*entry, epoch int64, m
 			return answer(group, c.store.fenced())
 		}
 		if len(group) == 1 && diagnosisErr == nil && errors.Is(refusals[0], ErrExists) && sqlerr.Duplicate(err) {
-			refusals[0] = fmt.Errorf("%w: %w", refusals[0], err) // in a larger group it may be about another request
+			// Add the database's error only for a single request. In a larger group it may refer to another request.
+			refusals[0] = fmt.Errorf("%w: %w", refusals[0], err)
 		}
 		for n, refusal := range refusals {
 			if refusal != nil {
@@ -186,8 +196,10 @@ func (c *connection) attempt(ctx context.Context, group []*entry, epoch int64, m
 	return retryOrSplit(group, err)
 }
 
-// retryOrSplit deals with a failure that no condition explains. A lost race is retried. Otherwise one of the entries may be
-// at fault, for example with a value that the database refuses, and halving the group finds it in few rounds.
+// retryOrSplit handles a failed group when no violated condition explains the failure, and returns the entries to send
+// again. A transient failure, such as a deadlock, is simply retried. Otherwise one of the entries may be at fault, for
+// example because the database rejects one of its values. Halving the group repeatedly isolates that entry in a few
+// rounds.
 func retryOrSplit(group []*entry, err error) (again []*entry) {
 	transient := lostRace(err) || errors.Is(err, errCondition)
 	for _, e := range group {
@@ -205,7 +217,8 @@ func retryOrSplit(group []*entry, err error) (again []*entry) {
 	return again
 }
 
-// answer gives all entries the same outcome, as one of the errors of a Store. It returns no entries to send again.
+// answer converts err to one of the errors of a Store, and delivers it to all entries of the group. It always returns
+// nil, so that callers can return it as the list of entries to send again.
 func answer(group []*entry, err error) []*entry {
 	switch {
 	case err == nil, errors.Is(err, ErrFenced):

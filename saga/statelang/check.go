@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// check holds a machine to the rules between its states.
+// check validates the relations between a machine's states. For example, every referenced state must exist, and an end
+// must be reachable.
 func (p *parser) check(m *Machine) {
 	if m.States[m.StartState] == nil {
 		p.add(m, &p.problems, "$.StartState", "there is no state %q%s", m.StartState, suggest(m, m.StartState))
@@ -23,7 +24,9 @@ func (p *parser) check(m *Machine) {
 		if s.CompensateState != "" {
 			undo := m.States[s.CompensateState]
 			switch {
-			case undo == nil: // Seata reads such a machine, and one of its own tests has one
+			case undo == nil:
+				// This is only a warning, because Seata accepts the machine, and one of Seata's own tests contains this
+				// mistake.
 				p.add(m, &p.warnings, s.Path+".CompensateState", "there is no state %q%s: a compensation will stop at this state and not succeed", s.CompensateState, suggest(m, s.CompensateState))
 			case !undo.IsTask():
 				p.add(m, &p.problems, s.Path+".CompensateState", "%q is a %s; a compensation is a task", s.CompensateState, undo.Type)
@@ -38,11 +41,12 @@ func (p *parser) check(m *Machine) {
 	}
 }
 
+// add appends a problem at the given JSON path to list, which is p.problems or p.warnings.
 func (p *parser) add(m *Machine, list *[]Problem, path, format string, args ...any) {
 	*list = append(*list, m.Problem(path, fmt.Sprintf(format, args...)))
 }
 
-// suggest suggests the state that differs in letter case only.
+// suggest returns a "did you mean" hint if a state's name differs from name only in letter case, and "" otherwise.
 func suggest(m *Machine, name string) string {
 	for _, other := range m.Order {
 		if strings.EqualFold(other, name) {
@@ -52,8 +56,8 @@ func suggest(m *Machine, name string) string {
 	return ""
 }
 
-// checkEnd finds states that are reached from the start and from which no state
-// without a successor can be reached: an instance would run for ever.
+// checkEnd reports the states that are reachable from the start, but from which no final state is reachable. An
+// instance that entered one of them would run forever.
 func (p *parser) checkEnd(m *Machine) {
 	reached := reach(m, []string{m.StartState}, func(s *State) []Reference { return s.Successors() })
 	before := map[string][]Reference{}
@@ -81,6 +85,7 @@ func (p *parser) checkEnd(m *Machine) {
 	}
 }
 
+// reach returns the names of all states that are reachable from the given states by following next.
 func reach(m *Machine, from []string, next func(*State) []Reference) map[string]bool {
 	seen := map[string]bool{}
 	for len(from) > 0 {

@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// fromLayout turns what Seata's designer before 2.0 saves, nodes and edges with
-// their places on the screen, into the language proper
-// (org.apache.seata.saga.statelang.parser.utils.DesignerJsonTransformer).
+// fromLayout converts a diagram saved by Seata's visual designer before 2.0 into an ordinary state machine definition.
+// The diagram consists of nodes and edges with their positions on the screen. Java does this in
+// org.apache.seata.saga.statelang.parser.utils.DesignerJsonTransformer.
 func (p *parser) fromLayout(root *node) *node {
 	p.laidOut = true
 	l := &layout{parser: p, boxes: map[string]*box{}, states: &node{path: "$.States", kind: object}}
@@ -23,18 +23,19 @@ func (p *parser) fromLayout(root *node) *node {
 	return machine
 }
 
+// layout holds the state of fromLayout while it converts a diagram.
 type layout struct {
 	*parser
-	boxes  map[string]*box // by the node's id
+	boxes  map[string]*box // by the id of the diagram node
 	order  []*box
 	states *node
 }
 
-// box is a node of the layout.
+// box is a node of the designer's diagram.
 type box struct {
 	*node
 	stateType, stateID string
-	state              *node // what it becomes; nil for a Start or Catch
+	state              *node // the resulting state; nil for a Start or Catch node
 }
 
 func (n *node) set(key string, v *node) {
@@ -55,8 +56,10 @@ func (n *node) text(key string) string {
 	return ""
 }
 
+// word returns a JSON string node.
 func word(path, s string) *node { return &node{path: path, value: s} }
 
+// box converts a diagram node to a state. The Start node holds the properties of the machine instead.
 func (l *layout) box(n *node, machine *node) {
 	b := &box{node: n, stateType: n.text("stateType"), stateID: n.text("stateId")}
 	l.boxes[n.text("id")] = b
@@ -93,6 +96,7 @@ func (l *layout) box(n *node, machine *node) {
 	l.states.set(b.stateID, b.state)
 }
 
+// edge converts a diagram edge to the key that it represents, such as Next, StartState or CompensateState.
 func (l *layout) edge(e *node, machine *node) {
 	from, to := l.boxes[e.text("source")], l.boxes[e.text("target")]
 	if from == nil || to == nil {
@@ -118,6 +122,7 @@ func (l *layout) edge(e *node, machine *node) {
 	}
 }
 
+// choice adds an edge that leaves a Choice node to that state's Choices, or makes it the Default.
 func (l *layout) choice(e *node, from *box, target *node) {
 	props := e.get("stateProps")
 	if props == nil {
@@ -135,7 +140,8 @@ func (l *layout) choice(e *node, from *box, target *node) {
 	appendTo(from.state, "Choices", arm)
 }
 
-// catch adds an error's way out to the task that the Catch node touches.
+// catch converts an edge that leaves a Catch node to a Catch rule of a task. The diagram does not link the node to its
+// task: the task is found by checking which box the Catch node overlaps on the screen.
 func (l *layout) catch(e *node, from *box, target *node) {
 	for _, b := range l.order {
 		if (b.stateType == ServiceTask || b.stateType == ScriptTask) && touch(from.node, b.node) && b.state != nil {
@@ -160,6 +166,7 @@ func appendTo(n *node, key string, item *node) {
 	list.items = append(list.items, item)
 }
 
+// touch reports whether two diagram nodes overlap on the screen.
 func touch(a, b *node) bool {
 	aw, ah := size(a)
 	bw, bh := size(b)
@@ -179,6 +186,7 @@ func coordinate(n *node, key string) float64 {
 	return math.NaN()
 }
 
+// size parses the size of a diagram node, such as "110*48".
 func size(n *node) (w, h float64) {
 	left, right, _ := strings.Cut(n.text("size"), "*")
 	w, _ = strconv.ParseFloat(left, 64)

@@ -1,6 +1,6 @@
 package statelang
 
-// Kinds of states, as the key Type names them.
+// The kinds of states. These are the values of a state's key Type.
 const (
 	ServiceTask          = "ServiceTask"
 	ScriptTask           = "ScriptTask"
@@ -12,86 +12,89 @@ const (
 	Fail                 = "Fail"
 )
 
-// RecoverStrategy says what a coordinator's time-out does with a machine.
+// RecoverStrategy selects how an instance is recovered when its transaction times out at the coordinator.
 type RecoverStrategy string
 
-// Strategies of recovery. Without one, a time-out compensates.
+// The recovery strategies. If a machine specifies none, a timeout leads to compensation.
 const (
 	Compensate RecoverStrategy = "Compensate"
 	Forward    RecoverStrategy = "Forward"
 )
 
-// Machine is a parsed definition. It is not changed after Parse.
+// Machine is a parsed state machine definition. It is not modified after Parse returns.
 type Machine struct {
 	Name            string
 	Comment         string
 	Version         string
 	StartState      string
 	RecoverStrategy RecoverStrategy
-	// Persist: instances are logged. Default true.
+	// Persist is true if the machine's instances are written to the log. The default is true.
 	Persist bool
-	// RetryUpdate and CompensateUpdate (IsRetryPersistModeUpdate,
-	// IsCompensatePersistModeUpdate): a retry or repeated compensation reuses the
-	// row of the one before instead of adding one. Nil: the engine's default.
+	// RetryUpdate and CompensateUpdate hold the keys IsRetryPersistModeUpdate and IsCompensatePersistModeUpdate. If
+	// true, a retry or a repeated compensation updates the log row of the previous attempt instead of adding a row. Nil
+	// selects the engine's default.
 	RetryUpdate, CompensateUpdate *bool
-	// KeepVariablesOnNull makes a null in an Output, or in the parameters of Forward or Compensate, leave its
-	// variable as it is instead of removing it.
+	// KeepVariablesOnNull changes the effect of a null in an Output, or in the parameters of Forward or Compensate.
+	// Normally a null removes the variable. If this field is true, the variable keeps its value.
 	KeepVariablesOnNull bool `json:",omitempty"`
 
 	States map[string]*State
-	// Order lists the names of the states as the text does.
+	// Order lists the names of the states in the order in which they appear in the text.
 	Order []string
 	// Content is the text that was parsed.
 	Content string
-	// Warnings are likely mistakes that do not keep the machine from running, such as unknown keys.
+	// Warnings lists likely mistakes that do not prevent the machine from running, such as unknown keys.
 	Warnings []Problem
 
+	// places maps JSON paths to their positions in the text.
 	places map[string]location
 }
 
-// location is a place in the text.
+// location is a position in the text of a definition.
 type location struct{ line, column int }
 
-// Problem describes a mistake at a path of the machine, with its place.
+// Problem returns a Problem with the given text for a JSON path in the machine, and fills in the path's line and
+// column.
 func (m *Machine) Problem(path, text string) Problem {
 	at := m.places[path]
 	return Problem{Path: path, Line: at.line, Column: at.column, Text: text}
 }
 
-// State is one state. Which fields count depends on its Type.
+// State is one state of a machine. Its Type determines which fields apply.
 type State struct {
 	Name, Type, Comment string
 	Next                string
-	// Path leads to the state in the text, for messages.
+	// Path is the state's JSON path, such as $.States.Pay, for use in messages.
 	Path string
 
 	Task
-	// ServiceTask.
+	// ServiceName, ServiceMethod, ServiceType and ParameterTypes identify the method that a ServiceTask calls.
 	ServiceName, ServiceMethod, ServiceType string
 	ParameterTypes                          []string
-	// Async: the machine continues without waiting for the service.
+	// Async is true if the machine continues without waiting for the service.
 	Async bool
-	// ScriptTask.
+	// ScriptType and ScriptContent are the language and the source code of a ScriptTask.
 	ScriptType, ScriptContent string
-	// SubStateMachine: the name of the machine to run.
+	// StateMachineName is the name of the machine that a SubStateMachine runs.
 	StateMachineName string
-	// Choice.
+	// Choices lists the branches of a Choice. Default names the next state if no branch matches.
 	Choices []Branch
 	Default string
-	// Fail.
+	// ErrorCode and Message describe the error with which a Fail state ends the machine.
 	ErrorCode, Message string
 }
 
-// Task is what tasks have in common: services, scripts and nested machines.
+// Task holds the settings that are common to all tasks: service calls, scripts and nested machines.
 type Task struct {
-	// CompensateState undoes the task. A task that has one is ForUpdate.
+	// CompensateState names the state that undoes the task. If it is set, ForUpdate is true.
 	CompensateState string
-	// ForCompensation: it is some task's CompensateState.
+	// ForCompensation is true if this task is the CompensateState of another task.
 	ForCompensation bool
-	// ForUpdate: it changes data, so that a failure leaves doubt about it.
+	// ForUpdate is true if the task changes data. After a failure, it may then be unknown whether the change was made.
 	ForUpdate bool
-	// Persist: its runs are logged. Default true; false for scripts.
-	Persist                       bool
+	// Persist is true if the task's executions are written to the log. The default is true, except for scripts.
+	Persist bool
+	// RetryUpdate and CompensateUpdate override the Machine's fields of the same names for this task.
 	RetryUpdate, CompensateUpdate *bool
 
 	Input  []any
@@ -102,35 +105,35 @@ type Task struct {
 	Loop   *Loop
 }
 
-// Assignment gives a variable the value of an expression, or a constant.
+// Assignment sets a variable to the value of an expression, or to a constant.
 type Assignment struct {
 	Name  string
 	Value any
 }
 
-// StatusRule decides the status of a run whose expression is true.
+// StatusRule sets the status of a task's execution if Expression is true.
 type StatusRule struct {
 	Expression string
-	// Status is SU, FA, UN or SK.
+	// Status is SU (succeeded), FA (failed), UN (unknown) or SK (skipped).
 	Status string
 }
 
-// Retry says after which errors a service is called again.
+// Retry specifies after which errors a service is called again, how often, and with which backoff.
 type Retry struct {
-	// Exceptions are class names. None means errors of the network.
+	// Exceptions lists Java class names. An empty list matches network errors.
 	Exceptions      []string
 	IntervalSeconds float64
 	MaxAttempts     int
 	BackoffRate     float64
 }
 
-// Catch leads an error to a state.
+// Catch makes the machine continue with the state Next if a task fails with one of the Exceptions.
 type Catch struct {
 	Exceptions []string
 	Next       string
 }
 
-// Branch is an arm of a Choice.
+// Branch is one alternative of a Choice. The machine continues with the state Next if Expression is true.
 type Branch struct {
 	Expression string
 	Next       string
@@ -138,7 +141,7 @@ type Branch struct {
 
 // Loop runs a task for each element of a collection.
 type Loop struct {
-	// Parallel is how many runs may be under way at once; at least 1.
+	// Parallel is the maximum number of elements that are processed concurrently. It is at least 1.
 	Parallel            int
 	Collection          string
 	ElementVariable     string
@@ -146,7 +149,7 @@ type Loop struct {
 	CompletionCondition string
 }
 
-// IsTask reports whether runs of the state have input and output.
+// IsTask reports whether the state is a task, that is, whether it has input and output and uses the fields of Task.
 func (s *State) IsTask() bool {
 	switch s.Type {
 	case ServiceTask, ScriptTask, SubStateMachine, CompensateSubMachine:
@@ -155,18 +158,19 @@ func (s *State) IsTask() bool {
 	return false
 }
 
-// implicitCompensation begins the name of the state that compensates a
-// SubStateMachine without a CompensateState of its own, as in Seata.
+// implicitCompensation is the name prefix of the state that the parser generates to compensate a SubStateMachine that
+// has no CompensateState. Seata uses the same prefix.
 const implicitCompensation = "_compensate_sub_machine_state_"
 
-// Implicit reports whether the state stands in no text: the compensation of a SubStateMachine.
+// Implicit reports whether the parser generated the state to compensate a SubStateMachine. An implicit state does not
+// appear in the text.
 func (s *State) Implicit() bool {
 	return s.Type == CompensateSubMachine && len(s.Name) > len(implicitCompensation) &&
 		s.Name[:len(implicitCompensation)] == implicitCompensation
 }
 
-// Successors returns the states that may follow s, without compensations, each
-// with the path of the key that names it.
+// Successors returns the states that may follow s, each with the JSON path of the key that names it. It does not
+// include the CompensateState.
 func (s *State) Successors() []Reference {
 	var all []Reference
 	add := func(key, name string) {
@@ -185,5 +189,5 @@ func (s *State) Successors() []Reference {
 	return all
 }
 
-// Reference is a place that names a state.
+// Reference is a mention of a state in a definition: the JSON path of the mention, and the state's name.
 type Reference struct{ Path, State string }

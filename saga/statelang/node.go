@@ -14,17 +14,17 @@ import (
 )
 
 const (
-	// maxBytes bounds a definition; Seata's column takes 64 KiB.
+	// maxBytes limits the size of a definition. Seata's column holds only 64 KiB.
 	maxBytes = 1 << 20
 	maxDepth = 100
 )
 
 // Problem is a mistake in a definition.
 type Problem struct {
-	// Path leads to the value, as in $.States.Pay.Next.
+	// Path is the JSON path of the value, such as $.States.Pay.Next.
 	Path string
-	// Line and Column begin at 1; both are 0 if the value is missing altogether
-	// or stands in a layout of Seata's designer.
+	// Line and Column start at 1. Both are 0 if the value is missing, or if the definition is a diagram from Seata's
+	// designer.
 	Line, Column int
 	Text         string
 }
@@ -36,7 +36,7 @@ func (p Problem) String() string {
 	return fmt.Sprintf("%d:%d: %s: %s", p.Line, p.Column, p.Path, p.Text)
 }
 
-// Error is the error of Parse: all the problems that it found.
+// Error is the error that Parse returns. It lists all problems that Parse found.
 type Error struct{ Problems []Problem }
 
 func (e *Error) Error() string {
@@ -47,7 +47,8 @@ func (e *Error) Error() string {
 	return "state machine: " + strings.Join(lines, "\n")
 }
 
-// node is a JSON value with its place; objects keep their order.
+// node is a JSON value together with its path and its offset in the text, which error messages need. Unlike a map, it
+// keeps the order of an object's keys.
 type node struct {
 	path    string
 	offset  int64
@@ -57,6 +58,7 @@ type node struct {
 	kind    kind
 }
 
+// member is a key of a JSON object, with its value.
 type member struct {
 	key string
 	*node
@@ -79,7 +81,7 @@ func (n *node) get(key string) *node {
 	return nil
 }
 
-// plain returns the value as internal/exactjson does.
+// plain converts the node to maps, slices and scalars, in the same representation that internal/exactjson produces.
 func (n *node) plain() any {
 	switch n.kind {
 	case object:
@@ -101,9 +103,10 @@ func (n *node) plain() any {
 	return n.value
 }
 
+// index returns the JSON path of element i of the array at path.
 func index(path string, i int) string { return path + "[" + strconv.Itoa(i) + "]" }
 
-// child is the path of a key.
+// child returns the JSON path of a key of the object at path, such as $.States.Pay or $.States["a b"].
 func child(path, key string) string {
 	simple := key != "" && strings.IndexFunc(key, func(r rune) bool {
 		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '_' && r != '-'
@@ -114,13 +117,13 @@ func child(path, key string) string {
 	return path + "[" + strconv.Quote(key) + "]"
 }
 
-// reader turns a text into nodes.
+// reader parses JSON text into a tree of nodes.
 type reader struct {
 	text    []byte
 	decoder *json.Decoder
 }
 
-// read parses text or returns the one problem that stops it.
+// read parses JSON text into a tree of nodes. It stops at the first problem, and returns that problem.
 func read(text []byte) (*node, *Problem) {
 	if len(text) > maxBytes {
 		return nil, &Problem{Path: "$", Text: fmt.Sprintf("%d bytes; a state machine may have %d at most", len(text), maxBytes)}
@@ -145,7 +148,8 @@ func (r *reader) problem(path string, offset int64, text string) *Problem {
 	return &Problem{Path: path, Line: line, Column: column, Text: text}
 }
 
-// place turns an offset into line and column, skipping what may stand before a value.
+// place converts a byte offset to a line and column. It first skips the white space, commas and colons that may precede
+// a value.
 func place(text []byte, offset int64) (line, column int) {
 	offset = min(offset, int64(len(text)))
 	for offset < int64(len(text)) && strings.IndexByte(" \t\r\n,:", text[offset]) >= 0 {
@@ -183,7 +187,7 @@ func (r *reader) object(n *node, depth int) *Problem {
 		if err != nil {
 			return r.syntax(n.path, at, err)
 		}
-		key := token.(string) // the decoder accepts nothing else as a key
+		key := token.(string) // the decoder accepts only strings as keys
 		if n.get(key) != nil {
 			return r.problem(child(n.path, key), at, "the key appears here twice; rename or remove one")
 		}
@@ -207,6 +211,7 @@ func (r *reader) array(n *node, depth int) *Problem {
 	return r.close(n)
 }
 
+// close consumes the closing brace or bracket of n.
 func (r *reader) close(n *node) *Problem {
 	at := r.decoder.InputOffset()
 	if _, err := r.decoder.Token(); err != nil {
@@ -215,6 +220,7 @@ func (r *reader) close(n *node) *Problem {
 	return nil
 }
 
+// syntax converts an error of the JSON decoder to a Problem.
 func (r *reader) syntax(path string, offset int64, err error) *Problem {
 	var syntax *json.SyntaxError
 	if errors.As(err, &syntax) {

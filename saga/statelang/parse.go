@@ -12,14 +12,16 @@ import (
 	"github.com/qiao-tx/qiao/saga/expression"
 )
 
-// Parse reads a definition, also from a file in UTF-16 or with a byte-order mark. A returned error is an *Error with
-// every problem found, so that all can be fixed at once.
+// Parse parses and validates a state machine definition. The text may be UTF-8 or UTF-16, and may begin with a
+// byte-order mark. If the definition is invalid, the error is an *Error that lists every problem found, so that the
+// author can fix them all at once.
 func Parse(data []byte) (*Machine, error) {
 	text, err := textfile.Decode(data)
 	if err == nil {
 		return parse(text)
 	}
-	// Bytes that are not UTF-8 are harmless if the machine does the same whatever they stand for, as in comments.
+	// Invalid UTF-8 is harmless if it does not affect the machine's behaviour, for example inside a comment. To find
+	// out, parse the text with two different replacements for the invalid bytes, and compare the results.
 	data = bytes.TrimPrefix(data, []byte("\uFEFF"))
 	m, _ := parse(bytes.ToValidUTF8(data, []byte("\uFFFD")))
 	other, _ := parse(bytes.ToValidUTF8(data, []byte("?")))
@@ -30,7 +32,7 @@ func Parse(data []byte) (*Machine, error) {
 	return m, nil
 }
 
-// behaviour returns a machine without the parts that only people read.
+// behaviour returns a copy of m without the parts that do not affect execution, such as comments and warnings.
 func behaviour(m Machine) Machine {
 	states := make(map[string]*State, len(m.States))
 	for name, s := range m.States {
@@ -67,18 +69,20 @@ func parse(text []byte) (*Machine, error) {
 	return m, nil
 }
 
-// ParseStored reads a definition from a saga log. The release of format 1 stored files that are not UTF-8, and read
-// each such byte as U+FFFD, as the conversion to runes does.
+// ParseStored parses a definition that was read from a saga log. Unlike Parse, it accepts any invalid UTF-8. The Qiao
+// release of format 1 stored such files, and read each invalid byte as U+FFFD. The conversion to runes has the same
+// effect.
 func ParseStored(content string) (*Machine, error) { return Parse([]byte(string([]rune(content)))) }
 
-// parser collects problems; what cannot be read becomes a zero value.
+// parser converts a tree of JSON nodes to a Machine. It does not stop at a mistake: it records a problem, and continues
+// with a zero value.
 type parser struct {
 	text               []byte
-	laidOut            bool // the nodes come from a layout and have no place in the text
+	laidOut            bool // the definition came from a designer diagram, so problems get no line numbers
 	problems, warnings []Problem
 }
 
-// locate notes where each value stands.
+// locate records the line and column of n and of all its descendants in places.
 func (p *parser) locate(n *node, places map[string]location) {
 	line, column := place(p.text, n.offset)
 	places[n.path] = location{line, column}
@@ -90,6 +94,8 @@ func (p *parser) locate(n *node, places map[string]location) {
 	}
 }
 
+// note appends a problem to list, which is p.problems or p.warnings. The problem gets the position of n, if there is
+// one.
 func (p *parser) note(list *[]Problem, path string, n *node, format string, args ...any) {
 	problem := Problem{Path: path, Text: fmt.Sprintf(format, args...)}
 	if n != nil && !p.laidOut {
@@ -102,6 +108,7 @@ func (p *parser) fail(n *node, format string, args ...any) {
 	p.note(&p.problems, n.path, n, format, args...)
 }
 
+// missing records the problem that the object parent lacks a required key.
 func (p *parser) missing(parent *node, key, format string, args ...any) {
 	p.note(&p.problems, child(parent.path, key), parent, format, args...)
 }
@@ -139,8 +146,9 @@ func (p *parser) machine(root *node) *Machine {
 	return m
 }
 
-// joinCompensations marks both ends of each CompensateState and gives a
-// SubStateMachine without one the implicit compensation.
+// joinCompensations links tasks to their compensations. It sets ForUpdate on each task that has a CompensateState, and
+// ForCompensation on the state that it names. It also generates the implicit compensation for each SubStateMachine that
+// has none.
 func (p *parser) joinCompensations(m *Machine) {
 	for _, name := range m.Order {
 		s := m.States[name]
@@ -268,7 +276,7 @@ func (p *parser) loop(n *node) *Loop {
 	l := &Loop{Parallel: 1, Collection: f.text("Collection"), ElementVariable: f.text("ElementVariableName"),
 		ElementIndex: f.text("ElementIndexName"), CompletionCondition: f.text("CompletionCondition")}
 	f.known["Parallel"] = true
-	if v := n.get("Parallel"); v != nil { // Java reads any number or text, and takes 1 for what is neither
+	if v := n.get("Parallel"); v != nil { // Java accepts a number or a string here, and uses 1 for any other value.
 		if parallel, err := strconv.Atoi(fmt.Sprint(v.value)); err == nil && parallel > 0 {
 			l.Parallel = parallel
 		} else {
@@ -305,7 +313,8 @@ func (p *parser) choice(s *State, f *fields) {
 	}
 }
 
-// fields reads an object's members and remembers which are known.
+// fields reads the members of a JSON object by key, and records a problem if a value has the wrong type. It remembers
+// which keys were requested, so that done can warn about the unknown keys.
 type fields struct {
 	*parser
 	node  *node
@@ -316,6 +325,7 @@ func (p *parser) fields(n *node) *fields {
 	return &fields{parser: p, node: n, known: map[string]bool{}}
 }
 
+// take marks key as known and returns its value.
 func (f *fields) take(key string) *node {
 	f.known[key] = true
 	if n := f.node.get(key); n != nil && (n.kind != scalar || n.value != nil) {
@@ -373,6 +383,7 @@ func (f *fields) number(key string, otherwise float64) float64 {
 	return v
 }
 
+// flag returns a boolean value, or nil if the key is absent or invalid.
 func (f *fields) flag(key string) *bool {
 	n := f.take(key)
 	if n == nil {
@@ -389,6 +400,7 @@ func (f *fields) flag(key string) *bool {
 	return nil
 }
 
+// is reports whether key is present and true.
 func (f *fields) is(key string) bool {
 	b := f.flag(key)
 	return b != nil && *b
@@ -438,7 +450,8 @@ func (f *fields) texts(key string) []string {
 	return all
 }
 
-// done warns of keys that nothing reads. Published machines have some.
+// done adds a warning for each key that the parser has not requested. Unknown keys are not errors, because published
+// machines contain some.
 func (f *fields) done() {
 	for _, m := range f.node.members {
 		if f.known[m.key] {

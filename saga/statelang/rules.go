@@ -8,28 +8,32 @@ import (
 	"github.com/qiao-tx/qiao/saga/expression"
 )
 
-// IsAnyError reports whether the name of a class stands for every error, as in Java.
+// IsAnyError reports whether a Java class name matches every error. As in Java, that is true of java.lang.Throwable and
+// java.lang.Exception.
 func IsAnyError(class string) bool {
 	class = strings.TrimSpace(class)
 	return class == "java.lang.Throwable" || class == "java.lang.Exception"
 }
 
-// condition is what is known of a rule's expression without a run.
+// condition holds the properties of a rule's expression that can be determined without running the machine. They are
+// used to find rules that an earlier rule hides.
 type condition struct {
-	// onError: it is an $Exception{…}.
+	// onError is true if the expression has the form $Exception{…}.
 	onError bool
-	// everyError: it holds after every error. That includes what is true of null, the result of a call that failed.
+	// everyError is true if the expression holds after every error. This includes any expression that is true for null,
+	// because the result of a failed call is null.
 	everyError bool
-	always     bool
+	// always is true if the expression is a constant that is true.
+	always bool
 }
 
-// constant matches expressions that read no value.
+// constant matches expressions that consist only of literals and operators, such as "1 == 1".
 var constant = regexp.MustCompile(`(?i)^(\$\.)?(\btrue\b|\bfalse\b|[\d\s()=!<>])+$`)
 
 func conditionOf(text string) condition {
 	e, err := expression.Parse(text)
 	if err != nil {
-		return condition{} // the compiler reports it
+		return condition{} // machine.Compile reports the error
 	}
 	if e.Kind == expression.Exception {
 		return condition{onError: true, everyError: IsAnyError(e.Argument)}
@@ -48,22 +52,25 @@ func (t *Task) conditions() (all []condition) {
 	return all
 }
 
-// StatusOrder returns the indexes of Status in the order in which its rules are tried. That is the written order,
-// except that a rule goes before a catch-all that would hide it: Status is a JSON object, whose keys tools reorder.
-// A catch-all that says UN keeps its place, since a rule that went before it could cancel a compensation.
+// StatusOrder returns the indexes of the Status rules in the order in which they are evaluated.
+//
+// Normally this is the order in the text. But a rule is moved ahead of a catch-all rule that would hide it, because
+// Status is a JSON object, and tools may reorder its keys. A catch-all rule with the status UN normally keeps its
+// place, since a rule that was moved ahead of it could prevent a compensation.
 func (t *Task) StatusOrder() (order []int) {
 	when := t.conditions()
 	matters := slices.ContainsFunc(t.Status, func(r StatusRule) bool { return r.Status != t.Status[0].Status })
 	firstSuccess := slices.IndexFunc(t.Status, func(r StatusRule) bool { return r.Status == "SU" })
-	// yields reports whether rule j goes behind the rules that it covers.
+	// yields reports whether rule j moves behind the rules that it hides.
 	yields := func(j int) bool {
 		switch t.Status[j].Status {
 		case "SU":
 			return true
 		case "UN":
-			return when[j].always && j < firstSuccess // in its written place, the state could never succeed
+			return when[j].always && j < firstSuccess // otherwise the state could never succeed
 		}
-		// Seata's machines count errors as failures by "#root == null": "FA", so that keeps its place.
+		// Seata's machines use the rule "#root == null": "FA" to treat errors as failures, so that rule keeps its
+		// place.
 		return when[j].always || when[j].onError
 	}
 	for i := range when {
@@ -78,7 +85,7 @@ func (t *Task) StatusOrder() (order []int) {
 	return order
 }
 
-// checkStatus warns of rules that the written order never reaches.
+// checkStatus warns about each Status rule that an earlier rule in the text hides.
 func (p *parser) checkStatus(m *Machine, s *State) {
 	when, order := s.conditions(), s.StatusOrder()
 	for i, r := range s.Status {
@@ -97,7 +104,8 @@ func (p *parser) checkStatus(m *Machine, s *State) {
 	}
 }
 
-// checkLists warns of unreachable rules in Choices, Catch and Retry. These are JSON arrays, whose order is the author's.
+// checkLists warns about unreachable rules in Choices, Catch and Retry. Unlike Status, these are JSON arrays, so their
+// order is the author's choice and is never changed.
 func (p *parser) checkLists(m *Machine, s *State) {
 	warn := func(key string) {
 		p.add(m, &p.warnings, s.Path+"."+key, "never reached, because earlier rules take all its cases; reorder the rules, or remove it")
@@ -122,7 +130,7 @@ func (p *parser) checkLists(m *Machine, s *State) {
 	}
 	for i, r := range s.Retry {
 		if len(r.Exceptions) == 0 {
-			r.Exceptions = []string{""} // stands for the errors of the network
+			r.Exceptions = []string{""} // represents network errors
 		}
 		if !retried.add(r.Exceptions) {
 			warn(index("Retry", i))
@@ -130,10 +138,10 @@ func (p *parser) checkLists(m *Machine, s *State) {
 	}
 }
 
-// classes are the errors that earlier rules take.
+// classes lists the exception classes that the preceding Catch or Retry rules match.
 type classes []string
 
-// add reports whether names take any further error.
+// add appends the classes of the next rule. It reports whether they match any error that the preceding rules do not.
 func (c *classes) add(names []string) (further bool) {
 	further = !slices.ContainsFunc(*c, IsAnyError) && slices.ContainsFunc(names, func(name string) bool { return !slices.Contains(*c, name) })
 	*c = append(*c, names...)

@@ -2,11 +2,12 @@ package statelang
 
 import "bytes"
 
-// toStrictJSON replaces comments and trailing commas, which Seata's parser accepts, with spaces. All offsets stay the
-// same.
+// toStrictJSON returns a copy of text in which comments and trailing commas are replaced with spaces. Seata's parser
+// accepts both, but encoding/json does not. All byte offsets stay the same, so problems are reported at the right
+// position.
 func toStrictJSON(text []byte) []byte {
 	text = bytes.Clone(text)
-	comma := -1 // the last one, while only space has followed it
+	comma := -1 // offset of the last comma, as long as only white space has followed it
 	for i := 0; i < len(text); i++ {
 		if n := comment(text[i:]); n > 0 {
 			for j := i; j < i+n; j++ {
@@ -39,7 +40,7 @@ func toStrictJSON(text []byte) []byte {
 	return text
 }
 
-// comment is the length of the comment that text begins with, or 0.
+// comment returns the length of the comment at the start of text, or 0 if there is none.
 func comment(text []byte) int {
 	switch {
 	case bytes.HasPrefix(text, []byte("//")):

@@ -15,20 +15,20 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// completion is the outcome of a call. With stop there is no Result: the log has an outage, or this process cannot make
-// the call.
+// completion is the outcome of a call. Normally it holds the call's Result. If stop is not nil, there is no Result and
+// the saga must stop, because the log is unavailable or this process cannot make the call.
 type completion struct {
 	machine.Result
 	stop error
 }
 
-// stopsFor reports whether an error stops the saga, to be resumed later or on another node. A saga that is not logged
-// cannot be resumed.
+// stopsFor reports whether err should stop the saga instead of failing the current state. A stopped saga is resumed
+// later, possibly on another node. A saga that is not logged cannot be resumed, so it is never stopped.
 func (t *runner) stopsFor(err error) bool {
 	return t.x.Machine().Persist && (driver.IsOutage(err) || errors.As(err, new(refusal)))
 }
 
-// call makes a call and returns its result.
+// call executes one call to a service, a script or a nested machine, and returns its outcome.
 func (t *runner) call(ctx context.Context, c machine.Call) completion {
 	if err := t.check(c); err != nil {
 		return completion{stop: err}
@@ -63,13 +63,15 @@ func (t *runner) call(ctx context.Context, c machine.Call) completion {
 	return completion{Result: result}
 }
 
-// loggable turns a result into what the log would give back.
+// loggable converts a call's result to the form that it would have after being read back from the log. It returns an
+// error if the result exceeds Config.MaxResult, or if the log cannot store it.
 func (t *runner) loggable(output any) (any, error) {
 	v, err := plainCopy(output)
 	if err != nil {
 		return nil, err
 	}
-	if n := driver.Length(v); n > t.MaxResult/6 { // it may be too long with all its escapes
+	if n := driver.Length(v); n > t.MaxResult/6 {
+		// JSON escapes can make a text up to six times as long, so measure the encoded size.
 		text, err := json.Marshal(v)
 		if err != nil {
 			return nil, err
@@ -85,7 +87,8 @@ func (t *runner) loggable(output any) (any, error) {
 	return v, nil
 }
 
-// service calls a service, again after the errors that the state's Retry names. view is the result's text view.
+// service calls a state's service, and retries according to the state's Retry rules. view is the text view of the
+// result, which records the values that arrived as text (see package fromtext).
 func (t *runner) service(ctx context.Context, c machine.Call) (output, view any, err error) {
 	s := c.State
 	if s.CompensateState != "" {
@@ -115,10 +118,12 @@ func (t *runner) service(ctx context.Context, c machine.Call) (output, view any,
 	}
 }
 
+// codeOf describes a state's application code for error messages.
 func codeOf(state string) string { return "the code of state " + state }
 
+// attempt calls a service once, with a private copy of the arguments.
 func (t *runner) attempt(ctx context.Context, r driver.Request) (output, view any, err error) {
-	var answered atomic.Pointer[any] // a service may use its context in several goroutines
+	var answered atomic.Pointer[any] // atomic, because a service may use its context in several goroutines
 	texts := fromtext.Call{SetResult: func(view any) { answered.Store(&view) }}
 	r.Input, texts.Input = fromtext.Split(deepCopy(r.Input).([]any))
 	err = t.Guard(ctx, r.Call, codeOf(r.Call.State), func(ctx context.Context) (err error) {
@@ -131,8 +136,8 @@ func (t *runner) attempt(ctx context.Context, r driver.Request) (output, view an
 	return output, view, err
 }
 
-// deepCopy copies an argument. Application code may change what it gets, and neither the saga's variables nor another
-// attempt are to change with it.
+// deepCopy returns a deep copy of an argument. Application code may modify its arguments, and that must not affect the
+// saga's variables or a later attempt.
 func deepCopy(v any) any {
 	switch v := v.(type) {
 	case map[string]any:
@@ -151,6 +156,7 @@ func deepCopy(v any) any {
 	return v
 }
 
+// invoke passes a request to the Invoker for its service type, or otherwise to the registered Go function.
 func (t *runner) invoke(ctx context.Context, r driver.Request) (any, error) {
 	if invoker := t.Invokers[r.Type]; invoker != nil {
 		return invoker.Invoke(ctx, r)
@@ -162,8 +168,8 @@ func (t *runner) invoke(ctx context.Context, r driver.Request) (any, error) {
 	return f.invoke(ctx, r.Input, t.Unmarshal)
 }
 
-// script runs a script. As in Seata its variables are the keys of the first input;
-// those that have no value are null.
+// script runs the script of a ScriptTask. As in Seata, the script's variables are the keys of the first Input element.
+// A key that has no value becomes a variable that is null.
 func (t *runner) script(ctx context.Context, c machine.Call) (any, error) {
 	variables := map[string]any{}
 	if len(c.State.Input) > 0 {

@@ -12,20 +12,25 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// refusal is why this process cannot make a call of a saga from the log. It is no failure of the service, which Catch
-// or Status could misjudge: the saga stops, and the driver releases it to other nodes.
+// refusal is the error for a call that this process cannot make for a saga that it has resumed from the log. For
+// example, the service may not be registered in this process.
+//
+// A refusal is not treated as a failure of the service, because the state's Catch or Status rules could draw the wrong
+// conclusion from it. Instead the saga stops, and the driver releases it to other nodes.
 type refusal struct{ error }
 
 func (r refusal) Unwrap() error { return r.error }
 
-// leavesToOthers reports whether a call that cannot reach its service is refused instead of failed. A saga that is
-// started or forwarded fails, so that it can still be undone if no node has the service.
+// leavesToOthers reports whether a call whose service is missing should end in a refusal, which leaves the saga to
+// other nodes, instead of a failure. That applies to recoveries and compensations of a resumed saga. In a saga that is
+// being started or forwarded the call fails, so that the saga can still be undone if no node has the service.
 func (t *runner) leavesToOthers(c machine.Call) bool {
 	return t.earlier != nil && (c.Mode == machine.Recovering || c.State.ForCompensation)
 }
 
-// check returns a refusal if this process lacks the code for a call, or would read its values differently than the
-// code that began the saga. A call without a Row is only foreseen.
+// check returns a refusal if this process lacks the code for a call, or if it would decode the call's values
+// differently from the code that began the saga. It checks only sagas that were resumed from the log. c.Row is nil for
+// a future call that is being checked in advance.
 func (t *runner) check(c machine.Call) error {
 	if t.earlier == nil {
 		return nil
@@ -52,12 +57,15 @@ func (t *runner) checkAll(calls []machine.Call) error {
 	return nil
 }
 
+// checkTypes returns an error if the Go types of f no longer match the saga's values, for example because a field was
+// renamed. If a rename is only suspected, it logs a warning instead, except in a dry run.
 func (t *runner) checkTypes(c machine.Call, f *function) error {
 	id, m, s := t.x.Instance.ID, t.x.Machine(), c.State
 	if name := t.earlier.lostResult(m, s, f); name != "" {
 		return fmt.Errorf("the saga's definition reads the field %q, which %v does not have", name, f.result)
 	}
-	// Any other call with an unreadable argument just fails: its input may have been bad from the start.
+	// A call is "owed" if recovery makes it as a compensation, or to repeat an earlier attempt. Any other call with an
+	// undecodable argument simply fails, because its input may have been invalid from the start.
 	owed := c.Mode == machine.Recovering && (c.Row.IsCompensation() || c.Row.RetriedFor != "")
 	for i, in := range f.in[:min(len(f.in), len(c.Input))] {
 		d, err := t.e.diff(id, fromtext.Plain(c.Input[i]), in)
@@ -79,7 +87,8 @@ func (t *runner) checkTypes(c machine.Call, f *function) error {
 	return nil
 }
 
-// Check returns an error if this process could not continue or undo a saga. It calls no service and writes nothing.
+// Check returns an error if this process would be unable to continue or undo a saga. It is a dry run: it calls no
+// service and writes nothing.
 func (e *Engine) Check(ctx context.Context, log *machine.Log, d sagalog.Definition) error {
 	if err := e.checkLog(ctx, log, d, nil); err != nil {
 		return fmt.Errorf("saga %s: %w", log.Instance.ID, err)
@@ -87,6 +96,8 @@ func (e *Engine) Check(ctx context.Context, log *machine.Log, d sagalog.Definiti
 	return nil
 }
 
+// checkLog implements Check for an instance and, recursively, for its nested instances. outer is nil for the top-level
+// instance.
 func (e *Engine) checkLog(ctx context.Context, log *machine.Log, d sagalog.Definition, outer *build) error {
 	x, err := e.reload(log, d)
 	if err == nil {

@@ -14,36 +14,39 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// runner carries out the steps of one execution.
+// runner drives one machine.Execution. The execution decides each step; the runner writes the step to the log, makes
+// its calls, and passes their results back. A nested machine has its own runner.
 type runner struct {
 	driver.Transaction
 	e *Engine
 	x *machine.Execution
-	// depth is how many machines this one is inside of.
+	// depth is the nesting depth of the machine. It is 0 for a top-level saga.
 	depth int
-	// earlier is nil unless the saga was resumed from the log.
+	// earlier describes the code that ran the saga before. It is nil unless the saga was resumed from the log.
 	earlier *build
-	// dryRun is set by Check, which also reports what is only suspicious.
+	// dryRun is set by Check. In a dry run, a merely suspected rename of a field is an error too.
 	dryRun bool
 }
 
-// maxDepth bounds nested machines, which may run each other without end.
+// maxDepth limits the nesting of machines, because machines could start each other endlessly.
 const maxDepth = 100
 
 func (e *Engine) newRunner(x *machine.Execution) *runner {
 	return &runner{Transaction: e.TransactionOf(x.Instance, x.Machine().Name, x.Machine().Persist), e: e, x: x}
 }
 
-// launch drives an instance whose first step is committed, or was not answered.
+// launch drives the instance in a new goroutine. The first step must already have been written. If the outcome of that
+// write is unknown, unanswered is its error, and the instance runs only if it is found in the log.
 func (t *runner) launch(life context.Context, step machine.Step, unanswered error) *driver.Run {
 	return t.Run(life, t.x.Instance.ID, unanswered, func() error { return t.drive(life, step) }, func() *driver.Saga { return outcome(t.x) })
 }
 
-// drive makes the calls of committed steps until the execution has ended.
+// drive is the main loop. It starts the calls of a committed step, waits for one result, and commits the next step,
+// until the execution ends.
 func (t *runner) drive(ctx context.Context, step machine.Step) error {
 	results := make(chan completion)
 	active := 0
-	defer func() { // calls that an end did not wait for, and those of a saga that stops
+	defer func() { // Wait for the calls that are still running when the execution ends or the saga stops.
 		for ; active > 0; active-- {
 			<-results
 		}
@@ -56,7 +59,7 @@ func (t *runner) drive(ctx context.Context, step machine.Step) error {
 		}
 		result := <-results
 		active--
-		if ctx.Err() != nil { // what a call said while it was being stopped says nothing
+		if ctx.Err() != nil { // The result of a call that was being cancelled is meaningless.
 			return driver.ErrClosed
 		}
 		if result.stop != nil {
@@ -73,8 +76,8 @@ func (t *runner) drive(ctx context.Context, step machine.Step) error {
 	return nil
 }
 
-// commit makes a step durable. If the log does not accept what is new in it, the instance ends instead, or is undone if
-// that was requested.
+// commit writes a step to the log, and may replace *step in doing so. If the log cannot store the step's values, the
+// replacement ends the instance. If the log holds a request to undo the saga, the replacement begins the compensation.
 func (t *runner) commit(ctx context.Context, step *machine.Step) error {
 	t.assignIDs(ctx, step)
 	err := t.write(ctx, step)
@@ -85,12 +88,14 @@ func (t *runner) commit(ctx context.Context, step *machine.Step) error {
 	if err = t.write(ctx, step); !errors.Is(err, sagalog.ErrValue) {
 		return err
 	}
-	for _, r := range step.Batch.Done { // whose results the log refuses, whatever it said of their length
+	for _, r := range step.Batch.Done { // The log rejects these results although they passed the length check, so drop them.
 		r.Output = nil
 	}
 	return t.write(ctx, step)
 }
 
+// write writes a step. If the step would advance the saga although an undo has been requested, write interrupts the
+// saga, and writes the resulting step instead.
 func (t *runner) write(ctx context.Context, step *machine.Step) error {
 	if t.x.Advances(*step) {
 		t.UnlessUndoRequested(&step.Batch)
@@ -112,8 +117,8 @@ func (t *runner) writeBatch(ctx context.Context, step *machine.Step) error {
 	return t.Write(ctx, &step.Batch, t.Timeout, t.branch)
 }
 
-// failedStep describes the last forward step that failed, or returns "". The instance's own Failure does not name the
-// step, and may be that of a compensation.
+// failedStep describes the last forward step that failed, or returns "" if there is none. The instance's own Failure is
+// not enough: it does not name the step, and it may come from a compensation.
 func failedStep(rows []*machine.Row) string {
 	for _, r := range slices.Backward(rows) {
 		switch {
@@ -127,7 +132,8 @@ func failedStep(rows []*machine.Row) string {
 	return ""
 }
 
-// branch returns the row that has the branch of r, or of the row that r undoes.
+// branch returns the row whose id is the coordinator's branch id for r. That is the row of the step's first attempt.
+// For a compensation, it is the first attempt of the step being undone.
 func (t *runner) branch(r *machine.Row) *machine.Row {
 	if undone := t.x.Row(r.CompensatedFor); undone != nil && r.IsCompensation() {
 		r = undone
@@ -135,14 +141,16 @@ func (t *runner) branch(r *machine.Row) *machine.Row {
 	return t.x.Origin(r)
 }
 
-// assignIDs gives the new rows their ids. Without them the instance ends.
+// assignIDs assigns ids to the step's new rows. With a coordinator, this registers a branch for each row. If an id
+// cannot be obtained, assignIDs replaces *step with a step that ends the instance.
 func (t *runner) assignIDs(ctx context.Context, step *machine.Step) {
 	for _, r := range step.Batch.Begun {
 		if r.ID != "" {
 			continue
 		}
 		data := ""
-		if !slices.ContainsFunc(t.x.Rows, func(r *machine.Row) bool { return r.ID != "" }) { // the first run
+		if !slices.ContainsFunc(t.x.Rows, func(r *machine.Row) bool { return r.ID != "" }) {
+			// The first branch carries the machine's outline.
 			data = outline(t.x.Machine()).ApplicationData()
 		}
 		id, err := t.Branch(ctx, r.Name, data)
@@ -154,7 +162,7 @@ func (t *runner) assignIDs(ctx context.Context, step *machine.Step) {
 		}
 		r.ID = id
 	}
-	for _, c := range step.Calls { // runs that are not logged
+	for _, c := range step.Calls { // Calls that are not logged need row ids too.
 		if c.Row.ID == "" {
 			c.Row.ID = t.RowID()
 		}

@@ -15,28 +15,32 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// Engine runs state machines. It may be used concurrently.
+// Engine runs state machines. It holds the compiled definitions and the Go functions that are registered as services.
+// The embedded Driver provides the log, recovery and the connection to the coordinator. An Engine is safe for
+// concurrent use.
 type Engine struct {
 	*driver.Driver
 
-	mu        sync.Mutex
+	mu sync.Mutex
+	// functions holds the registered functions by service name and method name.
 	functions map[string]map[string]*function
 	programs  map[string]*program // by definition id
 	newest    map[string]*program // by name
 }
 
-// program is a definition that can be run.
+// program is a compiled state machine, with the id of its definition in the log.
 type program struct {
 	*machine.Program
 	id string
 }
 
-// New returns an Engine.
+// New returns an Engine that uses the given driver, and has no machines or services yet.
 func New(d *driver.Driver) *Engine {
 	return &Engine{Driver: d, functions: map[string]map[string]*function{}, programs: map[string]*program{}, newest: map[string]*program{}}
 }
 
-// Define reads a state machine and keeps it in the store.
+// Define parses and compiles a state machine, and saves its definition in the store. Sagas that this engine later
+// starts under the machine's name use this definition.
 func (e *Engine) Define(ctx context.Context, text []byte) (*statelang.Machine, error) {
 	m, err := statelang.Parse(text)
 	if err != nil {
@@ -63,8 +67,8 @@ func (e *Engine) Define(ctx context.Context, text []byte) (*statelang.Machine, e
 	return m, nil
 }
 
-// checkNameLengths returns an error if a name in a machine is too long for the log: a saga would be stuck at that
-// state.
+// checkNameLengths returns an error if the name of a state or of its method is too long for the log. A saga would
+// otherwise get stuck when it reaches that state.
 func (e *Engine) checkNameLengths(m *statelang.Machine) error {
 	store, ok := e.Store.(sagalog.Checker)
 	if !ok || !m.Persist {
@@ -83,6 +87,7 @@ func (e *Engine) checkNameLengths(m *statelang.Machine) error {
 	return nil
 }
 
+// cache stores p by its id and returns it. If newest is true, new sagas of that name use p.
 func (e *Engine) cache(p *program, newest bool) *program {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -93,14 +98,15 @@ func (e *Engine) cache(p *program, newest bool) *program {
 	return p
 }
 
-// defined returns the machine of a name that this process starts, or nil if it has not read one.
+// defined returns the cached program that this process uses for new sagas of the given name, or nil if there is none.
 func (e *Engine) defined(name string) *program {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.newest[name]
 }
 
-// named returns the machine of a name as Define left it, or as the store has it.
+// named returns the program for new sagas of the given name. If it is not cached, named loads the newest definition
+// from the store.
 func (e *Engine) named(ctx context.Context, name string) (*program, error) {
 	if p := e.defined(name); p != nil {
 		return p, nil
@@ -115,7 +121,7 @@ func (e *Engine) named(ctx context.Context, name string) (*program, error) {
 	return e.compiled(d, true)
 }
 
-// compiled returns the program of a definition.
+// compiled returns the program for a stored definition, compiling and caching it if necessary.
 func (e *Engine) compiled(d sagalog.Definition, newest bool) (*program, error) {
 	e.mu.Lock()
 	p := e.programs[d.ID]
@@ -137,7 +143,7 @@ func (e *Engine) compiled(d sagalog.Definition, newest bool) (*program, error) {
 	return e.cache(&program{Program: compiled, id: d.ID}, newest), nil
 }
 
-// Shown returns a saga as its log has it.
+// Shown rebuilds a saga's current state from its log, in the form that is returned to applications.
 func (e *Engine) Shown(log *machine.Log, d sagalog.Definition) (*driver.Saga, error) {
 	x, err := e.reload(log, d)
 	if err != nil {
@@ -146,6 +152,7 @@ func (e *Engine) Shown(log *machine.Log, d sagalog.Definition) (*driver.Saga, er
 	return outcome(x), nil
 }
 
+// reload rebuilds an execution from its log.
 func (e *Engine) reload(log *machine.Log, d sagalog.Definition) (*machine.Execution, error) {
 	p, err := e.compiled(d, false)
 	if err != nil {
@@ -154,6 +161,7 @@ func (e *Engine) reload(log *machine.Log, d sagalog.Definition) (*machine.Execut
 	return machine.Reload(p.Program, e.settings(), log)
 }
 
+// outcome converts an execution to the form that is returned to applications.
 func outcome(x *machine.Execution) *driver.Saga {
 	i := x.Instance
 	variables := maps.Clone(x.Variables())
@@ -162,7 +170,8 @@ func outcome(x *machine.Execution) *driver.Saga {
 		Failure: i.Failure, Variables: variables, States: x.Rows, Running: i.Live}
 }
 
-// Start begins a saga; its first row is in the log when it returns.
+// Start begins a saga, and runs it in the background. When Start returns without an error, the saga's first row is in
+// the log.
 func (e *Engine) Start(ctx context.Context, name string, params map[string]any, o driver.StartOptions) (*driver.Run, error) {
 	p, err := e.named(ctx, name)
 	if err != nil {
@@ -201,7 +210,7 @@ func (e *Engine) Start(ctx context.Context, name string, params map[string]any, 
 	return t.launch(life, step, nil), nil
 }
 
-// settings are what machines need to know of the engine.
+// settings returns the engine's settings that package machine needs.
 func (e *Engine) settings() machine.Settings {
 	s := machine.Settings{Timeout: e.Timeout, RetryUpdate: e.RetryUpdate, CompensateUpdate: e.CompensateUpdate,
 		NewID: func(string) string { return sagalog.NewID(time.Now()) }}
@@ -212,7 +221,8 @@ func (e *Engine) settings() machine.Settings {
 	return s
 }
 
-// Able returns an error if this process cannot run a definition.
+// Able returns an error if this process cannot run a definition, for example because one of its services is not
+// registered.
 func (e *Engine) Able(ctx context.Context, d sagalog.Definition) error {
 	p, err := e.compiled(d, false)
 	if err != nil {
@@ -221,7 +231,8 @@ func (e *Engine) Able(ctx context.Context, d sagalog.Definition) error {
 	return e.checkMachine(ctx, p.Machine, map[string]bool{})
 }
 
-// checkMachine is checkServices for a machine and those nested in it, except the ones in seen.
+// checkMachine runs checkServices on a machine and on all machines nested in it. It skips the machines whose names are
+// in seen.
 func (e *Engine) checkMachine(ctx context.Context, m *statelang.Machine, seen map[string]bool) error {
 	all := []error{e.checkServices(m)}
 	for _, s := range m.States {
@@ -238,7 +249,7 @@ func (e *Engine) checkNested(ctx context.Context, s *statelang.State, seen map[s
 	}
 	seen[s.StateMachineName] = true
 	p, err := e.named(ctx, s.StateMachineName)
-	if errors.Is(err, sagalog.ErrNotFound) { // the state fails, whoever runs it
+	if errors.Is(err, sagalog.ErrNotFound) { // The state would fail on every node, so this is no reason to refuse the saga.
 		return nil
 	}
 	if err == nil {
@@ -250,8 +261,8 @@ func (e *Engine) checkNested(ctx context.Context, s *statelang.State, seen map[s
 	return nil
 }
 
-// checkResumable is checkServices for an execution's machine and the nested ones that were running. Without its
-// functions one of those would fail, though it may have done its work.
+// checkResumable runs checkServices on an execution's machine, and on the nested machines that were running when it
+// stopped. If its functions were missing, a nested machine would fail although it may already have done its work.
 func (e *Engine) checkResumable(ctx context.Context, x *machine.Execution) error {
 	all := []error{e.checkServices(x.Machine())}
 	seen := map[string]bool{}
@@ -275,7 +286,8 @@ func (e *Engine) checkServices(m *statelang.Machine) error {
 	return errors.Join(missing...)
 }
 
-// functionOf returns the function that a state calls, nil if it calls none, or an error if this process cannot run it.
+// functionOf returns the Go function that a state calls, or nil if the state calls none. It returns an error if this
+// process cannot run the state.
 func (e *Engine) functionOf(s *statelang.State) (*function, error) {
 	switch {
 	case s.Type == statelang.ScriptTask && s.ScriptType != machine.Groovy && e.Scripts[s.ScriptType] == nil:
@@ -288,4 +300,5 @@ func (e *Engine) functionOf(s *statelang.State) (*function, error) {
 	return e.function(s.ServiceName, s.ServiceMethod)
 }
 
+// springBean is Seata's default ServiceType. Here it selects a registered Go function.
 const springBean = "SpringBean"

@@ -15,12 +15,17 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// This file finds the fields that a deploy has renamed in the types of Go services. A parameter need never have matched
-// its Input, so the value alone proves nothing: a saga also logs which fields its functions had when it began.
+// This file detects struct fields that a deployment has renamed in the parameter and result types of Go services. JSON
+// decoding would silently leave a renamed field at zero for a saga that began before the deployment.
+//
+// A mismatch between a value and its type does not prove a rename, because a parameter may never have matched its
+// Input. So each saga also logs which fields its functions had when it began.
 
-// fieldKey names a field of the n-th parameter, or of the result if n is 0.
+// fieldKey returns the key under which a field is recorded, such as "1:amount". n is the number of the parameter,
+// starting at 1, or 0 for the result.
 func fieldKey(n int, field string) string { return fmt.Sprint(n, ":", strings.ToLower(field)) }
 
+// fieldsOf returns the fieldKey of every struct field in the result and the parameters of f.
 func fieldsOf(f *function) (keys []string) {
 	for n, t := range append([]reflect.Type{f.result}, f.in...) {
 		if t != nil {
@@ -34,7 +39,8 @@ func fieldsOf(f *function) (keys []string) {
 
 func serviceOf(s *statelang.State) string { return s.ServiceName + "." + s.ServiceMethod }
 
-// recordFields adds the fields of a machine's functions to the parameters of a new instance, if the log has space.
+// recordFields stores the field names of a machine's functions in the start parameters of a new instance. It stores
+// nothing if the parameters would become too long for the log.
 func (e *Engine) recordFields(i *machine.Instance, m *statelang.Machine) {
 	fields := map[string]any{}
 	e.collectFields(m, fields, map[string]bool{})
@@ -45,8 +51,9 @@ func (e *Engine) recordFields(i *machine.Instance, m *statelang.Machine) {
 	i.StartParams = map[string]any{}
 	maps.Copy(i.StartParams, bare)
 	if passesAllVariables(m) {
-		// Java and the first releases take the record for a variable, unless it is null. Then its name has to hold it.
-		text, _ := json.Marshal(fields) // strings cannot fail
+		// Java engines and the first Qiao releases would treat the record as a variable and pass it to the service,
+		// unless its value is null. So put the record into the parameter's name.
+		text, _ := json.Marshal(fields) // a map of strings always encodes
 		i.StartParams[machine.VarFields+string(text)] = nil
 	} else {
 		i.StartParams[machine.VarFields] = fields
@@ -59,6 +66,7 @@ func (e *Engine) recordFields(i *machine.Instance, m *statelang.Machine) {
 // allVariables matches an expression that uses the map of variables itself, rather than one of its entries.
 var allVariables = regexp.MustCompile(`#(root|this)\s*($|[^\[\s])|\$\.\s*(\w+\(|[?!^$]\[)`)
 
+// passesAllVariables reports whether the Input of any state uses the whole map of variables.
 func passesAllVariables(m *statelang.Machine) bool {
 	for _, s := range m.States {
 		if allVariables.MatchString(fmt.Sprint(s.Input)) {
@@ -68,17 +76,18 @@ func passesAllVariables(m *statelang.Machine) bool {
 	return false
 }
 
-// recordedFields reads either form that recordFields writes.
+// recordedFields returns the record that recordFields has stored in params, in either of its two forms.
 func recordedFields(params map[string]any) map[string]any {
 	fields, _ := params[machine.VarFields].(map[string]any)
 	for name := range params {
 		if text, ok := strings.CutPrefix(name, machine.VarFields); ok && fields == nil {
-			_ = json.Unmarshal([]byte(text), &fields) // another variable with this prefix is no record
+			_ = json.Unmarshal([]byte(text), &fields) // an unrelated variable may have the same prefix
 		}
 	}
 	return fields
 }
 
+// collectFields adds the field keys of each function of m and of its nested machines to fields, under "service.method".
 func (e *Engine) collectFields(m *statelang.Machine, fields map[string]any, seen map[string]bool) {
 	seen[m.Name] = true
 	for _, s := range m.States {
@@ -94,15 +103,20 @@ func (e *Engine) collectFields(m *statelang.Machine, fields map[string]any, seen
 	}
 }
 
-// build is what the log reveals of the code that has run a saga before. It does not change once it is made.
+// build describes the version of the application that ran a saga before, as far as the log reveals it. A build is
+// immutable after earlierBuild returns it.
 type build struct {
-	// fields is the record of recordFields. Sagas of earlier releases and of Java have none.
+	// fields is the record that recordFields stored. It is nil for sagas that were started by Java or by an earlier
+	// Qiao release.
 	fields map[string]any
-	// lost and gained are the names, in lower case, by which the functions' logged results differ from their types.
+	// lost and gained hold the lower-case names of result fields that appear to have been renamed. A lost name is in a
+	// logged result, but not in the function's current result type. A gained name is in the type, but not in the logged
+	// result.
 	lost, gained map[string]bool
 }
 
-// earlierBuild examines the log of an execution. outer is the build of the enclosing one, or nil.
+// earlierBuild derives the build from the log of an execution. outer is the build of the enclosing execution, or nil at
+// the top level.
 func (e *Engine) earlierBuild(x *machine.Execution, outer *build) *build {
 	b := &build{lost: map[string]bool{}, gained: map[string]bool{}}
 	b.fields = recordedFields(x.Instance.StartParams)
@@ -126,7 +140,8 @@ func (e *Engine) earlierBuild(x *machine.Execution, outer *build) *build {
 	return b
 }
 
-// diff converts a value of a saga to t as a call would. The type's JSON methods are application code.
+// diff decodes a saga's value into type t, as a call would, and returns the differences between the value and the type.
+// It guards against panics, because the type's JSON methods are application code.
 func (e *Engine) diff(id string, value any, t reflect.Type) (d exactjson.Difference, err error) {
 	if value == nil || reflect.TypeOf(value).AssignableTo(t) {
 		return d, nil
@@ -143,7 +158,7 @@ func (e *Engine) diff(id string, value any, t reflect.Type) (d exactjson.Differe
 	return d, err
 }
 
-// recorded returns the fields that a state's function had, or nil if they are not known.
+// recorded returns the field keys that a state's function had when the saga began, or nil if they are unknown.
 func (b *build) recorded(s *statelang.State) []string {
 	if text, ok := b.fields[serviceOf(s)].(string); ok {
 		return strings.Split(text, ",")
@@ -151,7 +166,9 @@ func (b *build) recorded(s *statelang.State) []string {
 	return nil
 }
 
-// renamed reports whether the n-th parameter of f drops data that it used to read, and has a new field that gets none.
+// renamed reports whether a field of the n-th parameter of f has been renamed. That is the case if the parameter
+// ignores data that it read when the saga began, and also has a new field that receives no data. It is also the case if
+// the same rename shows in the logged results.
 func (b *build) renamed(s *statelang.State, f *function, n int, d exactjson.Difference) bool {
 	before := b.recorded(s)
 	had := func(m exactjson.Member) bool { return slices.Contains(before, fieldKey(n, m.String())) }
@@ -163,7 +180,8 @@ func (b *build) renamed(s *statelang.State, f *function, n int, d exactjson.Diff
 		slices.ContainsFunc(d.Unset, func(m exactjson.Member) bool { return b.gained[strings.ToLower(m.Name)] })
 }
 
-// renamedInDefinition reports whether a newer definition replaces an unread key of a state's Input with an unset field.
+// renamedInDefinition reports whether the newest definition of the machine reveals a rename. It does if, in the state's
+// Input, it replaces a key that the parameter does not read with the name of a field that receives no data.
 func (e *Engine) renamedInDefinition(m *statelang.Machine, s *statelang.State, d exactjson.Difference) bool {
 	newest := e.defined(m.Name)
 	if newest == nil || newest.Machine.States[s.Name] == nil {
@@ -178,19 +196,21 @@ func (e *Engine) renamedInDefinition(m *statelang.Machine, s *statelang.State, d
 	return slices.ContainsFunc(d.Unread, onlyIn(s, now)) && slices.ContainsFunc(d.Unset, onlyIn(now, s))
 }
 
-// lostResult returns a field that f's result has lost although the machine reads it, which would give null; or "".
+// lostResult returns the name of a field that the machine reads from f's result, but that has been removed from the
+// result type since the saga began. Reading that field would give null. It returns "" if there is no such field.
 func (b *build) lostResult(m *statelang.Machine, s *statelang.State, f *function) string {
 	for _, key := range b.recorded(s) {
 		cut := strings.LastIndexAny(key, ":.") + 1
 		isSibling := func(other string) bool { return strings.HasPrefix(other, key[:cut]) }
 		if !strings.HasPrefix(key, fieldKey(0, "")) || slices.Contains(f.fields, key) ||
-			!slices.ContainsFunc(f.fields, isSibling) { // a map may have any key
+			!slices.ContainsFunc(f.fields, isSibling) { // the parent may have become a map, which can have any key
 			continue
 		}
 		name, readers := key[cut:], fmt.Sprint(s.Status)
 		for _, a := range s.Output {
 			readers += fmt.Sprint(" ", a.Value)
-			if mentions(m.Content, `\[`+regexp.QuoteMeta(a.Name)+`\][^\s"]*\b(get|is)?%s\b`, name) { // through the variable
+			if mentions(m.Content, `\[`+regexp.QuoteMeta(a.Name)+`\][^\s"]*\b(get|is)?%s\b`, name) {
+				// The machine reads the field through the output variable.
 				return name
 			}
 		}
@@ -201,7 +221,8 @@ func (b *build) lostResult(m *statelang.Machine, s *statelang.State, f *function
 	return ""
 }
 
-// mentions reports whether text matches a pattern in which %s stands for a name, in any case.
+// mentions reports whether text matches a regular expression in which %s stands for name. The match ignores letter
+// case.
 func mentions(text, pattern, name string) bool {
 	found, _ := regexp.MatchString("(?i)"+strings.ReplaceAll(pattern, "%s", regexp.QuoteMeta(name)), text)
 	return found

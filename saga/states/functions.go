@@ -14,14 +14,17 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// function is a service of this process.
+// function is a Go function that is registered as a method of a service. State machines call it through reflection.
 type function struct {
-	call    reflect.Value
-	in      []reflect.Type
+	call reflect.Value
+	// in lists the parameter types, excluding the context.
+	in []reflect.Type
+	// context is true if the first parameter is a context.Context.
 	context bool
-	result  reflect.Type // nil without one
-	fails   bool
-	// fields are those of the structs in its parameters and its result, as fieldKey writes them.
+	result  reflect.Type // nil if the function returns no result
+	// fails is true if the last return value is an error.
+	fails bool
+	// fields lists the struct fields of the parameters and the result, in the format of fieldKey.
 	fields []string
 }
 
@@ -30,7 +33,8 @@ var (
 	errorType   = reflect.TypeFor[error]()
 )
 
-// newFunction accepts func([context.Context,] arguments…) ([result] [, error]).
+// newFunction checks the signature of fn and wraps it. The signature must have the form func([context.Context,]
+// arguments…) ([result] [, error]).
 func newFunction(fn any) (*function, error) {
 	v := reflect.ValueOf(fn)
 	if v.Kind() != reflect.Func || v.IsNil() {
@@ -63,6 +67,8 @@ func newFunction(fn any) (*function, error) {
 	return f, nil
 }
 
+// invoke converts input to the parameter types, and calls the function. A missing or null argument becomes the zero
+// value.
 func (f *function) invoke(ctx context.Context, input []any, unmarshal func([]byte, any) error) (any, error) {
 	var args []reflect.Value
 	if f.context {
@@ -90,7 +96,8 @@ func (f *function) invoke(ctx context.Context, input []any, unmarshal func([]byt
 	return out[0].Interface(), nil
 }
 
-// assign puts a JSON value into v, by way of JSON unless the types agree.
+// assign stores a decoded JSON value in v. If the value is not assignable to v's type, it is converted by encoding and
+// decoding it as JSON.
 func assign(v reflect.Value, value any, unmarshal func([]byte, any) error) error {
 	if reflect.TypeOf(value).AssignableTo(v.Type()) {
 		v.Set(reflect.ValueOf(value))
@@ -103,7 +110,7 @@ func assign(v reflect.Value, value any, unmarshal func([]byte, any) error) error
 	return unmarshal(text, v.Addr().Interface())
 }
 
-// plainParams are parameters as the log would give them back.
+// plainParams returns a copy of params in the form that they would have after being read back from the log.
 func plainParams(params map[string]any) (map[string]any, error) {
 	own, err := plainCopy(params)
 	if err != nil {
@@ -113,8 +120,9 @@ func plainParams(params map[string]any) (map[string]any, error) {
 	return variables, nil
 }
 
-// plainCopy makes a value of JSON's values that shares nothing with v: what the
-// log would give back. Only JSON's own types are taken as they are.
+// plainCopy returns a deep copy of v in the form that it would have after being read back from the log. The copy
+// consists only of nil, bool, int64, float64, string, []any and map[string]any. Values of other types are converted by
+// encoding and decoding them as JSON.
 func plainCopy(v any) (any, error) {
 	switch v := v.(type) {
 	case nil, bool, int64:
@@ -174,10 +182,10 @@ func plainCopy(v any) (any, error) {
 	return plainCopy(plain)
 }
 
-// Func makes a function the method of a service: its arguments come from the
-// state's Input, its result goes to Output. It may take a context first and
-// return an error last. Arguments and the result go through encoding/json unless
-// their types are JSON's own.
+// Func registers fn as a method of a service. The function's arguments come from the state's Input, and its result is
+// available to the state's Output. It may take a context as its first parameter, and may return an error as its last
+// result. Arguments and the result are converted with encoding/json, unless they already have generic JSON types such
+// as map[string]any.
 func (e *Engine) Func(service, method string, fn any) error {
 	f, err := newFunction(fn)
 	if err != nil {
@@ -195,8 +203,8 @@ func (e *Engine) Func(service, method string, fn any) error {
 	return nil
 }
 
-// Service makes the exported methods of a value those of a service, under their own names and with a lower-case first
-// letter, as Java writes them.
+// Service registers all exported methods of value as methods of the named service. Each method is registered twice:
+// under its Go name, and with a lower-case first letter, as is usual in Java.
 func (e *Engine) Service(name string, value any) error {
 	v := reflect.ValueOf(value)
 	if !v.IsValid() || v.NumMethod() == 0 {

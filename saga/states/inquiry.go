@@ -13,7 +13,9 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// Inquire reports what an operator can do with a saga that is not running. It changes log, and writes nothing.
+// Inquire answers an inquiry, which the coordinator sends before it advises an operator. It reports whether a saga that
+// is not running can be continued or undone, and which step an operator could resolve by hand. It finds this out by a
+// dry run, which modifies the argument log but writes nothing to the store.
 func (e *Engine) Inquire(ctx context.Context, log *machine.Log, d sagalog.Definition) (report ext.Report, err error) {
 	x, err := e.reload(log, d)
 	if err != nil {
@@ -44,7 +46,8 @@ func (e *Engine) Inquire(ctx context.Context, log *machine.Log, d sagalog.Defini
 	return report, nil
 }
 
-// isDeadEnd reports whether Forward would leave a saga in doubt without a call, as after it has gone past a failure.
+// isDeadEnd reports whether Forward cannot help a saga whose status is unknown, because it would make no call and leave
+// the status unchanged. This happens, for example, when the saga has continued past a failed step.
 func (e *Engine) isDeadEnd(ctx context.Context, x *machine.Execution) bool {
 	inDoubt := func() bool { return x.Instance.Status == machine.Unknown && x.Instance.Compensation == "" }
 	if !inDoubt() {

@@ -13,7 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// firstMap is the parameters of a nested machine.
+// firstMap returns the first input element if it is a map, and otherwise nil. That map holds the parameters of a nested
+// machine.
 func firstMap(input []any) map[string]any {
 	if len(input) > 0 {
 		m, _ := input[0].(map[string]any)
@@ -22,7 +23,8 @@ func firstMap(input []any) map[string]any {
 	return nil
 }
 
-// runChild runs a nested machine, or continues the one that an earlier run of the state has begun.
+// runChild executes a SubStateMachine state. It starts the nested machine, or continues the nested instance that an
+// earlier attempt of the state has started.
 func (t *runner) runChild(ctx context.Context, c machine.Call) completion {
 	x, err := t.child(ctx, c)
 	if t.stopsFor(err) {
@@ -30,7 +32,8 @@ func (t *runner) runChild(ctx context.Context, c machine.Call) completion {
 	}
 	if err != nil && (x == nil || !errors.Is(err, driver.ErrFault)) {
 		result := machine.Result{Row: c.Row, Failure: t.FailureOf(err)}
-		if errors.Is(err, machine.ErrDenied) { // the run that is repeated tells how it stands
+		if errors.Is(err, machine.ErrDenied) {
+			// The nested instance may not be continued, so keep the status of the original attempt.
 			result.Status = c.Origin.Status
 		}
 		return completion{Result: result}
@@ -57,7 +60,7 @@ func (t *runner) runChild(ctx context.Context, c machine.Call) completion {
 	return completion{Result: machine.Result{Row: c.Row, Output: output, Status: status}}
 }
 
-// child returns the inner execution at its end; with an error it may be nil.
+// child runs the nested execution to its end, and returns it. The execution may be nil if there is an error.
 func (t *runner) child(ctx context.Context, c machine.Call) (*machine.Execution, error) {
 	if c.Mode == machine.Starting {
 		return t.startChild(ctx, c, nil)
@@ -74,7 +77,8 @@ func (t *runner) child(ctx context.Context, c machine.Call) (*machine.Execution,
 	return t.startChild(ctx, c, ids)
 }
 
-// startChild runs a new inner instance. undone are the earlier ones of the same run, the newest first.
+// startChild creates a nested instance and runs it. undone lists the instances from earlier attempts of the same step,
+// which have been compensated, newest first.
 func (t *runner) startChild(ctx context.Context, c machine.Call, undone []string) (*machine.Execution, error) {
 	if t.depth >= maxDepth {
 		return nil, fmt.Errorf("machines are nested more than %d deep: does %s run itself by way of others?", maxDepth, c.State.StateMachineName)
@@ -100,7 +104,8 @@ func (t *runner) startChild(ctx context.Context, c machine.Call, undone []string
 	return in.run(ctx, x.Begin(time.Now()))
 }
 
-// prune deletes undone inner instances. The saga does not depend on that, and the log's user may lack the privilege.
+// prune deletes nested instances that have been compensated. It only logs a failure, because the saga does not depend
+// on the deletion, and the database user may lack the privilege.
 func (t *runner) prune(ctx context.Context, ids []string) {
 	store, ok := t.Store.(sagalog.Pruner)
 	if !ok {
@@ -111,7 +116,7 @@ func (t *runner) prune(ctx context.Context, ids []string) {
 	}
 }
 
-// loadChild reads an inner instance.
+// loadChild reads a nested instance from the log, and rebuilds its execution.
 func (t *runner) loadChild(ctx context.Context, id string) (*machine.Execution, error) {
 	log, d, err := t.Log().Load(ctx, id)
 	if err != nil {
@@ -120,8 +125,8 @@ func (t *runner) loadChild(ctx context.Context, id string) (*machine.Execution, 
 	return t.e.reload(log, d)
 }
 
-// resumeChild resumes an inner instance that has begun. It returns nil if that was undone before, and another one is to
-// begin.
+// resumeChild continues an existing nested instance. It returns nil and no error if Forward finds that the instance has
+// been compensated. The caller must then start a new instance.
 func (t *runner) resumeChild(ctx context.Context, id string, c machine.Call) (*machine.Execution, error) {
 	x, err := t.loadChild(ctx, id)
 	if err != nil {
@@ -145,7 +150,7 @@ func (t *runner) resumeChild(ctx context.Context, id string, c machine.Call) (*m
 	return x, nil
 }
 
-// nested returns the runner of an inner execution, which runs within the call of the outer one.
+// nested returns a runner for the nested execution x. The nested execution runs inside the call that its parent makes.
 func (t *runner) nested(x *machine.Execution) *runner {
 	in := &runner{Transaction: t.Transaction, e: t.e, x: x, depth: t.depth + 1}
 	in.Machine = x.Machine().Name
@@ -163,7 +168,7 @@ func (t *runner) run(ctx context.Context, step machine.Step) (*machine.Execution
 	return t.x, t.drive(ctx, step)
 }
 
-// undoChild compensates the machine that a state has run.
+// undoChild compensates the nested machine that a SubStateMachine state has run.
 func (t *runner) undoChild(ctx context.Context, c machine.Call) completion {
 	result := completion{Result: machine.Result{Row: c.Row}}
 	ids, err := t.Log().Children(ctx, driver.ChildOf(c.Origin))
@@ -196,7 +201,9 @@ func (t *runner) undoChild(ctx context.Context, c machine.Call) completion {
 	return result
 }
 
-// checkNeverBegan returns an error if the machine of a run may have done something although it is not in the log.
+// checkNeverBegan is called when the log has no nested instance for the row run. That normally proves that the nested
+// machine never began. It returns an error if the machine may still have had an effect, because its instances are not
+// logged.
 func (t *runner) checkNeverBegan(ctx context.Context, run *machine.Row) error {
 	name, _ := run.State()
 	p, err := t.e.named(ctx, t.x.Machine().States[name].StateMachineName)
@@ -209,6 +216,7 @@ func (t *runner) checkNeverBegan(ctx context.Context, run *machine.Row) error {
 	return err
 }
 
+// mapOrNil converts a nil map to an untyped nil.
 func mapOrNil(m map[string]any) any {
 	if m == nil {
 		return nil
@@ -216,7 +224,8 @@ func mapOrNil(m map[string]any) any {
 	return m
 }
 
-// childCompensation returns how the compensation of a row's machine stands.
+// childCompensation returns a function that looks up the compensation status of the newest nested instance that a row
+// has started. The status is "" if there is no such instance.
 func (e *Engine) childCompensation(ctx context.Context) func(origin *machine.Row) (machine.Status, error) {
 	return func(origin *machine.Row) (machine.Status, error) {
 		ids, err := e.Store.Children(ctx, driver.ChildOf(origin))

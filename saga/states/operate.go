@@ -12,14 +12,16 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// Forward continues a saga that has not succeeded. With skip it continues after the state that failed.
+// Forward continues a saga that has not succeeded, by retrying the state that failed. If skip is true, it continues
+// after that state instead.
 func (e *Engine) Forward(ctx context.Context, id string, params map[string]any, skip bool) (*driver.Saga, error) {
 	return e.operate(ctx, id, params, func(x *machine.Execution, params map[string]any) (machine.Step, error) {
 		return e.forward(ctx, x, params, skip)
 	})
 }
 
-// Commit is Forward for a coordinator. It returns a saga that is in its rollback as it is.
+// Commit handles a coordinator's phase-two commit request. It acts like Forward, except that it does not continue a
+// saga whose compensation has begun. It returns that saga unchanged.
 func (e *Engine) Commit(ctx context.Context, id string) (*driver.Saga, error) {
 	return e.operate(ctx, id, nil, func(x *machine.Execution, params map[string]any) (machine.Step, error) {
 		if driver.InRollback(x.Instance) {
@@ -36,7 +38,8 @@ func (e *Engine) forward(ctx context.Context, x *machine.Execution, params map[s
 	return x.Forward(time.Now(), params, skip, e.childCompensation(ctx))
 }
 
-// Compensate undoes what a saga did, if it may be undone.
+// Compensate undoes the steps of a saga. If may returns false for the saga's instance, Compensate returns the saga
+// unchanged.
 func (e *Engine) Compensate(ctx context.Context, id string, params map[string]any, may driver.Undoable) (*driver.Saga, error) {
 	return e.operate(ctx, id, params, func(x *machine.Execution, params map[string]any) (machine.Step, error) {
 		if !may(x.Instance) {
@@ -56,8 +59,7 @@ func (e *Engine) Undoable(log *machine.Log, d sagalog.Definition) (bool, error) 
 	return irreversible == nil, nil
 }
 
-// ForwardExcept continues after a state that an operator has done by hand, CompensateExcept after one that an operator
-// has undone. The run is named by its id.
+// ForwardExcept continues a saga after a step that an operator has completed by hand. run is the id of that step's row.
 func (e *Engine) ForwardExcept(ctx context.Context, id, run string) (*driver.Saga, error) {
 	return e.operate(ctx, id, nil, func(x *machine.Execution, _ map[string]any) (machine.Step, error) {
 		if err := e.checkNotCompensating(x.Instance); err != nil {
@@ -67,15 +69,17 @@ func (e *Engine) ForwardExcept(ctx context.Context, id, run string) (*driver.Sag
 	})
 }
 
-// CompensateExcept is described with ForwardExcept.
+// CompensateExcept continues the compensation of a saga after a step that an operator has undone by hand. run is the id
+// of that step's row.
 func (e *Engine) CompensateExcept(ctx context.Context, id, run string) (*driver.Saga, error) {
 	return e.operate(ctx, id, nil, func(x *machine.Execution, _ map[string]any) (machine.Step, error) {
 		return x.CompensateExcept(time.Now(), run)
 	})
 }
 
-// checkNotCompensating leaves a saga that was released in the middle of its compensation to recovery. Going forward
-// would build on steps that may be undone.
+// checkNotCompensating returns an error for a saga that is in the middle of its compensation, for example because its
+// node released it at that point. Recovery must finish the compensation. Going forward would build on steps that may
+// already be undone.
 func (e *Engine) checkNotCompensating(i *machine.Instance) error {
 	if err := driver.Taken(i, e.Timeout); err != nil && i.Compensation == machine.Running {
 		return fmt.Errorf("saga %s: %w", i.ID, err)
@@ -83,7 +87,8 @@ func (e *Engine) checkNotCompensating(i *machine.Instance) error {
 	return nil
 }
 
-// operate applies an operation to a saga that is not running.
+// operate loads a saga that is not running, and runs an operation such as Forward or Compensate on it. begin returns
+// the operation's first step.
 func (e *Engine) operate(ctx context.Context, id string, params map[string]any, begin func(*machine.Execution, map[string]any) (machine.Step, error)) (*driver.Saga, error) {
 	own, err := plainParams(params)
 	if err != nil {
@@ -97,12 +102,13 @@ func (e *Engine) operate(ctx context.Context, id string, params map[string]any, 
 	})
 }
 
-// Resume is a driver.Resume, after a crash.
+// Resume continues a saga from its log after a crash. It has the type driver.Resume.
 func (e *Engine) Resume(life context.Context, log *machine.Log, d sagalog.Definition) (*driver.Run, *driver.Saga, error) {
 	return e.resume(life, log, d, func(x *machine.Execution) (machine.Step, error) { return x.Resume(time.Now()), nil })
 }
 
-// resume commits the first step of a reloaded saga and drives it.
+// resume rebuilds a saga from its log, checks that this process can run it, commits the first step that begin returns,
+// and launches the saga. If there is nothing to do, it returns the saga's current state instead of a Run.
 func (e *Engine) resume(life context.Context, log *machine.Log, d sagalog.Definition, begin func(*machine.Execution) (machine.Step, error)) (*driver.Run, *driver.Saga, error) {
 	x, err := e.reload(log, d)
 	if err == nil {

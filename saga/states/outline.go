@@ -7,8 +7,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// outline is what the coordinator is told of a machine: nothing but the names of its states, and
-// which follows which.
+// outline builds the summary of a machine that is sent to the coordinator. It contains only the names of the states,
+// the successors of each state, and the state that compensates it.
 func outline(m *statelang.Machine) protocol.SagaOutline {
 	o := protocol.SagaOutline{States: []string{m.StartState}}
 	for _, name := range m.Order {

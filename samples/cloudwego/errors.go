@@ -13,12 +13,13 @@ import (
 
 var errRefused = errors.New("not enough stock or money")
 
-// respond maps an error to a status that tells the caller whether to try again.
+// respond maps an error to an HTTP status from which the caller can see whether it may retry.
 func respond(c *app.RequestContext, err error) {
 	switch {
 	case err == nil:
 		c.Status(http.StatusOK)
-	case errors.Is(err, tm.ErrOutcomeUnknown), errors.Is(err, tm.ErrHeuristic): // first: an error may match several
+	case errors.Is(err, tm.ErrOutcomeUnknown), errors.Is(err, tm.ErrHeuristic):
+		// This case comes first, because an error may match several cases.
 		hlog.Error(err)
 		c.AbortWithMsg("the outcome is unknown; do not repeat the request", http.StatusInternalServerError)
 	case errors.Is(err, tm.ErrLockConflict):

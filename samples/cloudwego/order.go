@@ -25,7 +25,7 @@ import (
 	"github.com/qiao-tx/qiao/samples/internal/demo"
 )
 
-// callTimeout must exceed the 3 s for which a statement may wait for a locked row.
+// callTimeout must be longer than 3 s, because a statement in the called service may wait that long for a locked row.
 const callTimeout = 30 * time.Second
 
 type orderRequest struct {
@@ -69,7 +69,8 @@ func (s *orderService) register(h *server.Hertz) {
 	})
 }
 
-// place changes all three databases or none. After a lock conflict it retries the whole transaction.
+// place places an order in a global transaction, so it changes either all three databases or none. After a lock
+// conflict it retries the whole transaction.
 func (s *orderService) place(ctx context.Context, in orderRequest) error {
 	return s.q.RunWith(ctx, qiao.Options{Name: "place-order", Retries: 1}, func(ctx context.Context) error {
 		if err := s.take(ctx, in); err != nil {
@@ -99,7 +100,7 @@ func (s *orderService) debit(ctx context.Context, in orderRequest) error {
 	if err != nil {
 		return err
 	}
-	switch status { // Hertz returns no error for a status: without this check, an unpaid order would commit
+	switch status { // Hertz does not turn an HTTP status into an error. Without this check, an unpaid order would commit.
 	case http.StatusOK:
 		return nil
 	case http.StatusUnprocessableEntity:

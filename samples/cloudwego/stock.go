@@ -21,7 +21,8 @@ func newStockServer(db *sql.DB, options ...server.Option) server.Server {
 
 type stockService struct{ db *sql.DB }
 
-// Take reports refusals and lock conflicts as business errors, which Kitex's circuit breakers do not count.
+// Take removes a quantity of an item from the stock. It reports insufficient stock and lock conflicts as business
+// errors, which Kitex's circuit breakers do not count.
 func (s stockService) Take(ctx context.Context, item string, quantity int64) error {
 	err := refusedIfUnchanged(s.db.ExecContext(ctx,
 		"UPDATE stock SET quantity = quantity - ? WHERE item = ? AND quantity >= ?", quantity, item, quantity))

@@ -29,25 +29,25 @@ import (
 	qiaodubbo "github.com/qiao-tx/qiao/client/dubbo"
 )
 
-// quiet leaves dubbo-go's loggers, which are talkative, to errors.
+// quiet restricts dubbo-go's loggers, which are very verbose, to serious errors.
 func quiet() {
 	logger.SetLoggerLevel("fatal")
-	_ = getty.SetLoggerLevel(getty.LoggerLevelError) // fails for a logger that is not its own
+	_ = getty.SetLoggerLevel(getty.LoggerLevelError) // fails only if getty's logger has been replaced
 }
 
-// remote is where a service is to be called: a connection and dubbo-go's name for
-// the protocol.
+// remote is the endpoint of a service: its address, and dubbo-go's name for its protocol.
 type remote struct {
 	protocol, address string
 }
 
-// application keeps dubbo-go's metadata service from listening on every interface,
-// which it does without a registry.
+// application returns the dubbo-go application settings. They select remote metadata storage, because without a
+// registry dubbo-go's metadata service would otherwise listen on every network interface.
 func application() *global.ApplicationConfig {
 	return &global.ApplicationConfig{Name: "sample", MetadataType: constant.RemoteMetadataStorageType}
 }
 
-// serve publishes handlers by their interfaces on a free port of the loopback.
+// serve starts a Dubbo server on a free loopback port, and waits until it is ready. handlers maps interface names to
+// their implementations.
 func serve(rpc string, handlers map[string]any) (remote, error) {
 	at, option := remote{protocol: constant.TriProtocol}, protocol.WithTriple()
 	if rpc == "dubbo" {
@@ -59,7 +59,7 @@ func serve(rpc string, handlers map[string]any) (remote, error) {
 	}
 	at.address = listener.Addr().String()
 	port := listener.Addr().(*net.TCPAddr).Port
-	if err := listener.Close(); err != nil { // dubbo-go wants a port, not a listener
+	if err := listener.Close(); err != nil { // dubbo-go takes a port number, not a listener
 		return at, err
 	}
 	srv, err := server.NewServer(
@@ -76,9 +76,11 @@ func serve(rpc string, handlers map[string]any) (remote, error) {
 			return at, fmt.Errorf("publish %s: %w", name, err)
 		}
 	}
-	extension.GetProtocol(at.protocol) // dubbo-go makes it at its first use, without a lock: not in a goroutine beside clients
+	// dubbo-go creates the protocol on first use, without a lock. Create it here, so that the server's goroutine does
+	// not race with clients.
+	extension.GetProtocol(at.protocol)
 	ended := make(chan error, 1)
-	go func() { ended <- srv.Serve() }() // until the process ends: dubbo-go's servers have no end of their own
+	go func() { ended <- srv.Serve() }() // runs until the process exits, because dubbo-go's servers do not stop by themselves
 	for !published(srv, handlers) || !at.answers() {
 		select {
 		case err := <-ended:
@@ -89,8 +91,8 @@ func serve(rpc string, handlers map[string]any) (remote, error) {
 	return at, nil
 }
 
-// published reports whether all services are published. An open port does not show that: it opens with the first
-// service.
+// published reports whether all services are published. An open port does not prove that, because the port opens as
+// soon as the first service is published.
 func published(srv *server.Server, handlers map[string]any) bool {
 	for name := range handlers {
 		if !srv.GetServiceOptionsByInterfaceName(name).IsExport() {
@@ -106,14 +108,14 @@ func (r remote) answers() bool {
 	return err == nil && conn.Close() == nil
 }
 
-// withoutIDL tells dubbo-go that there is no generated code. Over dubbo it could have
-// functions for the methods; over triple calls go through the Connection.
+// withoutIDL is an empty service stub, which signals to dubbo-go that there is no generated code. With the dubbo
+// protocol it could have a function field for each method, but with triple, calls must go through the Connection.
 type withoutIDL struct{}
 
-// dial returns a connection whose calls take the transaction along.
+// dial returns a connection to the named interface. Its calls propagate the transaction in their context.
 func (r remote) dial(name string) (*client.Connection, error) {
 	cli, err := client.NewClient(client.SetClientApplication(application()),
-		client.WithClientFilter(qiaodubbo.ConsumerFilter)) // calls take the transaction along
+		client.WithClientFilter(qiaodubbo.ConsumerFilter)) // calls propagate the transaction
 	if err != nil {
 		return nil, err
 	}

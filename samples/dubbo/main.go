@@ -1,9 +1,9 @@
-// Command dubbo is the smallest example of transactions over dubbo-go: an order is
-// written, its pieces leave the stock (AT) and its points are reserved (TCC), in
-// three databases behind two Dubbo services; all of it or nothing.
+// Command dubbo is the smallest example of global transactions over dubbo-go. It inserts an order, takes the ordered
+// pieces from the stock (AT mode), and reserves bonus points (TCC mode). These steps use three databases and two Dubbo
+// services, and either all of them take effect or none does.
 //
-// dubbo.go sets up the filters, order.go begins the transaction, and stock.go and points.go take part. samples/shop
-// is a larger example.
+// dubbo.go sets up the filters, order.go begins the transaction, and stock.go and points.go take part in it.
+// samples/shop is a larger example.
 package main
 
 import (
@@ -51,7 +51,8 @@ func main() {
 	}
 }
 
-// start runs the sample in a directory of its own, which it removes.
+// start runs the sample in a temporary directory, and removes the directory afterwards. If coordinator is empty, it
+// also starts a coordinator.
 func start(ctx context.Context, out io.Writer, rpc, coordinator string) (err error) {
 	dir, err := os.MkdirTemp("", "qiao-dubbo-")
 	if err != nil {

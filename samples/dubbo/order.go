@@ -23,7 +23,7 @@ import (
 
 const callTimeout = 5 * time.Second
 
-// orders begins the transactions.
+// orders is the order service. It begins the global transactions, and calls the stock and points services.
 type orders struct {
 	tm            *tm.Manager
 	db            *sql.DB
@@ -31,8 +31,8 @@ type orders struct {
 	out           io.Writer
 }
 
-// place writes an order, takes its pieces and reserves its points. An error at any
-// step undoes those before it.
+// place inserts an order, reserves its points and takes its pieces from the stock, in one global transaction. An error
+// in any step rolls back the earlier steps.
 func (o *orders) place(ctx context.Context, id, n int32) error {
 	return o.tm.Run(ctx, tm.Options{Name: "place-order"}, func(ctx context.Context) error {
 		fmt.Fprintf(o.out, "order %d of %d pieces: transaction %s\n", id, n, xid.FromContext(ctx))
@@ -40,7 +40,7 @@ func (o *orders) place(ctx context.Context, id, n int32) error {
 			return err
 		}
 		var granted bool
-		// Java's consumers pass the action's context; the provider fills it in.
+		// Like a Java consumer, pass an empty action context. The provider fills it in.
 		if err := o.call(ctx, o.points, &granted, "Prepare", &qiaodubbo.BusinessActionContext{}, "ann", n); err != nil {
 			return err
 		}
@@ -53,12 +53,13 @@ func (o *orders) place(ctx context.Context, id, n int32) error {
 	})
 }
 
-// call says the time-out with each call: over dubbo, dubbo-go reads no other one here.
+// call invokes a Dubbo method. It passes the timeout with each call, because with the dubbo protocol dubbo-go ignores
+// other timeout settings here.
 func (o *orders) call(ctx context.Context, c *dubboclient.Connection, reply any, method string, args ...any) error {
 	return c.CallUnary(ctx, args, reply, method, dubboclient.WithCallRequestTimeout(callTimeout))
 }
 
-// databases holds each service's tables.
+// databases holds the statements that set up each service's database.
 var databases = map[string][]string{
 	"orders": {"CREATE TABLE orders (id INTEGER PRIMARY KEY, item TEXT NOT NULL, n INTEGER NOT NULL)"},
 	"stock":  {"CREATE TABLE stock (item TEXT PRIMARY KEY, n INTEGER NOT NULL)", "INSERT INTO stock VALUES ('hat', 10)"},
@@ -66,7 +67,7 @@ var databases = map[string][]string{
 		"INSERT INTO points VALUES ('ann', 0, 0)"},
 }
 
-// run is the whole example: two orders, of which the second finds too little in stock.
+// run executes the whole example. It places two orders; the second is rolled back because the stock is too low.
 func run(ctx context.Context, out io.Writer, rpc, coordinator, dir string) (err error) {
 	if rpc != "dubbo" && rpc != "triple" {
 		return fmt.Errorf("--rpc %q: want dubbo or triple", rpc)
@@ -101,7 +102,7 @@ func run(ctx context.Context, out io.Writer, rpc, coordinator, dir string) (err 
 	return audit(ctx, out, plain)
 }
 
-// wire starts the two services and connects the third with them.
+// wire starts the stock and points services, and returns an order service that is connected to them.
 func wire(ctx context.Context, out io.Writer, rpc string, c *client.Client, dir string, pointsDB *sql.DB) (*orders, error) {
 	o := &orders{tm: c.TM(), out: out}
 	var stockDB *sql.DB
@@ -131,7 +132,7 @@ func dsn(path string) string {
 	return "file:" + path + "?_pragma=journal_mode(wal)&_pragma=busy_timeout(10000)"
 }
 
-// create makes a service's database, and the undo table that AT needs.
+// create creates a service's database, including the undo table that AT mode needs.
 func create(ctx context.Context, path string, ddl []string) (*sql.DB, error) {
 	db, err := sql.Open("sqlite", dsn(path))
 	if err != nil {
@@ -150,7 +151,8 @@ func open(ctx context.Context, c rm.Coordinator, dir, name string) (*sql.DB, err
 	return datasource.Open(ctx, c, datasource.Config{Driver: "sqlite", DSN: dsn(filepath.Join(dir, name+".db"))})
 }
 
-// audit compares the three books: what was ordered has left the stock and brought points.
+// audit checks that the three databases agree: the ordered quantity has left the stock, and has earned the same number
+// of points.
 func audit(ctx context.Context, out io.Writer, plain map[string]*sql.DB) error {
 	var ordered, left, pending, total int
 	err := errors.Join(

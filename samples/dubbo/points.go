@@ -18,11 +18,11 @@ type grant struct {
 	Points   int32  `json:"points"`
 }
 
-// Points is a TCC action published as a Dubbo service: calling Prepare is its try;
-// the coordinator has this process confirm or cancel.
+// Points publishes a TCC action as a Dubbo service. Calling Prepare runs the action's try phase. The coordinator later
+// asks this process to confirm or cancel it.
 type Points struct{ action *tcc.Handle[grant] }
 
-// newPoints registers the action. The fence makes each phase happen at most once.
+// newPoints registers the TCC action. The fence is a table that ensures that each phase runs at most once.
 func newPoints(ctx context.Context, c rm.Coordinator, db *sql.DB) (*Points, error) {
 	if err := fence.CreateTable(ctx, db, "sqlite"); err != nil {
 		return nil, err
@@ -47,7 +47,7 @@ func newPoints(ctx context.Context, c rm.Coordinator, db *sql.DB) (*Points, erro
 	return &Points{action}, err
 }
 
-// Prepare has the parameters of a Java TCC interface, so that Java consumers can
+// Prepare reserves points for a customer. It has the parameters of a Java TCC interface, so that Java consumers can
 // call it too.
 func (p *Points) Prepare(ctx context.Context, c *qiaodubbo.BusinessActionContext, customer string, points int32) (bool, error) {
 	err := qiaodubbo.Try(ctx, p.action, c, grant{customer, points})

@@ -8,8 +8,8 @@ import (
 
 const stockInterface = "sample.Stock"
 
-// Stock is a service under AT: it changes rows as it would without a transaction,
-// and they change back when the caller's transaction rolls back.
+// Stock is a service that uses AT mode. It changes rows with ordinary SQL, and Qiao restores them if the caller's
+// transaction rolls back.
 type Stock struct{ db *sql.DB }
 
 // Take removes n pieces of an item and returns how many are left.

@@ -33,7 +33,8 @@ func newAccountServer(c rest.RestConf, db sqlx.SqlConn) *rest.Server {
 }
 
 func debit(ctx context.Context, db sqlx.SqlConn, in debitRequest) error {
-	// TransactCtx begins without ctx. The local transaction joins the global one because its first statement has ctx.
+	// TransactCtx does not pass ctx to the database when it begins the local transaction. That transaction still joins
+	// the global transaction, because its first statement has ctx.
 	return db.TransactCtx(ctx, func(ctx context.Context, tx sqlx.Session) error {
 		return refusedIfUnchanged(tx.ExecCtx(ctx,
 			"UPDATE accounts SET balance = balance - ? WHERE customer = ? AND balance >= ?", in.Amount, in.Customer, in.Amount))

@@ -13,11 +13,14 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc"
 )
 
-// cachedConn replaces sqlc.CachedConn in a model whose table is written under AT.
+// cachedConn replaces sqlc.CachedConn in a model whose table is written in AT mode.
 //
-// A rollback restores rows without the model, so what a reader cached meanwhile would stay until it expires. Each
-// write is therefore preceded by a TCC branch whose cancel deletes the keys. Branches roll back in reverse order, so it
-// runs after the rows are restored, and the coordinator retries it, in any process of the service.
+// A rollback restores rows directly in the database, bypassing the model. So a value that a reader cached before the
+// rollback would stay in the cache until it expires.
+//
+// To prevent that, cachedConn registers a TCC branch before each write, and the branch's Cancel deletes the cache keys.
+// Branches roll back in reverse order, so Cancel runs after the rows are restored. If it fails, the coordinator retries
+// it in any process of the service.
 type cachedConn struct {
 	sqlc.CachedConn
 	db    sqlx.SqlConn
@@ -26,13 +29,14 @@ type cachedConn struct {
 
 type eviction struct{ Keys []string }
 
-// newCachedConn is called once at the start, with the same name in all processes that share the cache.
+// newCachedConn registers the TCC action that evicts keys, and returns the connection. Call it once at startup, with
+// the same name in all processes that share the cache.
 func newCachedConn(ctx context.Context, c rm.Coordinator, name string, db sqlx.SqlConn, rds *redis.Redis) (cachedConn, error) {
 	nothing := func(context.Context, eviction) error { return nil }
 	evict, err := tcc.Register(ctx, c, tcc.Action[eviction]{
 		Name: name, Try: nothing, Confirm: nothing,
 		Cancel: func(ctx context.Context, e eviction) error {
-			for _, key := range e.Keys { // one by one, for Redis Cluster
+			for _, key := range e.Keys { // one by one, because Redis Cluster may keep them in different slots
 				if _, err := rds.DelCtx(ctx, key); err != nil { // DelCacheCtx would hide the error
 					return err
 				}
@@ -43,7 +47,8 @@ func newCachedConn(ctx context.Context, c rm.Coordinator, name string, db sqlx.S
 	return cachedConn{sqlc.NewNodeConn(db, rds), db, evict}, err
 }
 
-// ExecCtx writes and deletes the keys, and has them deleted again after a rollback.
+// ExecCtx executes a write and deletes the cache keys. In AT mode, it also arranges for the keys to be deleted again
+// after a rollback.
 func (c cachedConn) ExecCtx(ctx context.Context, exec sqlc.ExecCtxFn, keys ...string) (sql.Result, error) {
 	if xid.FromContext(ctx) != "" && xid.BranchType(ctx) == xid.TypeAT {
 		if err := c.evict.Try(ctx, eviction{keys}); err != nil {
@@ -53,7 +58,8 @@ func (c cachedConn) ExecCtx(ctx context.Context, exec sqlc.ExecCtxFn, keys ...st
 	return c.CachedConn.ExecCtx(ctx, exec, keys...)
 }
 
-// QueryRowCtx bypasses the cache in a global transaction, which may get a row between a rollback and its eviction.
+// QueryRowCtx reads a row by its cache key. In a global transaction it bypasses the cache, because the transaction
+// could otherwise read a stale row between another transaction's rollback and the eviction.
 func (c cachedConn) QueryRowCtx(ctx context.Context, v any, key string, query sqlc.QueryCtxFn) error {
 	if xid.FromContext(ctx) != "" {
 		return query(ctx, c.db, v)
@@ -61,7 +67,7 @@ func (c cachedConn) QueryRowCtx(ctx context.Context, v any, key string, query sq
 	return c.CachedConn.QueryRowCtx(ctx, v, key, query)
 }
 
-// QueryRowIndexCtx does the same for a unique index.
+// QueryRowIndexCtx reads a row by a unique index. Like QueryRowCtx, it bypasses the cache in a global transaction.
 func (c cachedConn) QueryRowIndexCtx(ctx context.Context, v any, key string, keyer func(primary any) string,
 	byIndex sqlc.IndexQueryCtxFn, byPrimary sqlc.PrimaryQueryCtxFn) error {
 	if xid.FromContext(ctx) != "" {

@@ -14,21 +14,23 @@ import (
 
 var errRefused = errors.New("not enough stock or money")
 
-// newConn gives go-zero a database of datasource.Open. Its circuit breaker must not count lock conflicts and
-// refusals, or one busy row would shut off the whole database.
+// newConn wraps a database from datasource.Open for go-zero. It keeps go-zero's circuit breaker from counting lock
+// conflicts and errRefused as failures. Otherwise one contended row would open the breaker for the whole database.
 func newConn(db *sql.DB) sqlx.SqlConn {
 	return sqlx.NewSqlConnFromDB(db, sqlx.WithAcceptable(func(err error) bool {
 		return errors.Is(err, tm.ErrLockConflict) || errors.Is(err, errRefused)
 	}))
 }
 
-// respond keeps lock conflicts and refusals below status 500, where rest's and httpc's breakers begin to count.
-// httpx.Error would answer 400 even for a transaction that may have committed.
+// respond maps an error to an HTTP status. Lock conflicts and errRefused get a status below 500, because the circuit
+// breakers of rest and httpc count 500 and above as failures. httpx.Error is not suitable: it would respond with 400
+// even for a transaction that may have committed.
 func respond(w http.ResponseWriter, err error) {
 	switch {
 	case err == nil:
 		httpx.Ok(w)
-	case errors.Is(err, tm.ErrOutcomeUnknown), errors.Is(err, tm.ErrHeuristic): // first: an error may match several
+	case errors.Is(err, tm.ErrOutcomeUnknown), errors.Is(err, tm.ErrHeuristic):
+		// This case comes first, because an error may match several cases.
 		logx.Severe(err)
 		http.Error(w, "the outcome is unknown; do not repeat the request", http.StatusInternalServerError)
 	case errors.Is(err, tm.ErrLockConflict):

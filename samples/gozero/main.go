@@ -84,7 +84,8 @@ func serve(s *rest.Server) (server *http.Server, url string) {
 	return server, url
 }
 
-// freeAddress is for zrpc, which does not reveal the port that it got.
+// freeAddress returns a loopback address with a free port. zrpc needs it because it does not reveal the port that the
+// system has chosen for it.
 func freeAddress() string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	logx.Must(err)

@@ -27,7 +27,8 @@ type orderRequest struct {
 	Quantity int64  `json:"quantity,range=[1:1000]"`
 }
 
-// newOrderServer serves customers, so it does not join transactions that requests name.
+// newOrderServer returns the public server for customers. It has no Qiao middleware, because customers' requests must
+// not join transactions.
 func newOrderServer(c rest.RestConf, s *orderService) *rest.Server {
 	server := rest.MustNewServer(c)
 	server.AddRoute(rest.Route{Method: http.MethodPost, Path: "/orders", Handler: func(w http.ResponseWriter, r *http.Request) {
@@ -56,7 +57,8 @@ func newOrderService(m *tm.Manager, db sqlx.SqlConn, c zrpc.RpcClientConf, accou
 	return &orderService{m, db, stock, account, accountURL}
 }
 
-// place changes all three databases or none. After a lock conflict it retries the whole transaction, never one call.
+// place places an order in a global transaction, so it changes either all three databases or none. After a lock
+// conflict it retries the whole transaction, never a single call.
 func (s *orderService) place(ctx context.Context, in orderRequest) error {
 	return s.tm.Run(ctx, tm.Options{Name: "place-order", Retries: 1}, func(ctx context.Context) error {
 		if err := s.take(ctx, in); err != nil {
@@ -85,7 +87,8 @@ func (s *orderService) debit(ctx context.Context, in orderRequest) error {
 		return err
 	}
 	defer response.Body.Close()
-	switch response.StatusCode { // no status is an error to httpc: unchecked, an unpaid order would commit
+	switch response.StatusCode {
+	// httpc does not turn an HTTP status into an error. Without this check, an unpaid order would commit.
 	case http.StatusOK:
 		return nil
 	case http.StatusUnprocessableEntity:

@@ -28,7 +28,8 @@ type stockService struct {
 	model stockModel
 }
 
-// Take answers refusals and lock conflicts with codes that zrpc's circuit breakers do not count.
+// Take removes a quantity of an item from the stock. It reports insufficient stock and lock conflicts with gRPC codes
+// that zrpc's circuit breakers do not count.
 func (s *stockService) Take(ctx context.Context, in *shoppb.Taking) (*shoppb.Done, error) {
 	err := s.model.Take(ctx, in.Item, in.Quantity)
 	switch {
@@ -40,7 +41,7 @@ func (s *stockService) Take(ctx context.Context, in *shoppb.Taking) (*shoppb.Don
 	return &shoppb.Done{}, err
 }
 
-// stockModel is a cached model.
+// stockModel accesses the table stock through a Redis cache, like a cached model of go-zero.
 type stockModel struct{ cachedConn }
 
 const stockKey = "cache:stock:item:"

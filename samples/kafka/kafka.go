@@ -12,10 +12,12 @@ import (
 	"github.com/qiao-tx/qiao/outbox"
 )
 
-// idHeader carries Message.ID. An offset would not do: a relay that sends a message again gives it a new one.
+// idHeader is the Kafka header that carries outbox.Message.ID, by which the consumer detects duplicates. The offset
+// cannot serve that purpose, because a message gets a new offset when a relay sends it again.
 const idHeader = "message-id"
 
-// sender returns the Send of a relay. By default the client waits for all in-sync replicas, and partitions by key.
+// sender returns a function for outbox.RelayConfig.Send that publishes messages to Kafka. It relies on two defaults of
+// the Kafka client: the client waits for all in-sync replicas, and it partitions by key.
 func sender(producer *kgo.Client) func(context.Context, []outbox.Message) error {
 	return func(ctx context.Context, messages []outbox.Message) error {
 		for _, records := range rounds(messages) {
@@ -29,7 +31,9 @@ func sender(producer *kgo.Client) func(context.Context, []outbox.Message) error 
 	}
 }
 
-// rounds divides messages so that each round has a key at most once. None can then overtake one that fails.
+// rounds splits messages into batches that are sent one after another. A key occurs at most once in a batch, so a
+// message cannot overtake an earlier message with the same key that has failed. For example, messages with the keys a,
+// a, b are sent as [a b] and then [a].
 func rounds(messages []outbox.Message) (all [][]*kgo.Record) {
 	earlier := map[string]int{}
 	for _, m := range messages {
@@ -50,8 +54,11 @@ func rounds(messages []outbox.Message) (all [][]*kgo.Record) {
 	return all
 }
 
-// consume applies the next records, and then commits their offsets. The client needs kgo.DisableAutoCommit. After an
-// error, close it: the next one begins at the committed offsets, and the inbox skips what was applied.
+// consume polls for records, applies each record through the inbox, and then commits the offsets. The client must have
+// been created with kgo.DisableAutoCommit.
+//
+// After an error, close the client. A new client starts at the committed offsets, and the inbox skips the records that
+// were already applied.
 func consume(ctx context.Context, consumer *kgo.Client, box *outbox.Inbox, work func(*sql.Tx, *kgo.Record) error) error {
 	fetches := consumer.PollFetches(ctx)
 	if err := fetches.Err(); err != nil {
@@ -65,13 +72,15 @@ func consume(ctx context.Context, consumer *kgo.Client, box *outbox.Inbox, work 
 	return consumer.CommitUncommittedOffsets(ctx)
 }
 
-// messageID falls back to the position of a record from another producer. That covers redeliveries, but not resends.
+// messageID returns the ID by which the inbox detects duplicates of a record. Normally that is the value of idHeader. A
+// record from another producer has no such header, so its position in the topic is used. The position detects a
+// redelivery by Kafka, but not a message that the producer has sent twice.
 func messageID(r *kgo.Record) string {
 	for _, h := range r.Headers {
 		if h.Key == idHeader && len(h.Value) > 0 {
 			return string(h.Value)
 		}
 	}
-	// The time tells the record from one at the same offset of a topic that was deleted and created again.
+	// The timestamp is included because offsets repeat when a topic is deleted and created again.
 	return fmt.Sprintf("%s/%d/%d/%d", r.Topic, r.Partition, r.Offset, r.Timestamp.UnixMilli())
 }

@@ -1,5 +1,8 @@
-// Kafka places eight orders, of which two are rolled back. An outbox sends the messages of the others through Kafka, and
-// a consumer applies each once. kafka.go is the part to copy.
+// Command kafka shows how to use the outbox and the inbox with Kafka. It places eight orders, of which two are rolled
+// back. The outbox sends the messages of the six committed orders through Kafka, and a consumer applies each message
+// once.
+//
+// The code to copy into your own program is in kafka.go.
 package main
 
 import (
@@ -52,6 +55,7 @@ func main() {
 	}
 }
 
+// run places the orders and consumes their messages. It returns the letters that the consumer has written, by order ID.
 func run(ctx context.Context, o options) (map[string][]string, error) {
 	topic := "qiao-sample-" + rand.Text()
 	kafka, err := kgo.NewClient(kgo.SeedBrokers(o.broker), kgo.AllowAutoTopicCreation(),

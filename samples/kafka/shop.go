@@ -24,7 +24,7 @@ func sqliteDSN(dir, name string) string {
 	return "file:" + filepath.Join(dir, name) + "?_pragma=busy_timeout(30000)&_pragma=journal_mode(WAL)"
 }
 
-// orders is the service that sends.
+// orders is the producing service. It stores orders, and puts their messages into the outbox.
 type orders struct {
 	client *client.Client
 	db     *sql.DB
@@ -53,7 +53,8 @@ func openOrders(ctx context.Context, c *client.Client, dir, topic string) (*orde
 	return o, nil
 }
 
-// place stores an order with a receipt and a later reminder. Every fourth is declined after its local commit.
+// place stores an order in a global transaction, together with two messages: a receipt, and a reminder that is due two
+// seconds later. Every fourth order is declined after its local commit, so its global transaction rolls back.
 func (o *orders) place(ctx context.Context, id int) error {
 	return o.client.TM().Run(ctx, tm.Options{Name: "order"}, func(ctx context.Context) error {
 		tx, err := o.db.BeginTx(ctx, nil)
@@ -78,7 +79,8 @@ func (o *orders) place(ctx context.Context, id int) error {
 	})
 }
 
-// writeLetters is the service that consumes. It returns the letters of each order once there are n.
+// writeLetters is the consuming service. It stores one letter for each message. After n messages, it returns the
+// letters by order ID.
 func writeLetters(ctx context.Context, consumer *kgo.Client, dir string, n int) (map[string][]string, error) {
 	db, err := sql.Open("sqlite", sqliteDSN(dir, "letters.db"))
 	if err != nil {

@@ -13,6 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/samples/shop/overgrpc/shoppb"
 )
 
+// newAccountServer returns the HTTP server of the account service. Its filter makes the handlers join the caller's
+// global transaction.
 func newAccountServer(db *sql.DB) *khttp.Server {
 	join := func(next http.Handler) http.Handler { return qiaohttp.Middleware(next, carry.Policy{}) }
 	server := khttp.NewServer(

@@ -5,8 +5,10 @@ import (
 	"database/sql"
 )
 
-// update runs a statement, and returns refusal if it changed no row. Kratos has no SQL layer: a service's data layer
-// uses the *sql.DB of datasource.Open, directly or through an ORM.
+// update runs a statement, and returns the error refusal if no row was changed.
+//
+// Kratos has no SQL layer of its own. A service's data layer uses the *sql.DB from datasource.Open, directly or through
+// an ORM.
 func update(ctx context.Context, db *sql.DB, refusal error, query string, args ...any) error {
 	result, err := db.ExecContext(ctx, query, args...)
 	if err != nil {

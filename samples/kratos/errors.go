@@ -10,19 +10,22 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// Between services a refusal is 400: gRPC has no code for 422, which would arrive as 500.
+// The services report a refused order to each other with status 400. They cannot use 422, because gRPC has no matching
+// code and the caller would see 500.
 var (
 	errNoStock = errors.BadRequest("NO_STOCK", "not enough in stock")
 	errNoMoney = errors.BadRequest("NO_MONEY", "not enough money")
 )
 
-// transactionErrors gives Qiao's errors a code and a reason. Kratos would answer them all with 500, which the callers'
-// circuit breakers count: one busy row could shut off a healthy service.
+// transactionErrors is middleware that gives Qiao's errors a status code and a reason. Without it, Kratos would respond
+// to all of them with 500. The callers' circuit breakers count 500 as a failure, so one contended row could shut off a
+// healthy service.
 func transactionErrors(next middleware.Handler) middleware.Handler {
 	return func(ctx context.Context, request any) (any, error) {
 		reply, err := next(ctx, request)
 		switch {
-		case errors.Is(err, tm.ErrOutcomeUnknown), errors.Is(err, tm.ErrHeuristic): // first: an error may match several
+		case errors.Is(err, tm.ErrOutcomeUnknown), errors.Is(err, tm.ErrHeuristic):
+			// This case must come first, because an error may match several cases.
 			return nil, errors.InternalServer("OUTCOME_UNKNOWN", "do not repeat the request").WithCause(err)
 		case errors.Is(err, tm.ErrLockConflict):
 			return nil, errors.Conflict("LOCK_CONFLICT", "busy; try again").WithCause(err)
@@ -31,7 +34,8 @@ func transactionErrors(next middleware.Handler) middleware.Handler {
 	}
 }
 
-// forCustomer tells a refused order from a malformed one.
+// forCustomer changes the status of a refused order from 400 to 422, so that the customer can distinguish it from a
+// malformed request. Other errors are returned unchanged.
 func forCustomer(err error) error {
 	if e := errors.FromError(err); e.Reason == errNoStock.Reason || e.Reason == errNoMoney.Reason {
 		return errors.New(http.StatusUnprocessableEntity, e.Reason, e.Message)

@@ -7,7 +7,8 @@ import (
 	khttp "github.com/go-kratos/kratos/v2/transport/http"
 )
 
-// handler stands in for the code of protoc-gen-go-http, so that the sample needs no generator.
+// handler adapts serve to a Kratos HTTP handler. It replaces the code that protoc-gen-go-http would generate, so that
+// the sample needs no generator.
 func handler[T any](serve func(context.Context, *T) error) khttp.HandlerFunc {
 	return func(c khttp.Context) error {
 		in := new(T)

@@ -1,5 +1,7 @@
-// Kratos is a shop of three Kratos services: order begins a global transaction, stock joins it over gRPC, and account
-// over HTTP. Run it with "go run ."; docs/propagation.md explains it.
+// Command kratos is a sample shop of three Kratos services. The order service begins a global transaction. The stock
+// service joins it over gRPC, and the account service over HTTP.
+//
+// Run it with "go run .". Start reading at order.go; docs/propagation.md explains the sample.
 package main
 
 import (
@@ -13,10 +15,11 @@ import (
 	"github.com/qiao-tx/qiao/samples/internal/demo"
 )
 
-// Kratos's defaults, 1 s in servers and 2 s in clients, are shorter than the 3 s that a statement waits for a row.
+// A statement may wait 3 s for a locked row. Kratos's default timeouts are shorter than that (1 s in servers and 2 s in
+// clients), so the sample raises them.
 const (
 	callTimeout  = 10 * time.Second
-	orderTimeout = 45 * time.Second // two attempts of two calls
+	orderTimeout = 45 * time.Second // covers two attempts with two calls each
 )
 
 func main() {

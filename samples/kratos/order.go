@@ -21,7 +21,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// newOrderServer serves customers, so it does not join transactions that requests name.
+// newOrderServer returns the HTTP server of the order service. Its requests come from customers, so it does not join a
+// global transaction that a request's headers name.
 func newOrderServer(s *orderService) *khttp.Server {
 	server := khttp.NewServer(
 		khttp.Address("127.0.0.1:0"),
@@ -39,6 +40,8 @@ type orderService struct {
 	account *khttp.Client
 }
 
+// dial connects to the stock and account services. Qiao's dial options and HTTP transport send the global transaction
+// along with each call.
 func (s *orderService) dial(ctx context.Context, stock, account string) (err error) {
 	s.stock, err = kgrpc.DialInsecure(ctx,
 		kgrpc.WithEndpoint(stock),
@@ -66,7 +69,8 @@ type orderRequest struct {
 	Quantity int64  `json:"quantity"`
 }
 
-// place changes all three databases or none. After a lock conflict it retries the whole transaction, never one call.
+// place runs an order in a global transaction, so it changes all three databases or none. After a lock conflict it
+// retries the whole transaction, never a single call.
 func (s *orderService) place(ctx context.Context, in *orderRequest) error {
 	if in.Quantity < 1 || in.Quantity > 1000 {
 		return kerrors.BadRequest("QUANTITY", "order from 1 to 1000 items")

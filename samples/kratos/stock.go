@@ -12,6 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/samples/shop/overgrpc/shoppb"
 )
 
+// newStockServer returns the gRPC server of the stock service. Qiao's server options make the handlers join the
+// caller's global transaction.
 func newStockServer(db *sql.DB) *kgrpc.Server {
 	server := kgrpc.NewServer(
 		kgrpc.Address("127.0.0.1:0"),

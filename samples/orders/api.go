@@ -39,7 +39,8 @@ func (a *api) handler() http.Handler {
 	return mux
 }
 
-// placeOrder starts the order's saga, or finds it if the request is a repetition.
+// placeOrder starts the saga of an order, and returns the order's status. If the request is a repetition, it finds the
+// existing saga instead.
 func (a *api) placeOrder(r *http.Request) (any, error) {
 	var order Order
 	if err := json.NewDecoder(r.Body).Decode(&order); err != nil || order.ID == "" || order.Quantity < 1 {
@@ -70,7 +71,8 @@ func (a *api) getOrder(r *http.Request) (any, error) {
 	return a.status(r.Context(), r.PathValue("id"))
 }
 
-// paymentWebhook passes a payment to its order. If the order is not stored yet, the signal waits for it in the log.
+// paymentWebhook sends a payment to the saga of its order, as a signal. If the order is not stored yet, the saga log
+// keeps the signal until it is. If the order has already ended, the payment is refunded.
 func (a *api) paymentWebhook(r *http.Request) (any, error) {
 	var payment Payment
 	if err := json.NewDecoder(r.Body).Decode(&payment); err != nil || payment.ID == "" || payment.OrderID == "" {
@@ -84,7 +86,8 @@ func (a *api) paymentWebhook(r *http.Request) (any, error) {
 	return none{}, err
 }
 
-// cancelOrder asks an order to stop waiting for its payment. A payment that was stored earlier still wins.
+// cancelOrder asks an order to stop waiting for its payment. If a payment was stored before the cancellation, the
+// payment takes precedence.
 func (a *api) cancelOrder(r *http.Request) (any, error) {
 	s, err := a.engine.ByBusinessKey(r.Context(), r.PathValue("id"))
 	if err != nil {
@@ -97,7 +100,8 @@ func (a *api) cancelOrder(r *http.Request) (any, error) {
 	return none{}, err
 }
 
-// refundOrder undoes an order, completed or not. If a service is down, the state is undo-failed until the engine's retry succeeds.
+// refundOrder undoes an order, whether or not it has completed. If a service is down, the order stays in the state
+// undo-failed until the engine's retry succeeds.
 func (a *api) refundOrder(r *http.Request) (any, error) {
 	s, err := a.engine.ByBusinessKey(r.Context(), r.PathValue("id"))
 	if err != nil {
@@ -109,7 +113,8 @@ func (a *api) refundOrder(r *http.Request) (any, error) {
 	return a.status(r.Context(), r.PathValue("id"))
 }
 
-// listOrders returns the orders in the state that the query names, or all orders. It scans the log, so it is for staff.
+// listOrders returns the orders in the state that the "state" parameter names, or all orders if it is absent. It scans
+// the saga log, so it is meant for staff and not for customers.
 func (a *api) listOrders(r *http.Request) (any, error) {
 	switch state := sagalog.State(r.URL.Query().Get("state")); state {
 	case "", sagalog.StateRunning, sagalog.StateSucceeded, sagalog.StateUndone, sagalog.StateUndoFailed, sagalog.StateHalted:
@@ -155,10 +160,12 @@ func (a *api) awaitEnd(ctx context.Context, sagaID string, wait time.Duration) {
 		case <-ctx.Done():
 		}
 	}()
-	// The caller reads the order's state next, which tells success, failure and "still running" apart.
+	// The result can be ignored. The caller reads the order's state next, which shows whether the order has succeeded,
+	// has failed or is still running.
 	_, _ = a.orders.Wait(ctx, a.engine, sagaID)
 }
 
+// waitParameter parses the optional "wait" parameter, which says how long the request may wait for its order to end.
 func waitParameter(r *http.Request) (time.Duration, error) {
 	if !r.URL.Query().Has("wait") {
 		return 0, nil
@@ -178,7 +185,8 @@ type statusError struct {
 
 func (e *statusError) Error() string { return e.message }
 
-// endpoint is an HTTP handler that returns its answer. Unexpected errors become 503, which asks the caller to retry.
+// endpoint is an HTTP handler that returns its response, which is then sent as JSON. Unexpected errors become status
+// 503, which asks the caller to retry.
 type endpoint func(*http.Request) (any, error)
 
 func (e endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -188,7 +196,7 @@ func (e endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case err == nil:
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(answer) // a caller that has gone will repeat its request
+		_ = json.NewEncoder(w).Encode(answer) // if the write fails, the caller repeats its request
 	case errors.As(err, &known):
 		http.Error(w, known.message, known.status)
 	case errors.Is(err, sagalog.ErrNotFound):

@@ -9,14 +9,15 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// books is the content of the services' tables.
+// books holds the contents of the services' tables. The demo checks it against the outcomes of the orders.
 type books struct {
+	// available is the number of lamps in stock.
 	available int
 	// journal counts how often each action was done.
 	journal map[entry]int
 }
 
-// entry is an action, such as "refund", on an order or a payment.
+// entry is a row of the journal: an action, such as "refund", and the ID of the order or payment that it applied to.
 type entry struct{ action, subject string }
 
 func readBooks(ctx context.Context, db *sql.DB) (books, error) {
@@ -50,8 +51,11 @@ func (b books) refunds(c *customer) int {
 	return total
 }
 
-// check compares the books with the answers that the customers have received. Nothing may be done twice. A succeeded
-// order keeps its stock, its parcel and exactly one payment. All other stock is released, and all other payments are refunded.
+// check compares the books with the responses that the customers have received, and returns all violations of these
+// rules:
+//   - No action is done twice.
+//   - A successful order keeps its stock, its parcel and exactly one payment.
+//   - All other stock is released, and all other payments are refunded.
 func (b books) check(customers []*customer) error {
 	var faults []error
 	for e, times := range b.journal {

@@ -20,7 +20,7 @@ const (
 	headerCompensates = "Qiao-Saga-Compensates"
 )
 
-// callTimeout bounds one HTTP request.
+// callTimeout is the timeout of one HTTP request.
 const callTimeout = 5 * time.Second
 
 // none is the result of a step or saga that has nothing to return.
@@ -42,7 +42,8 @@ func (s *serviceClient) step(path string, body any) func(context.Context) (none,
 	}
 }
 
-// undo returns the compensation of a step. It sends the step's key, so the service can tell whether the step has run.
+// undo returns the compensation of a step. The compensation sends the step's idempotency key, so that the service can
+// check whether the step has run.
 func (s *serviceClient) undo(path string, body any) func(context.Context, none) error {
 	return func(ctx context.Context, _ none) error {
 		call, _ := saga.FromContext(ctx)

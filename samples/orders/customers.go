@@ -20,6 +20,7 @@ type scenario struct {
 	actions []action
 }
 
+// action is one thing that a customer or the payment provider does in a scenario.
 type action func(context.Context, *customer)
 
 var scenarios = []scenario{
@@ -40,8 +41,8 @@ var scenarios = []scenario{
 	{"refunded after shipping", []action{pay, place, awaitEnd, askForRefund}},
 }
 
-// customer plays one order, together with the payment provider's webhooks for it. Each request goes to the next
-// replica, and is repeated until a replica answers it.
+// customer simulates the customer of one order, and also sends the payment provider's webhooks for that order. Each
+// request goes to the next replica, and is retried until a replica responds.
 type customer struct {
 	replicas    []string // base URLs
 	nextReplica int
@@ -49,16 +50,16 @@ type customer struct {
 
 	order    Order
 	payments []Payment
-	// status is the last answer about the order.
+	// status is the order's status in the latest response.
 	status OrderStatus
 	// err is the first failure. After it the customer sends no more requests.
 	err error
 }
 
-// playOrder plays a scenario, and returns when its order has ended.
+// playOrder runs the actions of a scenario for a new order, and returns when the order has ended.
 func playOrder(ctx context.Context, s scenario, replicas []string, expiry time.Duration) *customer {
 	c := &customer{replicas: replicas, nextReplica: mathrand.N(len(replicas)), expiry: expiry}
-	// A business key may be longer than its column in the log, which has 48.
+	// The ID is long on purpose: a business key may exceed the 48 characters of its column in the saga log.
 	c.order = Order{ID: "customer-" + rand.Text()[:17] + "-order-" + rand.Text(), Item: lamp, Quantity: 1 + mathrand.N(3), Address: "Lisbon"}
 	for _, act := range s.actions {
 		act(ctx, c)
@@ -69,7 +70,8 @@ func playOrder(ctx context.Context, s scenario, replicas []string, expiry time.D
 
 func place(ctx context.Context, c *customer) { c.request(ctx, "/orders", c.order, &c.status) }
 
-// awaitEnd repeats the order's POST, which waits for the result on whichever replica it reaches.
+// awaitEnd waits until the order has ended. It does so by repeating the order's POST, which can wait for the result on
+// any replica.
 func awaitEnd(ctx context.Context, c *customer) {
 	for c.err == nil {
 		c.request(ctx, "/orders?wait=3s", c.order, &c.status)
@@ -103,8 +105,11 @@ func wantTooMany(_ context.Context, c *customer) { c.order.Quantity = initialSto
 
 func useBadAddress(_ context.Context, c *customer) { c.order.Address = undeliverable }
 
-// placeAndSleepUntilExpiry aims at the moment when the order stops waiting. The wait begins at about the time of the POST,
-// so the target is a random moment of that request, plus the expiry, give or take 200 ms.
+// placeAndSleepUntilExpiry places the order, and sleeps until about the moment when the order stops waiting for its
+// payment. The next action then races with the expiry.
+//
+// The order starts to wait at about the time of the POST. So the function wakes at a random moment during that request,
+// plus the expiry, give or take 200 ms.
 func placeAndSleepUntilExpiry(ctx context.Context, c *customer) {
 	const spread = 200 * time.Millisecond
 	sent := time.Now()
@@ -113,7 +118,8 @@ func placeAndSleepUntilExpiry(ctx context.Context, c *customer) {
 	sleep(ctx, time.Until(target))
 }
 
-// request backs off between its attempts. Otherwise the retries would keep overloaded replicas from recovering.
+// request posts body to the replicas in turn until one responds, and decodes the response into answer. It backs off
+// between attempts, because immediate retries would keep overloaded replicas from recovering.
 func (c *customer) request(ctx context.Context, path string, body, answer any) {
 	pause := 50 * time.Millisecond
 	for c.err == nil {
@@ -134,7 +140,7 @@ func (c *customer) request(ctx context.Context, path string, body, answer any) {
 	}
 }
 
-// sleep returns early if ctx ends.
+// sleep waits for d, or until ctx ends.
 func sleep(ctx context.Context, d time.Duration) {
 	select {
 	case <-time.After(d):
@@ -155,7 +161,8 @@ func listOrders(ctx context.Context, replica string, state sagalog.State) ([]Ord
 	return orders, nil
 }
 
-// checkList compares the orders that a replica lists in a state with the answers that the customers have received.
+// checkList compares the orders that a replica has listed for a state with the responses that the customers have
+// received.
 func checkList(listed []OrderStatus, state sagalog.State, customers []*customer) error {
 	var faults []error
 	for _, c := range customers {

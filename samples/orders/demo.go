@@ -17,10 +17,10 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// demoExpiry replaces the 30 minutes for which a real order waits.
+// demoExpiry is how long an order waits for its payment in the demo. A real order waits 30 minutes.
 const demoExpiry = 2 * time.Second
 
-// runDemo plays every scenario on two replicas, prints the outcomes, and checks the books.
+// runDemo runs every scenario against two replicas, prints the outcomes, and checks the books.
 func runDemo(ctx context.Context, out io.Writer) error {
 	dir, err := os.MkdirTemp("", "qiao-orders-")
 	if err != nil {
@@ -81,8 +81,8 @@ func openSQLite(path string) (*sql.DB, error) {
 	return sql.Open("sqlite", "file:"+path+"?_pragma=journal_mode(WAL)&_pragma=busy_timeout(60000)&_pragma=synchronous(OFF)")
 }
 
-// awaitBooks reads the books until they are exact, or for at most a minute. Some refunds are still to come when their
-// orders end, because OnUnreadSignal runs shortly afterwards.
+// awaitBooks polls the books until they pass their check, for at most a minute. Waiting is necessary because
+// OnUnreadSignal runs shortly after an order has ended, so some refunds arrive later.
 func awaitBooks(ctx context.Context, servicesDB *sql.DB, customers []*customer) (books, error) {
 	deadline := time.Now().Add(time.Minute)
 	for {
@@ -94,7 +94,8 @@ func awaitBooks(ctx context.Context, servicesDB *sql.DB, customers []*customer) 
 	}
 }
 
-// report prints the outcome of each scenario, and returns an error unless the books are exact.
+// report prints the outcome of each scenario. It returns an error if the books or the replica's lists of orders
+// contradict those outcomes.
 func report(ctx context.Context, out io.Writer, servicesDB *sql.DB, replica string, customers []*customer) error {
 	b, err := awaitBooks(ctx, servicesDB, customers)
 	if err != nil {

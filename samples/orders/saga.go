@@ -68,7 +68,8 @@ func newOrderSaga(services *serviceClient, expiry time.Duration) *saga.Flow[Orde
 	// The timeout covers the whole saga, so it must leave time for the steps before and after the wait.
 	flow.Timeout = expiry + 24*time.Hour
 
-	// A payment can be stored for an order that never reads it: it is a second payment, or it just missed the expiry.
+	// An order may never read a payment that was stored for it. That happens to a second payment, and to a payment that
+	// just missed the expiry. Refund these payments.
 	flow.OnUnreadSignal = func(ctx context.Context, s saga.UnreadSignal) error {
 		if s.Name != signalPaid {
 			return nil // a cancellation that came after the payment has no effect

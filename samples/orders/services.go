@@ -21,9 +21,12 @@ const (
 // undeliverable is the address that the shipping service refuses.
 const undeliverable = "Atlantis"
 
-// services stands in for three other teams' services: stock, payments and shipping. They share a database to keep the
-// sample small. Each writes its actions to a journal without a unique key, so that a double action would show in the
-// books. Only the fence prevents it.
+// services simulates the stock, payment and shipping services, which other teams would own. They share a database to
+// keep the sample small.
+//
+// Each service records its actions in a journal. The journal has no unique key, so an action that ran twice would show
+// in the books. Only the fence prevents that. The fence is a table in which Qiao records each call's idempotency key,
+// in the same local transaction as the work.
 type services struct {
 	db     *sql.DB
 	driver string
@@ -61,7 +64,8 @@ func (s *services) handler() http.Handler {
 	mux.Handle("POST /stock/reserve", fenced(s.fence, "reserve", s.reserve))
 	mux.Handle("POST /stock/release", fencedUndo(s.fence, s.release))
 	mux.Handle("POST /payments/accept", fenced(s.fence, "accept", s.accept))
-	// A refund is no compensation for the fence, because it must also happen for a payment that was never accepted.
+	// A refund is fenced as an ordinary step and not as a compensation, because it must also run for a payment that was
+	// never accepted.
 	mux.Handle("POST /payments/refund", fenced(s.fence, "refund", s.refund))
 	mux.Handle("POST /shipping/ship", fenced(s.fence, "ship", s.ship))
 	mux.Handle("POST /shipping/recall", fencedUndo(s.fence, s.recall))
@@ -91,7 +95,8 @@ func (s *services) release(ctx context.Context, tx *sql.Tx, o Order) error {
 	return s.record(ctx, tx, "release", o.ID)
 }
 
-// accept must never refuse. The engine does not undo a refused step, so the payment would not be refunded.
+// accept records that an order has used a payment. It must never refuse: the engine does not undo a refused step, so
+// the payment would not be refunded.
 func (s *services) accept(ctx context.Context, tx *sql.Tx, p Payment) error {
 	return s.record(ctx, tx, "accept", p.ID)
 }
@@ -117,7 +122,7 @@ func (s *services) record(ctx context.Context, tx *sql.Tx, action, subject strin
 	return err
 }
 
-// exec runs a statement with ? placeholders, which it numbers for PostgreSQL.
+// exec runs a statement that has ? placeholders. For PostgreSQL, it first rewrites them to $1, $2 and so on.
 func (s *services) exec(ctx context.Context, tx *sql.Tx, statement string, args ...any) (sql.Result, error) {
 	if s.driver == "pgx" {
 		for i := range args {
@@ -127,7 +132,8 @@ func (s *services) exec(ctx context.Context, tx *sql.Tx, statement string, args 
 	return tx.ExecContext(ctx, statement, args...)
 }
 
-// fenced returns an endpoint that does its work once for each idempotency key, and never after the work's compensation.
+// fenced returns an endpoint that runs work once for each idempotency key. If the compensation for that key has already
+// arrived, the endpoint refuses the call.
 func fenced[T any](f *fence.Fence, name string, work func(context.Context, *sql.Tx, T) error) endpoint {
 	return func(r *http.Request) (any, error) {
 		key, body, err := readCall[T](r, headerKey)
@@ -153,6 +159,7 @@ func fencedUndo[T any](f *fence.Fence, undo func(context.Context, *sql.Tx, T) er
 	}
 }
 
+// readCall returns the idempotency key in the header keyHeader, and the decoded JSON body.
 func readCall[T any](r *http.Request, keyHeader string) (key string, body T, err error) {
 	key = r.Header.Get(keyHeader)
 	if err := json.NewDecoder(r.Body).Decode(&body); err != nil || key == "" {

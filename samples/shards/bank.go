@@ -17,7 +17,7 @@ var ErrRefused = errors.New("no such account, or too little money")
 // Bank routes each account to its shard.
 type Bank struct {
 	Client *client.Client
-	// Shards come from datasource.Open, in the same order in every service.
+	// Shards holds one database from datasource.Open for each shard. Every service must list them in the same order.
 	Shards []*sql.DB
 }
 
@@ -27,10 +27,10 @@ func (b Bank) route(account uint) (db *sql.DB, table string) {
 	return b.Shards[shard], tableOf(shard)
 }
 
-// tableOf numbers the tables as Arana does.
+// tableOf returns the name of a shard's account table. It numbers the tables as the sharding proxy Arana does.
 func tableOf(shard uint) string { return fmt.Sprintf("account_%04d", shard) }
 
-// Balance waits for open transfers of an account, and returns its balance.
+// Balance waits until the running transfers of an account have ended, and returns its balance.
 func (b Bank) Balance(ctx context.Context, account uint) (balance int, err error) {
 	db, table := b.route(account)
 	err = db.QueryRowContext(datasource.WithGlobalLocks(ctx),
@@ -38,7 +38,8 @@ func (b Bank) Balance(ctx context.Context, account uint) (balance int, err error
 	return balance, err
 }
 
-// Transfer changes both accounts or neither, on whichever shards they are.
+// Transfer moves amount between two accounts in a global transaction. It changes both accounts or neither, whichever
+// shards they are on.
 func (b Bank) Transfer(ctx context.Context, from, to uint, amount int) error {
 	if amount <= 0 {
 		return fmt.Errorf("the amount is %d: it must be positive", amount)
@@ -54,6 +55,8 @@ func (b Bank) Transfer(ctx context.Context, from, to uint, amount int) error {
 	})
 }
 
+// add adds amount, which may be negative, to a balance. It returns ErrRefused if the account does not exist or would be
+// overdrawn.
 func (b Bank) add(ctx context.Context, account uint, amount int) error {
 	db, table := b.route(account)
 	result, err := db.ExecContext(ctx,

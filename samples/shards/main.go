@@ -1,5 +1,7 @@
-// Command shards is a sample bank whose accounts are spread over two databases. AT runs below the router, so each row
-// commits together with its undo record. See docs/sharding.md.
+// Command shards is a sample bank whose accounts are spread over two databases. The program first picks the shard, and
+// then uses that shard's own AT data source. So each row commits together with its undo record.
+//
+// Start reading at bank.go. See also docs/sharding.md.
 package main
 
 import (
@@ -65,7 +67,7 @@ func run(ctx context.Context, out io.Writer, asJSON bool, dsns []string) error {
 	}
 	bank := Bank{Client: c}
 	defer func() {
-		_ = c.Close(ctx) // first, because phase two needs the databases
+		_ = c.Close(ctx) // close the client first, because phase two needs the databases
 		for _, db := range bank.Shards {
 			_ = db.Close()
 		}
@@ -88,7 +90,7 @@ func run(ctx context.Context, out io.Writer, asJSON bool, dsns []string) error {
 	return show(ctx, out, asJSON, bank, transfer{From: 1, To: 0, Amount: 500})
 }
 
-// migrate creates what a shard lacks of its tables and its first account.
+// migrate creates a shard's tables and its first account, if they are missing.
 func migrate(ctx context.Context, cfg datasource.Config, shard uint) error {
 	db, err := sql.Open(cfg.Driver, cfg.DSN)
 	if err != nil {
@@ -114,7 +116,7 @@ type transfer struct {
 	Balances [2]int `json:"balances"`
 }
 
-// show makes a transfer, and prints it with the balances after it.
+// show makes a transfer, and prints its outcome and the resulting balances.
 func show(ctx context.Context, out io.Writer, asJSON bool, bank Bank, t transfer) (err error) {
 	switch err := bank.Transfer(ctx, t.From, t.To, t.Amount); {
 	case err == nil:

@@ -1,5 +1,5 @@
-// Command shop runs a shop of four services, each in Go or in Java, and shows
-// what their global transactions do.
+// Command shop runs a sample shop of four services, each in Go or in Java, and prints the course of their global
+// transactions.
 //
-// Start with "go run ./samples/shop --help". The services are in package service; package play runs them.
+// Start with "go run ./samples/shop --help". Package service implements the services, and package play runs them.
 package main

@@ -101,6 +101,7 @@ Exit codes: 0 consistent, 1 failed or inconsistent, 2 the command line is wrong.
 	return cmd
 }
 
+// named returns the services that the --java flag names. It expands "all" to every service.
 func named(java []string) []string {
 	if len(java) == 1 && java[0] == "all" {
 		return service.Names
@@ -108,11 +109,12 @@ func named(java []string) []string {
 	return java
 }
 
-// programsVariable hands what was built over to this program: in a network namespace nothing
-// can be downloaded.
+// programsVariable is the environment variable in which isolate passes the built programs, as JSON, to the process
+// inside the network namespace. That process cannot build them itself, because it cannot download anything.
 const programsVariable = "QIAO_SHOP_PROGRAMS"
 
-// perform builds the programs and runs the story with them.
+// perform builds the programs and runs the shop's scripted orders with them. If the shop needs a network namespace,
+// perform runs a second time inside it, and then finds the programs in programsVariable.
 func perform(cmd *cobra.Command, cfg play.Config, asJSON bool) (err error) {
 	if built := os.Getenv(programsVariable); built != "" {
 		if err := json.Unmarshal([]byte(built), &cfg.Programs); err != nil {
@@ -141,8 +143,7 @@ func perform(cmd *cobra.Command, cfg play.Config, asJSON bool) (err error) {
 	return show(cmd.Context(), cfg, asJSON, cmd.OutOrStdout(), cmd.ErrOrStderr())
 }
 
-// isolate runs this program once more with the same command line, in a network
-// namespace.
+// isolate runs this program again with the same command line, inside a new network namespace.
 func isolate(cmd *cobra.Command, cfg play.Config) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -163,7 +164,8 @@ func isolate(cmd *cobra.Command, cfg play.Config) error {
 	return err
 }
 
-// show runs the story and prints it.
+// show runs the scripted orders and prints their progress to out. With asJSON, the progress goes to notes, and out
+// receives only the final report.
 func show(ctx context.Context, cfg play.Config, asJSON bool, out, notes io.Writer) error {
 	cfg.Out = out
 	if asJSON {

@@ -8,7 +8,7 @@ import (
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
-// newServiceCommand runs one service in Go, until its standard input ends.
+// newServiceCommand returns the hidden command that runs one Go service until its standard input is closed.
 func newServiceCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:                "service",

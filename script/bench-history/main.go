@@ -1,4 +1,5 @@
-// Command bench-history fills a history with finished transactions, and measures searches in it.
+// Command bench-history fills the coordinator's transaction history with finished transactions, and measures how long a
+// search by business key takes.
 //
 //	go run ./script/bench-history                              # the embedded store's file
 //	go run ./script/bench-history -store mysql -at DSN         # or postgresql; use a scratch database
@@ -88,7 +89,8 @@ func measure(ctx context.Context, blocks archive.Store, count int) error {
 	return nil
 }
 
-// fill records a hundred orders for each second of the past, of which one in fifty was rolled back.
+// fill records count finished orders with timestamps in the past, at a rate of 100 per second. One order in 50 is
+// rolled back.
 func fill(ctx context.Context, h *history.History, count int) error {
 	s := storage.State{
 		Global:   storage.Global{ApplicationID: "order-service", Group: "default", Name: "place order", TimeoutMillis: 60_000},
@@ -102,7 +104,9 @@ func fill(ctx context.Context, h *history.History, count int) error {
 		if i%50 == 0 {
 			b.Finish.Outcome, s.Global.Labels = protocol.StatusRollbacked, s.Global.Labels.With(storage.LabelCause, "sold out")
 		}
-		if h.Finished(&s, &b); (count-i)%50_000 == 1 { // a search waits for the queue
+		if h.Finished(&s, &b); (count-i)%50_000 == 1 {
+			// A search waits until the history's write queue is empty. Search now and then, so that the writer can
+			// catch up.
 			if _, err := h.Search(ctx, operator.HistoryFilter{Since: time.Now(), Limit: 1}); err != nil {
 				return err
 			}

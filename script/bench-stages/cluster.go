@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// node is a process that runs serveNode.
+// node is a child process that runs serveNode.
 type node struct {
 	name, address string
 	cmd           *exec.Cmd
@@ -24,7 +24,8 @@ type node struct {
 	out           io.Reader
 }
 
-// startCluster returns the nodes that it has started, also with an error.
+// startCluster starts three nodes. If it fails, it still returns the nodes that it has started, and the caller must
+// stop them.
 func startCluster(dir, profiles string) ([]*node, error) {
 	nodes := []*node{{name: "a"}, {name: "b"}, {name: "c"}}
 	var members []string
@@ -56,6 +57,8 @@ func (n *node) stop() {
 	_ = n.cmd.Wait()
 }
 
+// toggleProfiles makes the node start profiling, or stop and save its profiles. It waits for the node's
+// acknowledgement.
 func (n *node) toggleProfiles() error {
 	command := []byte{'\n'}
 	_, err := n.in.Write(command)
@@ -65,8 +68,8 @@ func (n *node) toggleProfiles() error {
 	return err
 }
 
-// findLeader returns the index of the leader, once it has been the same for some seconds: a new cluster adds its
-// members one by one.
+// findLeader returns the index of the leader, once two polls in a row have named the same node. It waits because a new
+// cluster adds its members one by one.
 func findLeader(ctx context.Context, nodes []*node) (int, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -90,7 +93,7 @@ func findLeader(ctx context.Context, nodes []*node) (int, error) {
 	}
 }
 
-// traffic reads the kernel's counts of bytes.
+// traffic returns the kernel's I/O counters of the leader and a follower, in bytes.
 func traffic(leader, follower *node) (map[string]float64, error) {
 	counts := make(map[string]float64)
 	for role, n := range map[string]*node{"leader": leader, "follower": follower} {

@@ -1,6 +1,8 @@
-// Command bench-stages measures what a transaction costs in each serial stage of a three-node cluster's leader: the
-// goroutines and locks that all transactions pass, and that more processors do not speed up. It runs on Linux, in the
-// root of the repository. docs/capacity.md explains the figures.
+// Command bench-stages measures the CPU time that a transaction costs in each serial stage of the leader of a
+// three-node cluster. A serial stage is a goroutine or lock that every transaction passes through, so more CPUs do not
+// speed it up.
+//
+// Run it on Linux, in the root of the repository. docs/capacity.md explains the figures.
 //
 //	go run ./script/bench-stages
 //	go run ./script/bench-stages -reserve=false -profiles profiles   # as Seata's clients; keep the profiles
@@ -22,7 +24,7 @@ import (
 	"github.com/qiao-tx/qiao/cmd/qiao/load"
 )
 
-// result has the figures of one run. Its maps are per transaction.
+// result holds the measurements of one run. The values in its maps are averages per committed transaction.
 type result struct {
 	Committed uint64             `json:"committed"`
 	Micros    map[string]float64 `json:"cpu_microseconds"`

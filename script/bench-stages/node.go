@@ -18,7 +18,8 @@ import (
 // nodeCommand is the first argument with which the program starts itself as a node.
 const nodeCommand = "node"
 
-// serveNode runs a node. Its arguments are the directory for profiles, and settings as environment variables.
+// serveNode runs one coordinator node. The first argument is the directory for the profiles. The other arguments are
+// settings in the form of environment variables, such as QIAO_DATA=dir.
 func serveNode(args []string) error {
 	if len(args) == 0 {
 		return errors.New("run the program without arguments: it starts its nodes itself")
@@ -32,8 +33,9 @@ func serveNode(args []string) error {
 	return daemon.Run(context.Background(), loaded.Config, logger, daemon.Parts{OpenStore: daemon.OpenEmbedded})
 }
 
-// profile starts the profiles at one byte of standard input, saves them at the next, and echoes each. It returns
-// when the input ends, so that no node outlives the benchmark.
+// profile lets the parent process control profiling through standard input. One byte starts the profiles, and the next
+// byte saves them in dir. Each byte is echoed as an acknowledgement. profile returns when the input ends, which makes
+// the node exit, so no node outlives the benchmark.
 func profile(dir string) error {
 	var cpu bytes.Buffer
 	command := make([]byte, 1)
@@ -44,7 +46,7 @@ func profile(dir string) error {
 		}
 		if start {
 			runtime.SetMutexProfileFraction(100)
-			runtime.SetBlockProfileRate(10_000_000) // sparse, so that it does not show in the CPU profile
+			runtime.SetBlockProfileRate(10_000_000) // sample rarely, so that the sampling does not show in the CPU profile
 			err = pprof.StartCPUProfile(&cpu)
 		} else {
 			pprof.StopCPUProfile()

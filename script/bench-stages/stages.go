@@ -13,7 +13,8 @@ import (
 	"time"
 )
 
-// stages has the functions that a sample's stack must contain to count for a stage.
+// stages maps the name of each stage to parts of function names. A profile sample counts for a stage if its stack
+// contains all of them.
 var stages = map[string][]string{
 	"all of the leader":       {},
 	"log loop":                {"replica.(*Store).loop"},
@@ -25,7 +26,8 @@ var stages = map[string][]string{
 	"history writer":          {"history.(*writer)"},
 }
 
-// lockNames has the locks that the methods of several types take, by type and variable.
+// lockNames gives one display name to a lock that methods of several types acquire. A key consists of the receiver type
+// and the expression that names the mutex.
 var lockNames = map[string]string{
 	"coordinator.lockRequest l.mu": "the queue for rows",
 	"coordinator.lockWaits w.mu":   "the queue for rows",
@@ -54,7 +56,7 @@ func stageTimes(ctx context.Context, profile string, transactions uint64) (map[s
 		first, _, _ := strings.Cut(strings.TrimSpace(stack), " ")
 		spent, err := time.ParseDuration(first)
 		if err != nil {
-			continue // the heading
+			continue // this is pprof's header, not a stack
 		}
 		in, err := files.locksHeld(stack)
 		if err != nil {
@@ -75,17 +77,22 @@ func stageTimes(ctx context.Context, profile string, transactions uint64) (map[s
 	return micros, nil
 }
 
-// sources caches the lines of files.
+// sources caches the lines of source files, by path.
 type sources map[string][]string
 
-// locksHeld names the locks that a stack holds, by the types whose methods took them. A mutex profile cannot tell:
-// it has only the time that others waited, which is little on few processors.
+// locksHeld returns the locks that are held in a stack of the CPU profile. It finds them by reading the source of each
+// method on the stack, and names them after the method's receiver type.
+//
+// A mutex profile cannot provide this. It records only how long other goroutines waited for a lock, and with few CPUs
+// they hardly wait.
 func (s sources) locksHeld(stack string) (map[string]bool, error) {
 	held := make(map[string]bool)
 	for _, m := range method.FindAllStringSubmatch(stack, -1) {
 		dir, receiver, file := m[1], m[2], path.Join(m[1], path.Base(m[3]))
 		if strings.Contains(m[0], ".func") {
-			continue // a closure may run elsewhere; under a lock, the method that holds it is on the stack too
+			// A closure may run outside of the method that contains it. If it runs under a lock, the method that holds
+			// the lock is on the stack too.
+			continue
 		}
 		if !strings.HasSuffix(m[3], file) {
 			continue // inlined from another package
@@ -106,7 +113,8 @@ func (s sources) locksHeld(stack string) (map[string]bool, error) {
 	return held, nil
 }
 
-// heldAtEnd names the mutex whose Lock, without an Unlock, precedes the last line in its block or one around it.
+// heldAtEnd returns the name of the mutex that is held at the last of the given source lines, or "" if there is none.
+// It searches backwards through the enclosing blocks, by indentation, for a Lock call that no Unlock follows.
 func heldAtEnd(lines []string) string {
 	last := len(lines) - 1
 	for i, depth := last, 1<<30; i >= 0 && depth > 0; i-- {

@@ -1,6 +1,8 @@
-// Package main renders the examples of the Helm chart, for make chart.
+// Command chart checks the Helm chart and renders its examples. "make chart" runs it.
 //
-// Its job is to check the chart as helm lint does, render each of its examples, check the result against the types of
-// Kubernetes, cert-manager and the Prometheus operator, and write it to charts/rendered. Its module is its own, and
-// its code is built with the tag helm only, because Helm takes minutes to compile.
+// For each example, it lints the chart as helm lint does, and renders the manifests. It validates them against the
+// types of Kubernetes, cert-manager and the Prometheus operator, and writes them to charts/rendered.
+//
+// Helm takes minutes to compile. The command is therefore a separate module, and its code is built only with the tag
+// helm.
 package main

@@ -27,7 +27,7 @@ import (
 	"k8s.io/client-go/kubernetes/scheme"
 )
 
-// namespace and release are those of the rendered examples.
+// namespace and release are the Kubernetes namespace and the Helm release name of the rendered examples.
 const namespace, release = "qiao", "qiao"
 
 func main() {
@@ -74,12 +74,12 @@ func run(source, target string) error {
 	return os.WriteFile(filepath.Join(target, "SHA256SUMS"), sums, 0o644)
 }
 
-// addTypes adds the types of the operators to those of Kubernetes.
+// addTypes registers the resource types of cert-manager and the Prometheus operator, in addition to Kubernetes' own.
 func addTypes() error {
 	return errors.Join(certmanager.AddToScheme(scheme.Scheme), prometheus.AddToScheme(scheme.Scheme))
 }
 
-// check is helm lint.
+// check lints the chart as helm lint does, and treats warnings as errors.
 func check(source string, values map[string]any) error {
 	var errs []error
 	for _, m := range lint.All(source, values, namespace, true).Messages {
@@ -90,7 +90,7 @@ func check(source string, values map[string]any) error {
 	return errors.Join(errs...)
 }
 
-// render is helm template, followed by a strict check of each object.
+// render renders the chart as helm template does, and then validates each object strictly against its type.
 func render(c *chart.Chart, values map[string]any) ([]byte, error) {
 	all, err := chartutil.ToRenderValues(c, values, chartutil.ReleaseOptions{Name: release, Namespace: namespace, Revision: 1, IsInstall: true}, nil)
 	if err != nil {
@@ -121,7 +121,7 @@ func render(c *chart.Chart, values map[string]any) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// notKnown explains an object whose type this program does not have.
+// notKnown returns a hint for the developer if err is about an unregistered resource type, and nil otherwise.
 func notKnown(err error) error {
 	if runtime.IsNotRegisteredError(err) {
 		return errors.New("add its type to addTypes")
@@ -129,7 +129,7 @@ func notKnown(err error) error {
 	return nil
 }
 
-// sumsOf has a line for each file of the chart, as sha256sum writes it.
+// sumsOf returns the checksums of the chart's files, in the format of sha256sum.
 func sumsOf(source string) ([]byte, error) {
 	var lines []string
 	err := filepath.WalkDir(source, func(path string, entry fs.DirEntry, err error) error {

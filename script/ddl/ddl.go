@@ -1,5 +1,5 @@
-// Package ddl runs the SQL scripts that create tables, one statement at a time, as not every driver accepts several at
-// once.
+// Package ddl runs the SQL scripts that create Qiao's tables. It sends one statement at a time, because not every
+// driver accepts several statements in one call. Start reading at [Create].
 package ddl
 
 import (
@@ -17,8 +17,8 @@ import (
 // ErrIncomplete means that an existing table lacks columns. The table is not changed.
 var ErrIncomplete = errors.New("a table is there, but lacks columns")
 
-// Create runs a script that makes tables where they are missing. The error is ErrIncomplete, with what to do, if one
-// that was there lacks columns.
+// Create runs a script that creates missing tables, and then checks that each table has all columns of the script. If
+// an existing table lacks columns, the error wraps ErrIncomplete and explains how to repair the table.
 func Create(ctx context.Context, db *sql.DB, script string) error {
 	created := Run(ctx, db, script)
 	for _, statement := range Statements(script) {
@@ -34,7 +34,7 @@ func Create(ctx context.Context, db *sql.DB, script string) error {
 	return created
 }
 
-// Ask runs a query and returns only its error.
+// Ask runs a query, discards its rows, and returns its error. Callers use it to probe whether a table or column exists.
 func Ask(ctx context.Context, db *sql.DB, question string) error {
 	rows, err := db.QueryContext(ctx, question)
 	if err != nil {
@@ -45,10 +45,11 @@ func Ask(ctx context.Context, db *sql.DB, question string) error {
 
 var (
 	tableOf  = regexp.MustCompile(`^CREATE TABLE IF NOT EXISTS (\w+) \(`)
-	columnOf = regexp.MustCompile(`(?m)^ +([a-z]\w*) `) // the words of constraints and keys are in capitals
+	columnOf = regexp.MustCompile(`(?m)^ +([a-z]\w*) `) // skips constraints and keys, whose keywords are in upper case
 )
 
-// columnsOf returns the table that a statement of our scripts creates, and its columns with commas between; or nothing.
+// columnsOf parses a CREATE TABLE statement of Qiao's scripts, and returns the table's name and its comma-separated
+// columns. For any other statement it returns empty strings.
 func columnsOf(statement string) (table, columns string) {
 	named := tableOf.FindStringSubmatch(statement)
 	if named == nil {
@@ -87,8 +88,8 @@ func lostCreationRace(statement string, err error) bool {
 	return false
 }
 
-// Statements are those of a script, without the lines that are comments. A statement ends
-// with a semicolon at the end of its line.
+// Statements splits a script into statements, and drops the lines that start with "--". A statement ends with a
+// semicolon at the end of a line.
 func Statements(script string) []string {
 	var text strings.Builder
 	for line := range strings.Lines(script) {

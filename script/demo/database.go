@@ -14,8 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
-// openDatabase opens a SQLite file that takes part by AT. It is what datasource.Open does
-// there; that also links what other databases need.
+// openDatabase opens a SQLite file as an AT data source. datasource.Open would do the same, but it would also link the
+// code for the other databases, which slows down the build.
 func openDatabase(ctx context.Context, c rm.Coordinator, mode service.Mode, dsn string) (*sql.DB, error) {
 	if mode != service.AT {
 		return nil, errors.New("the demo runs in mode at")
@@ -27,7 +27,7 @@ func openDatabase(ctx context.Context, c rm.Coordinator, mode service.Mode, dsn 
 	return sql.OpenDB(connector), nil
 }
 
-// file is a connector of the SQLite file with this DSN.
+// file is a driver.Connector for a SQLite file. Its value is the DSN.
 type file string
 
 func (f file) Connect(context.Context) (driver.Conn, error) { return f.Driver().Open(string(f)) }

@@ -1,8 +1,8 @@
-// Command demo is qiao demo without what it does not run, so that it is compiled in a
-// fraction of the time: make demo.
+// Command demo runs the same demonstration as "qiao demo". It links only the code that the demonstration needs, so it
+// compiles in a fraction of the time. "make demo" runs it.
 //
-// It consists of the processes of the demo, the real coordinator on its default store and the shop on SQLite files,
-// and the crowd of samples/shop/play.
+// The program starts copies of itself as child processes: the real coordinator on its default store, and the shop's
+// services on SQLite files. Then it places orders with play.RunCrowd from samples/shop/play.
 package main
 
 import (
@@ -32,7 +32,7 @@ func main() {
 	}
 }
 
-// The first argument of a process that the demo starts.
+// The first argument of a child process selects its role.
 const (
 	coordinatorCommand = "coordinator"
 	serviceCommand     = "service"
@@ -61,7 +61,8 @@ func run(ctx context.Context, args []string) error {
 	return play.RunCrowd(ctx, cfg)
 }
 
-// coordinator runs until ctx or standard input ends: its other end is held by the demo.
+// coordinator runs the coordinator until ctx ends or standard input is closed. The demo's main process holds the other
+// end of that pipe, so the coordinator does not outlive it.
 func coordinator(ctx context.Context, args []string) error {
 	given := map[string]string{}
 	flags := flag.NewFlagSet(coordinatorCommand, flag.ContinueOnError)
@@ -77,7 +78,7 @@ func coordinator(ctx context.Context, args []string) error {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	go func() { // ends with the process
+	go func() { // blocks until the input ends or the process exits
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		cancel()
 	}()

@@ -1,6 +1,7 @@
-// Mutants shows that the tests of the coordinator would see a mistake: it makes
-// one in a copy of a source file, and the suite that the list names must fail.
+// Command mutants runs mutation tests, which show that Qiao's tests would detect a bug. A mutant is a deliberate,
+// handwritten bug in one source file. It is caught if the test suite that is listed with it fails.
 //
-// Its job is to read the list, build the suite with go's -overlay so that the tree is never touched, run it, and
-// report which mutants were caught.
+// The command reads the mutants from the files in the directory list. It builds each mutant's suite with go's -overlay
+// flag, so the working tree is never changed. Then it runs the suites and reports which mutants were caught. mutant.go
+// describes the format of the lists.
 package main

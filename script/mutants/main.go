@@ -29,8 +29,8 @@ func main() {
 	}
 }
 
-// run tries the mutants whose names contain one of the words, or all, and
-// prints a table. The error says which were not caught.
+// run tests the mutants whose names contain one of the words, or all mutants if there are no words. It prints a table
+// of the results, and returns an error that names the mutants that were not caught.
 func run(ctx context.Context, words []string, out io.Writer) error {
 	all, err := load()
 	if err != nil {
@@ -44,7 +44,9 @@ func run(ctx context.Context, words []string, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	for _, m := range chosen { // all of them take an hour: who has to correct the list learns it now
+	for _, m := range chosen {
+		// Check first that every mutant still applies. A full run takes an hour, so an outdated list should fail at
+		// once.
 		if _, err := m.source(root); err != nil {
 			return err
 		}
@@ -84,7 +86,8 @@ func moduleRoot(ctx context.Context) (string, error) {
 	return filepath.Dir(strings.TrimSpace(string(mod))), nil
 }
 
-// tryAll tries the mutants, some at once, and says how each went.
+// tryAll tests the mutants on several workers, and prints a line as each mutant finishes. The verdicts are in the order
+// of mutants.
 func tryAll(ctx context.Context, b *bench, mutants []mutant, out io.Writer) ([]verdict, error) {
 	verdicts := make([]verdict, len(mutants))
 	next := make(chan int)
@@ -119,7 +122,7 @@ func tryAll(ctx context.Context, b *bench, mutants []mutant, out io.Writer) ([]v
 	return verdicts, errors.Join(append(failed, ctx.Err())...)
 }
 
-// report prints the table.
+// report prints the table of results. It returns an error if a mutant was not caught.
 func report(out io.Writer, mutants []mutant, verdicts []verdict, took time.Duration) error {
 	fmt.Fprintln(out)
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)

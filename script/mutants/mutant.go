@@ -9,28 +9,29 @@ import (
 	"strings"
 )
 
-// lists are the mutants, a file for each room. An entry reads
+// lists holds the definitions of the mutants, with one file for each area of the code. An entry looks like this:
 //
 //	= the mistake, in words
 //	file server/txn/table.go
 //	suite ./server/sim -run TestSeeds -seeds 50
 //	 a line that stays
-//	-a line that goes
-//	+a line that comes
+//	-a line that is removed
+//	+a line that is added
 //
-// and must fit at exactly one place of the file. Lines that start with # are
-// remarks.
+// As in a diff, the unchanged and removed lines locate the change. They must match exactly one place in the file. Lines
+// that start with # are comments.
 //
 //go:embed list/*.txt
 var lists embed.FS
 
-// mutant is one mistake and the suite that must see it.
+// mutant is one deliberate bug, together with the test suite that must detect it.
 type mutant struct {
 	name string
 	// file is relative to the module's root, with slashes.
 	file string
-	// suite is a package and the arguments of its tests.
-	suite    []string
+	// suite is a package, followed by the arguments for its tests.
+	suite []string
+	// The mutant replaces the lines old with the lines new.
 	old, new string
 }
 
@@ -55,7 +56,7 @@ func load() ([]mutant, error) {
 	return all, nil
 }
 
-// parse reads one list; name is for errors.
+// parse parses one list of mutants. name is the file name for error messages.
 func parse(name, text string) ([]mutant, error) {
 	var all []mutant
 	number := 0
@@ -81,7 +82,7 @@ func parse(name, text string) ([]mutant, error) {
 	return all, nil
 }
 
-// take adds a line of the list to the mutant.
+// take adds a line of the list to the mutant, and reports whether the line was valid.
 func (m *mutant) take(line string) bool {
 	rest := line[1:] + "\n"
 	switch {
@@ -102,13 +103,13 @@ func (m *mutant) take(line string) bool {
 	return true
 }
 
-// source is the mutant's file with the mistake made.
+// source returns the contents of the mutant's file with the change applied.
 func (m *mutant) source(root string) (string, error) {
 	have, err := os.ReadFile(filepath.Join(root, filepath.FromSlash(m.file)))
 	if err != nil {
 		return "", err
 	}
-	// Whole lines only: the text before a line ends with a newline.
+	// Match whole lines only. The added newline lets the file's first line match too.
 	text := "\n" + string(have)
 	if n := strings.Count(text, "\n"+m.old); n != 1 {
 		return "", fmt.Errorf("mutant %q fits %s at %d places, want one: bring script/mutants/list up to date", m.name, m.file, n)

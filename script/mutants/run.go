@@ -18,28 +18,28 @@ import (
 	"time"
 )
 
-// suiteTimeout is for one run of one suite. The suites take seconds, and minutes on a busy machine; a mutant
-// that makes one hang is not seen by a check, and gets no verdict.
+// suiteTimeout limits one run of one suite. The suites take seconds, or minutes on a busy machine. A mutant that makes
+// its suite hang gets no verdict, because no assertion has detected it.
 const suiteTimeout = 10 * time.Minute
 
-// bench is where suites are built and run.
+// bench builds and runs test suites, with and without mutants.
 type bench struct {
-	root string // the module's
-	dir  string // for files that go when all is done
-	// originals has, for each binary without a mutant, the function that builds it once.
+	root string // root directory of the module
+	dir  string // temporary directory for mutated sources and test binaries
+	// originals maps the path of each unmutated test binary to a function that builds it once.
 	originals sync.Map
 }
 
-// verdict is what a suite said to a mutant.
+// verdict is the result of testing one mutant.
 type verdict struct {
 	caught bool
-	// by is the first complaint, or why there was none.
+	// by names the failure that caught the mutant, or says why it was not caught.
 	by   string
 	took time.Duration
 }
 
-// try builds the suite with the mutant and runs it. The error says that there
-// is no verdict: the mutant does not fit, or does not compile, or the suite cannot be trusted.
+// try builds the suite with the mutant and runs it. An error means that there is no verdict: the mutant does not apply
+// or does not compile, or the suite's result cannot be trusted.
 func (b *bench) try(ctx context.Context, number int, m *mutant) (verdict, error) {
 	began := time.Now()
 	source, err := m.source(b.root)
@@ -73,11 +73,11 @@ func (b *bench) try(ctx context.Context, number int, m *mutant) (verdict, error)
 	return v, nil
 }
 
-// runner runs a suite. It returns what the suite printed when it failed, and nothing when it passed.
+// runner runs a suite. It returns the suite's output if the suite failed, and "" if it passed.
 type runner func(suite []string) (string, error)
 
-// judge counts a failure as a catch only if the suite then passes without the mutant, and fails with it again. A suite
-// that always fails, or does so because the machine is busy, catches nothing.
+// judge decides whether a suite catches a mutant. The suite must fail with the mutant, then pass without it, and then
+// fail with it again. This rules out a suite that always fails, or that fails because the machine is busy.
 func judge(suite []string, mutated, original runner) (verdict, error) {
 	output, err := mutated(suite)
 	if err != nil || output == "" {
@@ -117,7 +117,7 @@ func (b *bench) build(ctx context.Context, binary, pkg string, flags ...string) 
 	return nil
 }
 
-// run is a runner for a suite's binary.
+// run runs a suite's test binary. Like a runner, it returns the output if the suite failed, and "" if it passed.
 func (b *bench) run(ctx context.Context, binary string, suite []string) (string, error) {
 	args := []string{"-test.failfast", "-test.timeout", suiteTimeout.String()}
 	for _, a := range suite[1:] {
@@ -157,17 +157,18 @@ var (
 	seedLine  = regexp.MustCompile(`seed (\d+): .*\n\s+at (.*)`)
 	testLine  = regexp.MustCompile(`(?m)^\s*--- FAIL: (\S+)`)
 	panicLine = regexp.MustCompile(`(?m)^(panic|fatal error): .*`)
-	// replayLine names the one world of the simulator that has to run again.
+	// replayLine matches the simulator's hint with the failing seed, so that only that seed has to run again.
 	replayLine    = regexp.MustCompile(`replay: go test \./\S+/sim -run TestSeeds -seed (\d+)`)
 	exhaustedLine = regexp.MustCompile(`(?m)^(panic: test timed out|fatal error: .*(out of|cannot allocate) memory|runtime: failed to create new OS thread).*`)
 )
 
-// complaint finds in a suite's output what it saw first.
+// complaint returns a short description of the first failure in a suite's output: a simulator seed, a test name or a
+// panic. It returns "" if it finds none.
 func complaint(output string) string {
 	if m := seedLine.FindStringSubmatch(output); m != nil {
 		return "seed " + m[1] + ", " + m[2]
 	}
-	// A subtest's line comes after its parent's and says more.
+	// Use the last match, because a subtest's line follows its parent's and is more specific.
 	if m := testLine.FindAllStringSubmatch(output, -1); m != nil {
 		return m[len(m)-1][1]
 	}

@@ -22,7 +22,7 @@ func command(ctx context.Context, dir, name string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// output is cmd.Output with the command's diagnostics in the error.
+// output runs cmd like cmd.Output, and adds the command's standard error to the error.
 func output(cmd *exec.Cmd) ([]byte, error) {
 	out, err := cmd.Output()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {

@@ -9,12 +9,13 @@ import (
 	"strings"
 )
 
-// comparisons returns the suites of the working tree that give the same input to a release and to the present code.
+// comparisons returns the comparison suites for a release. Unlike the other suites, they come from the working tree.
+// They give the same input to the release and to the current code, and compare the results.
 func comparisons(commit string) []*suite {
 	args := []string{"-release", commit}
 	return []*suite{
 		{Package: "test/commands", Commit: commit, tree: workingTree, tests: []string{"TestCommands"}, args: args},
-		// A case that is slow counts as wrong.
+		// This suite runs alone, because it counts a slow case as a failure.
 		{Package: "test/differential", Commit: commit, tree: workingTree, tests: []string{"TestNoRegressions"}, args: args, alone: true},
 	}
 }
@@ -23,7 +24,7 @@ const workingTree = "."
 
 func (s *suite) isComparison() bool { return s.tree == workingTree }
 
-// sortReleases sorts commits by their place in the history, the last one first.
+// sortReleases sorts commits by their position in the Git history, newest first.
 func sortReleases(ctx context.Context, commits []string) error {
 	ancestors := map[string]int{}
 	for _, commit := range commits {

@@ -8,8 +8,9 @@ import (
 	"strings"
 )
 
-// leaveOutDuplicates leaves out each test that a later release has unchanged or, with changedOnly, the working tree.
-// It is still compiled. The releases are in order, the last one first.
+// leaveOutDuplicates removes a test from its suite if a later release has the same test unchanged, so that the test
+// runs only once. With changedOnly, it also removes the tests that are unchanged in the working tree. Removed tests are
+// still compiled. releases must be sorted newest first.
 func leaveOutDuplicates(releases []*release, changedOnly bool) error {
 	type test struct {
 		dir string
@@ -18,7 +19,7 @@ func leaveOutDuplicates(releases []*release, changedOnly bool) error {
 	reasons := map[test]string{}
 	for _, r := range releases {
 		for _, s := range r.Suites {
-			// A sample's tests are about the release's own copy of the sample.
+			// A sample's tests are never duplicates, because they test that release's own copy of the sample.
 			if s.omitted || s.isComparison() || matchPackage(s.Package, "samples/...") {
 				continue
 			}

@@ -13,35 +13,41 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// incompatibleChanges are those of docs/upgrading.md. The list is closed: any other change must keep programs working.
+// incompatibleChanges names the incompatible changes that docs/upgrading.md describes. The list is closed: any other
+// change must keep users' programs working.
 var incompatibleChanges = []string{
 	"whole-numbers", "nested-rollback-rules", "null-output", "redirected-post",
 	"one-unavailable-type", "grpc-proxy", "mysql-driver", "parked-counter",
 	"awaited-calls", "try-context", "registered-driver", "wrapped-deadlock", "hidden-cascade",
 }
 
-// expectations is the file releases/COMMIT.yaml.
+// expectations holds the contents of releases/COMMIT.yaml. That file lists the accepted differences between a release's
+// tests and the current code, and the adjustments that the tests need.
 type expectations struct {
 	Differences []difference
 	LeftOut     []omission `yaml:"left-out"`
-	// Reworded has, for each package, old parts of messages and their present wording, or inputs that a correction
-	// has made valid and ones that are still invalid. They are replaced in the tests, whose other assertions thus stay in force.
+	// Reworded holds text replacements for the release's tests, by package. A replacement maps an old part of a message
+	// to its current wording. It can also map an input that a bug fix has made valid to an input that is still invalid.
+	// Replacing the text keeps the tests' other assertions in force.
 	Reworded map[string]map[string]string
-	// Shared has the present path of each internal package whose state or types the tests share with the product.
-	// They get the release's own copy of any other, wherever that has moved since.
+	// Shared maps the release's path of an internal package to its current path. It lists the packages whose state or
+	// types the tests share with the product code. For any other internal package, the tests get the release's own
+	// copy, even if the package has moved since.
 	Shared map[string]string
-	// BlackBox has patterns of test files that use their package only from outside, although they are declared in it.
+	// BlackBox lists patterns of test files that count as black-box tests although they are declared inside their
+	// package, because they use only its public API.
 	BlackBox []string `yaml:"black-box"`
 }
 
-// difference names tests that must fail, and why.
+// difference lists tests of a release that are expected to fail against the current code, and gives the reason.
 type difference struct {
 	Package string
 	// Tests are patterns for matchTest. Each must match a failure.
 	Tests []string
 	// Output must match the failed assertion's message, so that the entry hides no other failure.
 	Output *regexp.Regexp
-	// Either Change is one of incompatibleChanges, or Corrects is the wrong result that the tests assert.
+	// Exactly one of Change and Corrects is set. Change is an entry of incompatibleChanges. Corrects describes the
+	// wrong result that the tests assert, and that a bug fix has corrected.
 	Change, Corrects string
 }
 

@@ -16,7 +16,8 @@ import (
 	"strings"
 )
 
-// fingerprint identifies the source of a test and of all that it may use in its package's test files.
+// fingerprint is a hash of a test's source, and of all declarations in its package's test files that the test may use.
+// Two tests with the same fingerprint are duplicates.
 type fingerprint [sha256.Size]byte
 
 var (
@@ -25,7 +26,8 @@ var (
 	readsFiles = regexp.MustCompile(`testdata|\.\./|"\.\."|_test\.go|go:embed`)
 )
 
-// fingerprints returns the fingerprint of each test in a directory, except those that read files of their release.
+// fingerprints returns the fingerprint of each test in a directory, by test name. A test that reads files gets no
+// fingerprint, because the files may differ between releases.
 func fingerprints(dir string) (map[string]fingerprint, error) {
 	packages, err := readTestFiles(dir)
 	if err != nil {
@@ -52,17 +54,19 @@ func fingerprints(dir string) (map[string]fingerprint, error) {
 	return found, nil
 }
 
+// declaration is a top-level declaration in a test file.
 type declaration struct {
 	source string
-	// mentions has every word, even those in strings: a test may run another in a child process.
+	// mentions lists every word of the source. Words in strings are included, because a test may run another test by
+	// name in a child process.
 	mentions   []string
 	readsFiles bool
 }
 
-// declarations are those of a package, by the name through which they are reached.
+// declarations holds the declarations of a package's test files, under the names that namesOf returns.
 type declarations map[string][]*declaration
 
-// reachableFrom returns the named declarations, and transitively those that they mention.
+// reachableFrom returns the named declarations, and all declarations that they mention directly or indirectly.
 func (d declarations) reachableFrom(names ...string) map[*declaration]bool {
 	reached := map[*declaration]bool{}
 	for i := 0; i < len(names); i++ {
@@ -97,7 +101,7 @@ func readTestFiles(dir string) (map[string]declarations, error) {
 			packages[file.Name.Name] = declarations{}
 		}
 		d := packages[file.Name.Name]
-		start := file.Name.End() // of the next declaration, with its directives
+		start := file.Name.End() // where the next declaration starts, including its directives
 		for _, decl := range file.Decls {
 			text := source[files.Position(start).Offset:files.Position(decl.End()).Offset]
 			start = decl.End()
@@ -110,7 +114,7 @@ func readTestFiles(dir string) (map[string]declarations, error) {
 	return packages, nil
 }
 
-// namesOf returns the names through which a declaration is reached.
+// namesOf returns the names by which other code can refer to a declaration.
 func namesOf(decl ast.Decl) (names []string) {
 	switch decl := decl.(type) {
 	case *ast.FuncDecl:
@@ -138,7 +142,8 @@ func namesOf(decl ast.Decl) (names []string) {
 	return names
 }
 
-// tokens returns source without its layout. Of the comments it keeps directives, and all of an example.
+// tokens returns the tokens of source as text, so that formatting does not affect a fingerprint. It drops comments
+// other than //go: directives. In an example it keeps all comments, because they contain the expected output.
 func tokens(source []byte, example bool) string {
 	var s scanner.Scanner
 	s.Init(token.NewFileSet().AddFile("", -1, len(source)), source, nil, scanner.ScanComments)

@@ -1,7 +1,11 @@
 //go:build unix
 
-// Promise runs each release's own black-box tests, examples and samples against the working tree.
-// It is make promise; CONTRIBUTING.md describes it.
+// Command promise checks Qiao's compatibility promise. It runs the black-box tests, examples and samples of each
+// earlier release against the code in the working tree. "make promise" runs it, and CONTRIBUTING.md describes it.
+//
+// For each release, the command builds a temporary tree that combines the current code with the release's tests
+// (tree.go and release.go). It runs the tests (runner.go), and compares their failures with the differences listed in
+// releases/COMMIT.yaml (suite.go and expected.go).
 package main
 
 import (
@@ -94,7 +98,8 @@ func run(ctx context.Context, o options) error {
 			return err
 		}
 	}
-	// The releases' test helpers read these. No test may skip because a server is missing.
+	// The releases' test helpers read these variables. QIAO_REQUIRE_ALL keeps a test from skipping when a server is
+	// missing.
 	env := []string{"QIAO_TEST_QIAO=" + qiao, "QIAO_TEST_QIAO_DEMO=" + qiao, "QIAO_REQUIRE_ALL=1", "QIAO_INTEGRATION=1"}
 	runner{o.jobs, o.compileOnly, env, report{os.Stdout, o.json}}.runAll(ctx, releases)
 	if ctx.Err() != nil {
@@ -106,7 +111,7 @@ func run(ctx context.Context, o options) error {
 	return nil
 }
 
-// prepare builds the tree of each selected release below scratch, the last release first.
+// prepare builds the tree of each selected release below scratch, and returns the releases newest first.
 func prepare(ctx context.Context, scratch string, o options) (releases []*release, err error) {
 	known, err := supported.Releases(".")
 	if err != nil {

@@ -20,16 +20,19 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/supported"
 )
 
-// release has the tests of one release, in a tree with the present code.
+// release holds the test suites of one release. They run in a temporary tree that contains the current code.
 type release struct {
 	Commit string
 	Suites []*suite
-	// WhiteBox counts the tests inside supported packages, and all tests of the other packages.
+	// WhiteBox counts the tests that are left out because they may depend on internals. These are the tests declared
+	// inside a supported package, and all tests of unsupported packages.
 	WhiteBox int
+	// Reworded counts the text replacements that were applied to the selected tests.
 	Reworded int
 }
 
-// checkOut builds the release's tree and selects the tests of the given packages, or of all.
+// checkOut builds the release's tree, and selects the black-box tests of the given packages. If packages is empty, it
+// selects all packages.
 func (r *release) checkOut(ctx context.Context, tree string, packages []string) error {
 	stem := "script/promise/releases/" + r.Commit
 	text, err := os.ReadFile(stem + ".yaml")
@@ -110,7 +113,8 @@ func (r *release) add(tree, dir string, tests []string) {
 	s.tests = append(s.tests, tests...)
 }
 
-// expect hands each suite its entries. It rejects those that could never apply.
+// expect assigns the omissions and differences in e to their suites. It returns an error for an entry that could never
+// apply.
 func (r *release) expect(e expectations) error {
 	for _, o := range e.LeftOut {
 		s := r.suite(o.Package)
@@ -154,7 +158,7 @@ func declaredTests(name string) (tests []string, external bool, err error) {
 		}
 	}
 	for _, example := range doc.Examples(file) {
-		if example.Output != "" || example.EmptyOutput { // the others are only compiled
+		if example.Output != "" || example.EmptyOutput { // examples without output are only compiled
 			tests = append(tests, "Example"+example.Name)
 		}
 	}

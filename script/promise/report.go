@@ -11,11 +11,11 @@ import (
 	"strings"
 )
 
-// maxOutputLines bounds what the report shows of one failure.
+// maxOutputLines is the number of output lines that the report shows for one failure.
 const maxOutputLines = 30
 
-// report prints results as they arrive, as text or as one JSON object per line.
-// The exit code has the verdict, so write errors are ignored.
+// report prints results as they arrive, as text or as one JSON object per line. It ignores write errors, because the
+// exit code still shows whether the check has passed.
 type report struct {
 	w    io.Writer
 	json bool
@@ -68,6 +68,7 @@ func summary(suites ...*suite) string {
 	return fmt.Sprintf("%d passed, %d differed as expected, %d flaky, %d failed", passed, expected, flaky, problems)
 }
 
+// excerpt indents a failure's output, and cuts out its middle if it is longer than maxOutputLines.
 func excerpt(text string) string {
 	lines := strings.Split(strings.TrimRight(text, "\n"), "\n")
 	if len(lines) > maxOutputLines {

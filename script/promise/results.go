@@ -10,13 +10,14 @@ import (
 	"strings"
 )
 
-// results is what one run of go test reported, by the name of the test. The empty name stands for the package.
+// results holds the last action and the output of each test in one run of go test, by test name. The empty name stands
+// for the package as a whole.
 type results struct {
 	action map[string]string // run, pass, fail or skip
 	output map[string][]byte
 }
 
-// parseResults reads the output of go test -json, which ended with the error exit.
+// parseResults parses the output of go test -json. exit is the error with which the command ended, or nil.
 func parseResults(events []byte, exit error) results {
 	r := results{map[string]string{}, map[string][]byte{}}
 	for line := range bytes.Lines(events) {
@@ -37,7 +38,8 @@ func parseResults(events []byte, exit error) results {
 	return r
 }
 
-// packageFailure returns the output of a failure that is no test's, such as a compile error or a leak.
+// packageFailure reports whether the package failed although no test did, for example because of a compile error or a
+// leak. It also returns the package's output.
 func (r results) packageFailure() (text string, ok bool) {
 	for name := range r.action {
 		if name != "" && r.failed(name) {
@@ -52,7 +54,7 @@ func (r results) failed(name string) bool {
 	return r.action[name] != "pass" && r.action[name] != "skip"
 }
 
-// assertion begins each of testify's failure messages.
+// assertion is the text with which each of testify's failure messages begins.
 const assertion = "Error Trace:"
 
 // failures returns the failures of a top-level test and its subtests, one for each failed assertion.

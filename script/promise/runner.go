@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// generated is the sample whose generated code is not committed.
+// generated is the sample whose generated code is not committed, so go generate must run before its tests.
 const generated = "samples/orms/withent"
 
 // runner runs suites with the go command.
@@ -32,7 +32,7 @@ func (r runner) runAll(ctx context.Context, releases []*release) {
 		suites = append(suites, release.Suites...)
 	}
 	suites = slices.DeleteFunc(suites, func(s *suite) bool { return s.omitted })
-	// The largest start first, so that none runs alone at the end.
+	// Start the largest suites first, so that no long suite is left running alone at the end.
 	slices.SortStableFunc(suites, func(a, b *suite) int { return len(b.tests) - len(a.tests) })
 	log.Printf("checking %d packages, %d at a time", len(suites), r.jobs)
 	var printing sync.Mutex
@@ -61,7 +61,7 @@ func (r runner) runAll(ctx context.Context, releases []*release) {
 			return nil
 		})
 	}
-	_ = group.Wait() // the suites have the errors
+	_ = group.Wait() // errors are recorded in each suite's Problems
 	if ctx.Err() == nil {
 		for _, release := range releases {
 			r.report.release(release)

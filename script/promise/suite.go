@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// suite has the black-box tests of one package of one release, and their results.
+// suite holds the black-box tests of one package of one release, and their results.
 type suite struct {
 	Commit   string  `json:"release"`
 	Package  string  `json:"package"`
@@ -18,20 +18,22 @@ type suite struct {
 	Flaky    []note  `json:"flaky,omitempty"`
 	Problems []note  `json:"problems,omitempty"`
 
+	// tree is the root of the source tree in which the tests run.
 	tree        string
 	tests       []string
-	args        []string // of go test
+	args        []string // extra arguments for go test
 	differences []difference
-	omitted     bool // as a whole
-	alone       bool // it runs last, and with no other
+	omitted     bool // the whole package is left out
+	alone       bool // the suite runs last, with no other suite in parallel
 }
 
-// note says something about a test or, if Test is empty, about its package.
+// note is a message about a test or, if Test is empty, about its package.
 type note struct {
 	Test string `json:"test,omitempty"`
 	Text string `json:"text"`
 }
 
+// leaveOut moves the tests that o matches to s.LeftOut. It returns an error if a pattern matches no test.
 func (s *suite) leaveOut(o omission) error {
 	if len(o.Tests) == 0 {
 		s.omitted, o.Tests = true, []string{"*"}
@@ -54,8 +56,9 @@ func (s *suite) leaveOut(o omission) error {
 }
 
 // check runs the tests and compares their results with the expected differences.
-// A release's timing-dependent test cannot be repaired, so an unlisted failure is retried once.
-// The retry also covers the tests that a panic cut off.
+//
+// A test with an unexpected failure is retried once, because a timing-dependent test in an old release cannot be
+// repaired. The retry also covers the tests that did not run because of a panic.
 func (s *suite) check(goTest func(tests []string) results) {
 	first := goTest(s.tests)
 	if text, ok := first.packageFailure(); ok {
@@ -107,7 +110,7 @@ func (s *suite) record(r results, test string) {
 	s.Problems = append(s.Problems, s.unlisted(r, test)...)
 }
 
-// unlisted returns what went wrong in a top-level test, apart from the expected differences.
+// unlisted returns the failures of a top-level test that no expected difference explains.
 func (s *suite) unlisted(r results, test string) []note {
 	return slices.DeleteFunc(r.failures(test), func(failure note) bool {
 		_, ok := s.explain(failure)
@@ -115,6 +118,7 @@ func (s *suite) unlisted(r results, test string) []note {
 	})
 }
 
+// explain returns the reason of the expected difference that matches a failure, if there is one.
 func (s *suite) explain(failure note) (reason string, ok bool) {
 	for _, d := range s.differences {
 		named := slices.ContainsFunc(d.Tests, func(pattern string) bool { return matchTest(failure.Test, pattern) })

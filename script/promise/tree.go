@@ -19,14 +19,16 @@ import (
 	"strings"
 )
 
-// The release's internal packages, among them its test helpers, go beside the present ones.
+// A release's internal packages, which include its test helpers, are copied to internal/release/. There they do not
+// collide with the current internal packages.
 const (
 	internal        = "internal/"
 	releaseInternal = "internal/release/"
 	importPrefix    = `"github.com/qiao-tx/qiao/`
 )
 
-// relocation rewrites the paths of internal packages in a release's files. See expectations.Shared.
+// relocation returns a replacer that rewrites the paths of internal packages in a release's files. Shared packages get
+// their current path (see expectations.Shared), and all other internal packages move to releaseInternal.
 func relocation(shared map[string]string) (*strings.Replacer, error) {
 	var pairs []string
 	for was, now := range shared {
@@ -42,19 +44,21 @@ func relocation(shared map[string]string) (*strings.Replacer, error) {
 //go:embed testdata/qiao.go
 var forwarder string
 
-// fromRelease reports whether a file of the combined tree is the release's. Tests read the docs, too.
+// fromRelease reports whether the combined tree takes a file from the release instead of the working tree. That
+// includes the docs, because some tests read them.
 func fromRelease(name string) bool {
 	switch path.Base(name) {
-	case "go.mod", "go.sum": // as for a user after go get
+	case "go.mod", "go.sum": // use the current versions, as a user has them after go get
 		return false
-	case "export_test.go": // it uses unexported names
+	case "export_test.go": // it uses unexported names, so it must match the current code
 		return false
 	}
 	return strings.HasSuffix(name, "_test.go") || strings.Contains(name, "/testdata/") ||
 		matchPackage(name, "samples/...", "docs/...", releaseInternal+"...", "client/dubbo/internal/testdubbo/...")
 }
 
-// presentProgram returns the path of the working tree's qiao. It is kept, so that the next run need not link it.
+// presentProgram returns the path of the qiao binary that is built from the working tree. The binary is kept between
+// runs, so that the next run need not link it again.
 func presentProgram() (string, error) { return filepath.Abs(".cache/promise/qiao") }
 
 // combine writes the working tree's code and the release's tests and samples to tree.
@@ -98,7 +102,8 @@ func combine(ctx context.Context, commit, tree string, shared map[string]string)
 	}
 }
 
-// copyPresent copies the working tree's part, with its uncommitted changes.
+// copyPresent copies the working tree to tree, including uncommitted changes. It skips cmd/qiao and the files that come
+// from the release.
 func copyPresent(ctx context.Context, tree string) error {
 	names, err := output(command(ctx, ".", "git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"))
 	if err != nil {
@@ -124,7 +129,7 @@ func write(tree, name string, content []byte) error {
 	if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
 		return err
 	}
-	return os.WriteFile(name, content, 0o755) // some are scripts
+	return os.WriteFile(name, content, 0o755) // executable, because some files are scripts
 }
 
 // reword replaces the text of messages in the tests and test data of a package.
@@ -151,7 +156,7 @@ func reword(tree string, names []string, dir string, messages map[string]string)
 	return nil
 }
 
-// applyPatch applies a patch to tree, if it exists.
+// applyPatch applies the patch in file to tree. It does nothing if the file does not exist.
 func applyPatch(ctx context.Context, tree, file string) error {
 	patch, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -18,7 +18,8 @@ type entry struct {
 	content []byte
 }
 
-// archive packs the programs with what belongs beside them: a zip for Windows, else a tar.
+// archive writes a platform's archive to dir: a zip file for Windows, and a tar.gz file otherwise. It contains the
+// programs, the license, the README, the changelog and the sample configuration.
 func (s source) archive(p platform, programs []string, dir string) error {
 	what := p.os + "_" + p.arch
 	top := strings.TrimSuffix(s.name(what, ""), ".")

@@ -26,8 +26,8 @@ func (s source) bills(p platform, programs []string, dir string) error {
 	return nil
 }
 
-// bill writes the program's bill of materials: the modules that were linked into it, with their versions and
-// checksums, as CycloneDX has it. The program itself tells them.
+// bill writes a program's software bill of materials to file, in CycloneDX format. It lists the modules that are linked
+// into the program, with their versions and checksums. The data comes from the build information in the binary.
 func (s source) bill(p platform, program, file string) error {
 	info, err := buildinfo.ReadFile(program)
 	if err != nil {
@@ -42,7 +42,7 @@ func (s source) bill(p platform, program, file string) error {
 	own.Hashes = &[]cdx.Hash{{Algorithm: cdx.HashAlgoSHA256, Value: fmt.Sprintf("%x", sha256.Sum256(content))}}
 	parts := []cdx.Component{component(p, debug.Module{Path: "std", Version: info.GoVersion})}
 	for _, m := range info.Deps {
-		if m.Path == ours { // replaced by a directory of this checkout
+		if m.Path == ours { // a replace directive points it to this checkout, so use the release's version
 			m = &debug.Module{Path: ours, Version: s.version}
 		} else if m.Replace != nil {
 			m = m.Replace
@@ -68,7 +68,7 @@ func (s source) bill(p platform, program, file string) error {
 	return os.WriteFile(file, text.Bytes(), 0o644)
 }
 
-// component describes a module. Its checksum is that of go.sum.
+// component returns the CycloneDX description of a module. Its checksum is the same as in go.sum.
 func component(p platform, m debug.Module) cdx.Component {
 	ref := "pkg:golang/" + m.Path + "@" + m.Version
 	c := cdx.Component{

@@ -12,12 +12,13 @@ import (
 	"time"
 )
 
-// platform is a system that gets a program.
+// platform is an operating system and a CPU architecture for which the programs are built.
 type platform struct{ os, arch string }
 
 func (p platform) String() string { return p.os + "/" + p.arch }
 
-// platforms all get an archive; those of Linux packages and a part of the image as well.
+// platforms lists the targets of a release. Each target gets an archive. The Linux targets also get .deb and .rpm
+// packages, and a container image.
 var platforms = []platform{
 	{"linux", "amd64"}, {"linux", "arm64"}, {"darwin", "amd64"}, {"darwin", "arm64"}, {"windows", "amd64"}, {"windows", "arm64"},
 }
@@ -26,16 +27,17 @@ var platforms = []platform{
 type source struct {
 	dir     string
 	version string
-	time    time.Time // of the commit; all files are as old
+	time    time.Time // time of the commit, used as the timestamp of all files
 }
 
-// name is that of a file of the release: what it is for, and its form.
+// name returns the name of a release file. For example, name("linux_amd64", ".deb") returns
+// "qiao_1.2.3_linux_amd64.deb".
 func (s source) name(what, form string) string {
 	return "qiao_" + strings.TrimPrefix(s.version, "v") + "_" + what + form
 }
 
-// build writes the files of a version to dist. They come from a commit, never from the working tree:
-// the one that is tagged, or the last one.
+// build writes the files of a release to the directory dist, and replaces its previous contents. It builds from a
+// commit, never from the working tree. That commit is the version's tag, or HEAD if the tag does not exist yet.
 func build(ctx context.Context, root, version string, chosen []platform) (err error) {
 	dir := filepath.Join(root, "dist")
 	work, err := os.MkdirTemp("", "qiao-release-")
@@ -92,7 +94,7 @@ func checkOut(ctx context.Context, root, version, dir string) (source, error) {
 	for _, args := range [][]string{
 		{"clone", "--quiet", "--shared", "--no-checkout", "--no-tags", root, dir},
 		{"-C", dir, "-c", "advice.detachedHead=false", "checkout", "--quiet", commit},
-		{"-C", dir, "tag", version}, // the Go tool writes it into the program
+		{"-C", dir, "tag", version}, // go build reads the program's version from this tag
 	} {
 		if _, err := output(ctx, "", "git", args...); err != nil {
 			return s, err
@@ -107,11 +109,11 @@ func checkOut(ctx context.Context, root, version, dir string) (source, error) {
 	return s, err
 }
 
-// commands are the programs of a release: the directories of their main packages.
+// commands lists the main packages of the programs in a release.
 var commands = []string{"cmd/qiao", "client/rocketmq/qiao-relay"}
 
-// compile builds the programs of a platform, in one directory. Neither the place of the source nor settings of
-// this machine reach them.
+// compile builds the programs for a platform into one directory, and returns their paths. It overrides the Go settings
+// of this machine and trims source paths, so that the binaries are reproducible.
 func (s source) compile(ctx context.Context, p platform, work string) (programs []string, err error) {
 	settings := []string{
 		"GOOS=" + p.os, "GOARCH=" + p.arch, "CGO_ENABLED=0", "GOFLAGS=", "GOEXPERIMENT=", "GOFIPS140=off", "GOAMD64=v1", "GOARM64=v8.0", "GOWORK=off",
@@ -130,7 +132,7 @@ func (s source) compile(ctx context.Context, p platform, work string) (programs 
 	return programs, nil
 }
 
-// sums writes SHA256SUMS, as sha256sum -c reads it.
+// sums writes the file SHA256SUMS for all files in dir, in the format that sha256sum -c reads.
 func sums(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// versions are the lines of Chart.yaml that name the version of the chart, and that of the server.
+// versions matches the lines of Chart.yaml that give the versions of the chart and of the server.
 var versions = regexp.MustCompile(`(?m)^(version|appVersion): .*$`)
 
 // chart packs the Helm chart, which installs the image of the same version.
@@ -20,7 +20,7 @@ func (s source) chart(dir string) error {
 		if err != nil || found.IsDir() {
 			return err
 		}
-		content, err := os.ReadFile(name) // of a link, what it leads to
+		content, err := os.ReadFile(name) // follows symbolic links
 		if err != nil {
 			return err
 		}

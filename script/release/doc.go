@@ -1,12 +1,13 @@
-// Command release makes the tags and the files of a release. It is a module of its own, so
-// that what it needs is no dependency of Qiao.
+// Command release creates the Git tags and the downloadable files of a release. It is a separate module, so that its
+// dependencies do not become dependencies of Qiao.
 //
-//	make tags VERSION=v1.2.3      the go.mod files name the version; a commit, and a tag for each module
-//	make release VERSION=v1.2.3   the files to download, in dist/
+//	make tags VERSION=v1.2.3      # sets the version in the go.mod files, commits, and tags each module
+//	make release VERSION=v1.2.3   # writes the files to dist/
 //	git push origin main --follow-tags
 //
-// It makes versions of the tree's modules; programs, packages, image, chart, jars, bills of materials and checksums of
-// one commit, the same bytes wherever they are built.
+// The files are the program archives, Linux packages, container image, Helm chart, jars, bills of materials and
+// checksums. All are built from one commit, and the build is reproducible: it gives the same bytes on any machine.
+// modules.go implements the tagging, and build.go the build.
 package main
 
 import (
@@ -66,12 +67,13 @@ func run(ctx context.Context, args []string) error {
 	return errors.New(usage)
 }
 
-// valid reports whether Go, Debian and RPM all take the version.
+// valid reports whether version is a canonical semantic version, which Go, Debian and RPM all accept.
 func valid(version string) bool {
 	return semver.IsValid(version) && semver.Canonical(version) == version
 }
 
-// output runs a program in a directory and returns what it printed.
+// output runs a program in dir and returns its trimmed standard output. If the program fails, the error includes all of
+// its output.
 func output(ctx context.Context, dir, name string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir = dir

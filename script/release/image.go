@@ -23,8 +23,8 @@ import (
 // imageUser is the user and group of the server in its container. It owns the data directory.
 const imageUser = 65532
 
-// image writes an OCI archive: an index with an image for each of Linux's platforms. An image has the
-// programs, certificates of public authorities, a place for data, and nothing else.
+// image writes the container image as an OCI archive, with an index that lists one image for each Linux platform. An
+// image contains only the programs, the public CA certificates, the server's user, and directories for data.
 func (s source) image(programs map[platform][]string, dir string) error {
 	index := v1.ImageIndex(mutate.IndexMediaType(empty.Index, types.OCIImageIndex))
 	for _, p := range platforms {
@@ -44,7 +44,8 @@ func (s source) image(programs map[platform][]string, dir string) error {
 		return err
 	}
 	defer os.RemoveAll(work)
-	// The index of the archive names this one, as tools want it that take one image from an archive.
+	// The archive's top-level index has a single entry, the multi-platform index. Tools that load one image from an
+	// archive require that.
 	archive, err := layout.Write(work, empty.Index)
 	if err != nil {
 		return err
@@ -98,8 +99,8 @@ func (s source) imageOf(p platform, programs []string) (v1.Image, error) {
 	config = config.DeepCopy()
 	config.OS, config.Architecture, config.Created = p.os, p.arch, v1.Time{Time: s.time}
 	config.History = nil
-	// The default data directory is below the working directory, and so in the volume. A variable for it would
-	// override a file of settings.
+	// The default data directory is below the working directory, and therefore in the volume. The image does not set it
+	// with an environment variable, because that would override the user's configuration file.
 	config.Config = v1.Config{
 		User: "65532:65532", WorkingDir: "/var/lib/qiao", Env: []string{"PATH=/usr/bin"},
 		Entrypoint: []string{"/usr/bin/qiao"}, Cmd: []string{"server"}, StopSignal: "SIGTERM",
@@ -112,18 +113,18 @@ func (s source) imageOf(p platform, programs []string) (v1.Image, error) {
 	return mutate.ConfigFile(image, config)
 }
 
-// authorities are the public certificate authorities, as Mozilla lists them.
+// authorities returns the certificates of the public authorities on Mozilla's list, as a PEM file.
 func authorities() []byte {
 	var b bytes.Buffer
 	for root := range bundle.Roots() {
-		if root.Constraint == nil { // a file of certificates cannot state one
-			_ = pem.Encode(&b, &pem.Block{Type: "CERTIFICATE", Bytes: root.Certificate}) // a buffer takes all
+		if root.Constraint == nil { // skip constrained roots, as a PEM file cannot express the constraint
+			_ = pem.Encode(&b, &pem.Block{Type: "CERTIFICATE", Bytes: root.Certificate}) // writing to a buffer cannot fail
 		}
 	}
 	return b.Bytes()
 }
 
-// tarTo writes the entries; a name that ends with a slash is a directory.
+// tarTo writes the entries to w as a tar archive. An entry whose name ends with a slash is a directory.
 func tarTo(w io.Writer, entries []entry, when time.Time) error {
 	t := tar.NewWriter(w)
 	for _, e := range entries {
@@ -144,7 +145,7 @@ func tarTo(w io.Writer, entries []entry, when time.Time) error {
 	return t.Close()
 }
 
-// tarDirectory writes the files of a directory, in the order of their names.
+// tarDirectory packs the files below dir into the tar archive file, sorted by name.
 func (s source) tarDirectory(dir, file string) error {
 	var entries []entry
 	err := filepath.WalkDir(dir, func(name string, found fs.DirEntry, err error) error {

@@ -12,15 +12,16 @@ import (
 	"golang.org/x/mod/modfile"
 )
 
+// ours is the path of Qiao's root module.
 const ours = "github.com/qiao-tx/qiao"
 
-// module is a go.mod of the tree.
+// module is one Go module of the repository, with its parsed go.mod.
 type module struct {
-	dir  string // "." is the root's
+	dir  string // relative to the repository; "." for the root module
 	file *modfile.File
 }
 
-// findModules reads every go.mod that git knows, but for fixtures.
+// findModules parses every go.mod that Git tracks, except for the files in testdata directories.
 func findModules(ctx context.Context, root string) ([]module, error) {
 	list, err := output(ctx, root, "git", "ls-files", "go.mod", "*/go.mod")
 	if err != nil {
@@ -44,18 +45,21 @@ func findModules(ctx context.Context, root string) ([]module, error) {
 	return modules, nil
 }
 
-// public reports whether users fetch the module. What is below internal, samples and script is
-// used in the tree only, where replace lines find it.
+// public reports whether users download the module, so that it needs a tag. The modules below test, samples and script
+// are used only inside the repository, where replace directives locate them.
 func (m module) public() bool {
 	first, _, _ := strings.Cut(m.dir, "/")
 	return first != "test" && first != "samples" && first != "script"
 }
 
-// tagOf is the tag by which Go finds a version of the module.
+// tagOf returns the Git tag under which Go looks for a version of the module, such as "client/rocketmq/v1.2.3".
 func (m module) tagOf(version string) string { return path.Join(m.dir, version) }
 
-// nameVersion has the modules require a version of each other. Replace lines keep them together
-// in the tree; Go ignores these lines in a module that it fetches, and wants the version.
+// nameVersion updates the go.mod files so that Qiao's modules require each other at the given version. It returns the
+// files that it has changed.
+//
+// Inside the repository, replace directives connect the modules. But Go ignores these directives in a downloaded
+// module, and uses the required version.
 func nameVersion(root string, modules []module, version string) (changed []string, err error) {
 	for _, m := range modules {
 		before := modfile.Format(m.file.Syntax)

@@ -7,10 +7,11 @@ import (
 	"strings"
 )
 
-// nfpm is a tool that make release runs. It is no requirement of this module, which it would make large.
+// nfpm is the tool that builds the Linux packages. It runs through "go run" and is not in go.mod, because it would add
+// many dependencies to this module.
 const nfpm = "github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.46.3"
 
-// packages writes a .deb and an .rpm: packaging/nfpm.yaml says what is in them.
+// packages writes a .deb and an .rpm package to dir. packaging/nfpm.yaml defines their contents.
 func (s source) packages(ctx context.Context, p platform, programs []string, dir string) error {
 	for _, form := range []string{"deb", "rpm"} {
 		settings := []string{

@@ -16,7 +16,8 @@ var starterModules = map[string]string{
 	"qiao-spring-boot-starter-io-seata": "java/io-seata",
 }
 
-// cloneVersion is the version of those modules in a clone. It also appears where one module refers to the other.
+// cloneVersion is the placeholder version that the starter's POMs have in the repository. It also appears where one
+// module depends on the other.
 const cloneVersion = "<version>0-SNAPSHOT</version>"
 
 // starter builds the jars of the Spring Boot starter. Each has its POM inside, so `mvn install:install-file` needs nothing

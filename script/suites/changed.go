@@ -16,8 +16,10 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// testChanged is make changed. The nearest packages go first, because most mistakes show there, and a change of a package that
-// many import makes the others take much longer.
+// testChanged implements make changed: it lints and tests the packages that a diff can affect.
+//
+// The packages nearest to the change are tested first, because most mistakes show up there. The remaining packages take
+// much longer if a widely imported package has changed, so they are tested only if nothing has failed so far.
 func testChanged(ctx context.Context, r *report, args []string) error {
 	flags := flag.NewFlagSet("changed", flag.ContinueOnError)
 	base := flags.String("base", "main", "the `revision` with which the files here are compared")
@@ -78,7 +80,8 @@ func testChanged(ctx context.Context, r *report, args []string) error {
 	return nil
 }
 
-// reportGaps puts into the summary what a run that passes has not shown.
+// reportGaps adds to the summary the tests and checks that make changed skips, so that a passing run is not mistaken
+// for a complete one.
 func (s selection) reportGaps(r *report) {
 	r.notRun("NOT RUN: the race detector: make integration runs it")
 	r.notRunOf("NOT RUN: the integration tests of %s, which may read or build any file: make integration runs them", s.unknown.sorted())
@@ -86,7 +89,7 @@ func (s selection) reportGaps(r *report) {
 	r.notRunOf("NOT CHECKED: %s: no test is known to read that, so try the change by hand", s.unmapped.sorted())
 }
 
-// testDirs runs the tests of packages, one module after the other.
+// testDirs runs the tests of the packages in dirs, one module at a time.
 func testDirs(ctx context.Context, r *report, modules, dirs []string, t tests) {
 	patterns := byModule(r, modules, dirs)
 	for _, m := range slices.Sorted(maps.Keys(patterns)) {
@@ -96,13 +99,14 @@ func testDirs(ctx context.Context, r *report, modules, dirs []string, t tests) {
 	}
 }
 
+// withoutIntegration returns a copy of environment in which integration tests are disabled.
 func withoutIntegration(environment []string) []string {
 	environment = slices.DeleteFunc(slices.Clone(environment), func(variable string) bool { return variable == integration })
 	return append(environment, testenv.IntegrationVariable+"=")
 }
 
-// changedFiles returns the files that differ from the point where HEAD left a revision, committed or not, and the untracked ones.
-// A file that has moved counts under both names.
+// changedFiles returns the files that differ from the merge base of HEAD and base, including uncommitted changes and
+// untracked files. A renamed file is listed under both its old and its new name.
 func changedFiles(ctx context.Context, base string) ([]string, error) {
 	fork, err := git(ctx, "merge-base", base, "HEAD")
 	if err != nil {

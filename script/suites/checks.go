@@ -15,7 +15,7 @@ import (
 
 const staticcheck = "honnef.co/go/tools/cmd/staticcheck@v0.8.2"
 
-// lint is make lint.
+// lint implements make lint: it runs the static checks on all modules, and the tests of script/tidy.
 func lint(ctx context.Context, r *report, _ []string) error {
 	modules, err := findModules()
 	if err != nil {
@@ -26,8 +26,11 @@ func lint(ctx context.Context, r *report, _ []string) error {
 	return nil
 }
 
-// check runs gofmt on the tree, and the other checks on the packages of one module after the other. They all go without the
-// race detector, so that they share their analysis of the libraries, and use what make test has compiled.
+// check runs gofmt on the whole tree. It then runs go mod tidy, go vet and staticcheck, one module at a time. patterns
+// maps a module's directory to the package patterns to check in it.
+//
+// No check is built with the race detector. The checks therefore share the cached analysis of dependencies, and reuse
+// the packages that make test has compiled.
 func check(ctx context.Context, r *report, patterns map[string][]string) {
 	r.step("gofmt", func() (string, error) { return unformatted(ctx) })
 	for _, m := range slices.Sorted(maps.Keys(patterns)) {
@@ -56,15 +59,17 @@ func unformatted(ctx context.Context) (string, error) {
 	return text, err
 }
 
-// ofNeighbours are the modules whose libraries take minutes to compile: make neighbours checks and tests them.
+// ofNeighbours lists the modules whose dependencies take minutes to compile. This program skips them; make neighbours
+// checks and tests them instead.
 var ofNeighbours = []string{"client/pixiu", "samples/cloudwego", "samples/gozero", "test/jaeger"}
 
-// isOfNeighbours reports whether a directory is in one of them.
+// isOfNeighbours reports whether dir is inside one of the modules in ofNeighbours.
 func isOfNeighbours(dir string) bool {
 	return slices.ContainsFunc(ofNeighbours, func(m string) bool { return strings.HasPrefix(dir+"/", m+"/") })
 }
 
-// findModules returns the directories of the tree's modules, its root first, but for those that make neighbours has.
+// findModules returns the directories of the tree's modules, except for the modules in ofNeighbours. The root module,
+// ".", comes first.
 func findModules() (modules []string, err error) {
 	err = ourFiles(func(path string) {
 		if filepath.Base(path) == "go.mod" && !isOfNeighbours(filepath.Dir(path)) {
@@ -78,7 +83,8 @@ func findModules() (modules []string, err error) {
 	return modules, err
 }
 
-// ourFiles calls visit for each file of the tree that is no fixture and nothing built.
+// ourFiles calls visit for each file in the tree. It skips testdata directories, which hold fixtures, and hidden
+// directories such as .cache, which holds build output.
 func ourFiles(visit func(path string)) error {
 	return filepath.WalkDir(".", func(path string, entry fs.DirEntry, err error) error {
 		switch {

@@ -13,18 +13,20 @@ import (
 	"strings"
 )
 
-// consumption is the processor time of the tests of each package, by its directory. go test does not
-// tell it, so the processes are looked at while they run: what one uses between the last look and
-// its end is missing. Where there is no /proc all of it is.
+// consumption maps a package's directory to the CPU time that its tests have used, in seconds.
+//
+// go test does not report CPU time, so the test processes are sampled in /proc while they run. The time that a process
+// uses after the last sample is not counted. On a system without /proc, the map stays empty.
 type consumption map[string]float64
 
-// ticks are in a second of the times in /proc.
+// ticks is the number of clock ticks per second, the unit of the CPU times in /proc.
 const ticks = 100
 
-// look notes what the tests have used that run below the directory: the processes that go has
-// started and those of their children that have ended.
+// look samples the CPU time of each test binary that the go command is running in a directory below root. The time
+// includes the binary's child processes that have already exited.
 func (u consumption) look(root string) {
-	// A pattern such as /proc/*/exe would list the directory of every process, which costs many times as much.
+	// Do not use a glob such as /proc/*/exe here: it would list the directory of every process, which is many times
+	// slower.
 	entries, _ := os.ReadDir("/proc")
 	for _, entry := range entries {
 		process := filepath.Join("/proc", entry.Name())
@@ -41,22 +43,24 @@ func (u consumption) look(root string) {
 	}
 }
 
-// statOf returns a process's parent, and what it and its children that have ended have used.
+// statOf returns the parent's process id and the CPU time of a process, including the time of its exited children.
+// process is a directory such as /proc/1234.
 func statOf(process string) (parent string, seconds float64) {
-	stat, _ := os.ReadFile(filepath.Join(process, "stat")) // it may have ended
+	stat, _ := os.ReadFile(filepath.Join(process, "stat")) // the process may have exited
 	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-	const ppid, utime, cstime = 1, 11, 14 // behind the program's name, which may have spaces
+	// These indexes count from the field after the program's name, because the name may contain spaces.
+	const ppid, utime, cstime = 1, 11, 14
 	if len(fields) <= cstime {
 		return "", 0
 	}
 	for _, field := range fields[utime : cstime+1] {
-		n, _ := strconv.ParseFloat(field, 64) // it is a number
+		n, _ := strconv.ParseFloat(field, 64) // the field is always a number
 		seconds += n / ticks
 	}
 	return fields[ppid], seconds
 }
 
-// most are the packages whose tests have used most, at most n of them.
+// most returns up to n packages whose tests have used the most CPU time, in descending order.
 func (u consumption) most(n int) []string {
 	names := slices.SortedFunc(maps.Keys(u), func(a, b string) int { return cmp.Compare(u[b], u[a]) })
 	return names[:min(n, len(names))]

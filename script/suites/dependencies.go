@@ -14,29 +14,34 @@ import (
 	"strings"
 )
 
-// programDir is the package of the program that system tests run.
+// programDir is the package of the qiao program, which system tests run.
 const programDir = "cmd/qiao"
 
-// dependencies is what a package and its tests depend on. Paths are relative to the root of the tree.
+// dependencies lists the packages and files that a package and its tests depend on. make changed uses it to find the
+// tests that a diff can affect. Paths are relative to the root of the tree.
 type dependencies struct {
-	imports, testImports []string // directories
-	embeds               []string // patterns
+	imports, testImports []string // directories of imported packages
+	embeds               []string // patterns of embedded files
 	references           []reference
 	hasTests             bool
-	// runsServer means that it runs the program, but not its demo, so the samples in the program do not matter.
+	// runsServer is true if the tests run the qiao program, but not its demo. A change to the samples that are linked
+	// into the program does not affect such tests.
 	runsServer bool
-	// usesTree means that it reads or builds parts of the tree whose names it computes.
+	// usesTree is true if the package reads or builds parts of the tree by computed paths, so that its inputs cannot be
+	// found in its source.
 	usesTree bool
 }
 
-// reference is a path that a test names: of a file that it may read, or a package that it may build.
+// reference is a path that appears as a string in a test or a command. It may be a file that the code reads, or a
+// package that the code builds.
 type reference struct {
-	path  string   // may have wildcards, or be only the beginning of a name
-	tests []string // the tests in the file that names it
+	path  string   // may have wildcards, or be only a prefix
+	tests []string // the test functions in the file that mentions path
 }
 
-// readDependencies returns the packages of all modules by directory. It parses the source, because go list would download
-// the libraries of every module, and does not know which files a test opens.
+// readDependencies returns the dependencies of every package in every module, keyed by directory. It parses the source
+// instead of running go list, because go list would download the libraries of every module and does not know which
+// files a test opens.
 func readDependencies() (map[string]*dependencies, error) {
 	var names []string
 	err := ourFiles(func(name string) {
@@ -69,6 +74,7 @@ func readDependencies() (map[string]*dependencies, error) {
 	return packages, nil
 }
 
+// add records the imports, embedded files and path references of one source file.
 func (d *dependencies) add(name string, file *ast.File) {
 	dir := path.Dir(name)
 	imports := &d.imports
@@ -91,11 +97,13 @@ func (d *dependencies) add(name string, file *ast.File) {
 			}
 		}
 	}
-	if isTest(name) || file.Name.Name == "main" { // the strings of libraries name no files of the tree
+	if isTest(name) || file.Name.Name == "main" { // strings in library code never refer to files of the tree
 		d.addReferences(dir, file)
 	}
 }
 
+// addReferences records the strings in file that look like paths. It also detects the uses of package testenv which
+// show that a test runs the qiao program or reads the tree.
 func (d *dependencies) addReferences(dir string, file *ast.File) {
 	tests := testsOf(file)
 	refer := func(text string) {
@@ -131,9 +139,11 @@ func (d *dependencies) addReferences(dir string, file *ast.File) {
 	})
 }
 
+// fromRoot matches strings that look like paths relative to the root of the tree, such as "docs/*.md".
 var fromRoot = regexp.MustCompile(`^(\.?/)?\w+/[\w./*-]*$`)
 
-// resolve returns the paths that a string in a directory's source may name. Too many only cost time.
+// resolve returns the paths that a string literal in the package dir may refer to. It errs on the side of too many
+// paths, because a false match only makes more tests run.
 func resolve(dir, text string) (names []string) {
 	text = strings.TrimSuffix(text, "/...")
 	if text == ".." || strings.HasPrefix(text, "../") || strings.HasPrefix(text, "./") && text != "./" {
@@ -145,7 +155,8 @@ func resolve(dir, text string) (names []string) {
 	return names
 }
 
-// joinedPath returns the constant beginning of a call such as filepath.Join("..", "undo", name), or "".
+// joinedPath returns the path formed by the leading constant arguments of a Join call. For filepath.Join("..", "undo",
+// name) it returns "../undo". It returns "" for a call of any other function.
 func joinedPath(call *ast.CallExpr) string {
 	if !slices.Contains([]string{"filepath.Join", "path.Join"}, qualifiedName(call.Fun)) {
 		return ""
@@ -193,7 +204,7 @@ func isTest(name string) bool { return strings.HasSuffix(name, "_test.go") }
 // matches reports whether a pattern matches a file or a directory above it.
 func matches(pattern, file string) bool {
 	for name := file; name != "."; name = path.Dir(name) {
-		if matched, _ := path.Match(pattern, name); matched { // a malformed pattern names no file
+		if matched, _ := path.Match(pattern, name); matched { // a malformed pattern matches nothing
 			return true
 		}
 	}

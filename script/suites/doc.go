@@ -1,5 +1,9 @@
 //go:build unix
 
-// Suites runs the checks and tests of make changed, test, integration, lint and flaky. It starts the servers that
-// tests share, shows progress, and ends with what failed and the command that repeats it.
+// Suites is the test runner behind make changed, make test, make integration, make race, make lint and make flaky. It
+// starts the database servers that the tests share, runs the static checks and go test, and prints progress. It ends
+// with a summary of the failures, with a command that reproduces each failed test.
+//
+// Start reading at run in main.go, which maps each subcommand to a function. The type tests (tests.go) describes one
+// invocation of go test, and the type report (report.go) collects the results.
 package main

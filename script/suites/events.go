@@ -12,33 +12,34 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// event is a line of go test -json, as go doc test2json tells.
+// event is one line of the output of go test -json. See go doc test2json for the format.
 type event struct {
 	Action, Package, Test, Output string
 	Elapsed                       float64 // seconds
-	// ImportPath names what a compiler's output is about, FailedBuild what could not be
-	// built for a package that failed.
+	// ImportPath is set in build events, and identifies the package that the compiler's output refers to. FailedBuild
+	// is set when a package fails because of a build error, and identifies the package that did not compile.
 	ImportPath, FailedBuild string
 }
 
-// suite is the tests of one package while they run.
+// suite holds the state of one package's tests while they run.
 type suite struct {
 	run tests
 	log *os.File
-	// output has the lines of each test; those of the package itself are under "".
+	// output holds the output of each test, by test name. Output that belongs to no test is stored under "".
 	output map[string]*excerpt
-	// running has the tests that have begun and not ended, and failed those whose failure
-	// must not be told again by what they are a part of.
+	// running is the set of tests that have started but not finished. failed is the set of failed tests. It is kept so
+	// that a subtest's failure is not reported a second time for its parent.
 	running, failed map[string]bool
-	// parts has, for a test with subtests that have ended, whether any of them ran.
+	// parts has an entry for each test with finished subtests. The value is true if at least one of the subtests passed
+	// instead of being skipped.
 	parts map[string]bool
-	told  bool // that a test has failed
-	// remembered is whether go test repeats what it wrote when these tests passed.
+	told  bool // whether a test failure has been reported
+	// remembered is true if go test replayed a cached result instead of running the tests.
 	remembered bool
 	took       []timing
 }
 
-// event takes in what go test tells of a run.
+// event updates the report with one event from go test -json.
 func (r *report) event(run tests, e event) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -77,6 +78,8 @@ func (r *report) event(run tests, e event) error {
 	return nil
 }
 
+// output handles a line of test output. It writes the line to the package's log, and keeps an excerpt in case the test
+// fails. A package's result line is printed immediately.
 func (r *report) output(s *suite, e event) error {
 	x := s.output[e.Test]
 	if x == nil {
@@ -94,8 +97,8 @@ func (r *report) output(s *suite, e event) error {
 	return err
 }
 
-// testEvent counts a test that has ended. One that fails because a part of it does is not
-// counted beside the part.
+// testEvent handles an event of a single test, and counts the test when it finishes. A test that fails because of a
+// subtest is not counted in addition to the subtest.
 func (r *report) testEvent(s *suite, e event) {
 	short := shortName(e.Package) + " " + e.Test
 	if e.Action != "run" {
@@ -116,7 +119,7 @@ func (r *report) testEvent(s *suite, e event) {
 		reason, _, _ := strings.Cut(s.output[e.Test].String(), "--- SKIP")
 		if strings.Contains(reason, testenv.IntegrationSkip) {
 			r.integration++
-		} else if !strings.Contains(reason, "NOT RUN: ") { // which is told once for all
+		} else if !strings.Contains(reason, "NOT RUN: ") { // sayLeft prints such reasons, once each
 			r.left = append(r.left, fmt.Sprintf("NOT RUN: %s: %s", short, strings.TrimSpace(reason)))
 		}
 	case "fail":
@@ -131,7 +134,7 @@ func (r *report) testEvent(s *suite, e event) {
 	delete(s.output, e.Test)
 }
 
-// notePart notes, for each test that contains the given one, whether that ran.
+// notePart records in s.parts, for each ancestor of a subtest, whether the subtest ran.
 func (s *suite) notePart(test string, ran bool) {
 	for i := range len(test) {
 		if test[i] == '/' {
@@ -140,6 +143,7 @@ func (s *suite) notePart(test string, ran bool) {
 	}
 }
 
+// testFailed reports a failed test, unless the failure of one of its subtests has already been reported.
 func (r *report) testFailed(s *suite, e event, short string) {
 	part := false
 	for other := range s.failed {
@@ -154,8 +158,8 @@ func (r *report) testFailed(s *suite, e event, short string) {
 	}
 }
 
-// packageFailed tells what no test that has ended tells: a package that does not compile, a
-// process that ended in the middle of tests, a check after the last one.
+// packageFailed reports the failures of a package that no finished test accounts for: a build error, a process that
+// exited in the middle of a test, or a check that failed after the last test.
 func (r *report) packageFailed(s *suite, e event) {
 	if e.FailedBuild != "" {
 		r.fail(failure{"build " + shortName(e.Package), s.run.repeat(e.Package, ""), r.builds[e.FailedBuild], ""}, e.Elapsed)
@@ -176,10 +180,10 @@ func (r *report) packageFailed(s *suite, e event) {
 	}
 }
 
-// shortName is a package's directory in the tree.
+// shortName converts an import path to a directory relative to the root of the tree.
 func shortName(pkg string) string { return strings.TrimPrefix(pkg, ours+"/") }
 
-// repeat is the command that runs a test again, or all of a package.
+// repeat returns the shell command that runs a test again. If test is empty, the command runs all tests of the package.
 func (t tests) repeat(pkg, test string) string {
 	count := fmt.Sprint("-count=", max(1, t.count))
 	words := []string{"go", "test", count}
@@ -198,7 +202,7 @@ func (t tests) repeat(pkg, test string) string {
 	return strings.Join(words, " ")
 }
 
-// pattern is the argument of -run, for a shell, that chooses one test.
+// pattern returns a shell-quoted argument for -run that selects exactly the given test.
 func pattern(test string) string {
 	parts := strings.Split(test, "/")
 	for i, part := range parts {
@@ -210,7 +214,7 @@ func pattern(test string) string {
 // excerpt keeps the first and the last lines of a text.
 type excerpt struct {
 	first, last []string
-	left        int // how many between them are not kept
+	left        int // number of lines omitted between first and last
 }
 
 const (

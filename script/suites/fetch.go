@@ -18,7 +18,8 @@ var mavenProjects = []string{
 	"script/tidy/testdata/checkstyle", "test/javaclient/stock", "client/dubbo/internal/dubbojava/plans",
 }
 
-// fetch fills the user's caches with the largest downloads of the integration tests. CI runs it beside make test.
+// fetch downloads the largest dependencies of the integration tests into the user's caches. CI runs it in parallel with
+// make test.
 func fetch(_ context.Context, r *report, _ []string) error {
 	var servers sync.WaitGroup
 	defer servers.Wait()

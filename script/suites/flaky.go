@@ -20,8 +20,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// testAgain is make flaky. With one processor and with four, and while others want the
-// processors too, goroutines meet in orders that an idle machine never shows.
+// testAgain implements make flaky. It runs tests repeatedly with GOMAXPROCS set to 1 and to 4, while other processes
+// compete for the CPUs. This produces goroutine interleavings that never occur on an idle machine.
 func testAgain(ctx context.Context, r *report, args []string) error {
 	flags := flag.NewFlagSet("flaky", flag.ContinueOnError)
 	base := flags.String("base", "main", "the `revision` whose difference to the files here says which packages are tested")
@@ -54,7 +54,7 @@ func testAgain(ctx context.Context, r *report, args []string) error {
 	for _, t := range all {
 		t.environment, t.count = environment, *count
 		t.flags = append(slices.Clone(t.flags), "-cpu=1,4")
-		// Packages that run side by side also show what they do to the servers that they share.
+		// Running packages in parallel also reveals interference through the servers that they share.
 		t.speed = []string{"-vet=off", fmt.Sprint("-timeout=", time.Duration(2**count)*longestRun), fmt.Sprint("-p=", runtime.NumCPU())}
 		if *only != "" {
 			t.speed = append(t.speed, "-run="+*only)
@@ -64,7 +64,8 @@ func testAgain(ctx context.Context, r *report, args []string) error {
 	return nil
 }
 
-// testsIn returns a run of go test for each module that the directories are in, and one for what needs no race detector.
+// testsIn plans the go test invocations for dirs, one per module. The root module gets a second invocation for the
+// packages that do not need the race detector.
 func testsIn(ctx context.Context, r *report, dirs []string) (all []tests, err error) {
 	modules, err := findModules()
 	if err != nil {
@@ -88,7 +89,8 @@ func testsIn(ctx context.Context, r *report, dirs []string) (all []tests, err er
 	return slices.DeleteFunc(all, func(t tests) bool { return len(t.packages) == 0 }), nil
 }
 
-// byModule returns what go is to be given in each module for the directories. It reports those that it leaves out.
+// byModule groups dirs by module, and returns the package patterns to pass to the go command in each module. It skips
+// directories in the ofNeighbours modules, and notes them in the report.
 func byModule(r *report, modules, dirs []string) map[string][]string {
 	patterns := map[string][]string{}
 	for _, dir := range dirs {
@@ -103,7 +105,8 @@ func byModule(r *report, modules, dirs []string) map[string][]string {
 	return patterns
 }
 
-// patternsOf returns what go test is to be given in each module for a directory, which may end with /... as its patterns do.
+// patternsOf returns the package pattern to pass to go test in each module that dir covers. If dir ends with "/...", it
+// also covers the modules nested below it.
 func patternsOf(modules []string, dir string) map[string]string {
 	above, all := strings.CutSuffix("./"+path.Clean(dir), "/...")
 	above = path.Clean(above)
@@ -120,7 +123,7 @@ func patternsOf(modules []string, dir string) map[string]string {
 	return patterns
 }
 
-// changed returns the directories of packages in which a file differs from the revision's.
+// changed returns the directories of the packages in which a file differs from the revision base.
 func changed(ctx context.Context, base string) (dirs []string, err error) {
 	files, err := changedFiles(ctx, base)
 	if err != nil {
@@ -137,8 +140,8 @@ func changed(ctx context.Context, base string) (dirs []string, err error) {
 	return dirs, nil
 }
 
-// packageOf is the directory of the package whose tests read the file: its own, or the
-// nearest above it that has tests. It is empty when there is none.
+// packageOf returns the package whose tests are assumed to read file: the nearest enclosing directory that has tests
+// and is not under testdata. The root of the tree is not considered. It returns "" if there is no such directory.
 func packageOf(file string) string {
 	for dir := path.Dir(file); dir != "."; dir = path.Dir(dir) {
 		tests, _ := filepath.Glob(filepath.Join(dir, "*_test.go")) // the pattern is well formed
@@ -149,7 +152,8 @@ func packageOf(file string) string {
 	return ""
 }
 
-// moduleOf splits a directory into its module's and what is below it, as go test wants it.
+// moduleOf splits dir into the directory of its module and a path relative to that module, in the form that go test
+// expects. For example, "client/dubbo/internal" becomes "client/dubbo" and "./internal".
 func moduleOf(modules []string, dir string) (module, below string) {
 	for _, m := range modules[1:] {
 		if rest, inside := strings.CutPrefix(dir+"/", m+"/"); inside && len(m) > len(module) {
@@ -162,9 +166,10 @@ func moduleOf(modules []string, dir string) (module, below string) {
 	return module, below
 }
 
+// burnVerb is the hidden subcommand with which keepBusy starts copies of this program.
 const burnVerb = "burn"
 
-// keepBusy starts a process for each processor that does nothing but compute, until stop.
+// keepBusy starts one CPU-bound process per CPU. The processes run until stop is called.
 func keepBusy(ctx context.Context) (stop func(), err error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -173,7 +178,7 @@ func keepBusy(ctx context.Context) (stop func(), err error) {
 	var all []*exec.Cmd
 	stop = func() {
 		for _, cmd := range all {
-			_ = cmd.Cancel() // fails only when it has ended
+			_ = cmd.Cancel() // fails only if the process has exited
 			_ = cmd.Wait()
 		}
 	}
@@ -191,7 +196,7 @@ func keepBusy(ctx context.Context) (stop func(), err error) {
 	return stop, nil
 }
 
-// burn is what those processes do.
+// burn keeps one CPU busy forever. It is the body of the processes that keepBusy starts.
 func burn() {
 	for block := make([]byte, 1<<10); ; {
 		sum := sha256.Sum256(block)

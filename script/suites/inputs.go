@@ -15,10 +15,12 @@ import (
 	"strings"
 )
 
-// go test remembers the results of packages of which nothing has changed that it knows of.
-// What it cannot know is told to the tests by variables, which it does see.
+// go test caches a package's result until one of the inputs that it tracks changes. It does not track the files that a
+// test's child processes read, such as the sources of a program that the test builds. It does track environment
+// variables, so this file computes hashes of such inputs, which are passed to the tests in variables.
 
-// treeHash reports whether a file of the tree has changed that a program may be made of.
+// treeHash returns a hash of all files in the tree from which a program may be built. It skips build output,
+// documentation and hidden top-level directories.
 func treeHash() (string, error) {
 	all := sha256.New()
 	err := filepath.WalkDir(".", func(path string, entry fs.DirEntry, err error) error {
@@ -37,7 +39,8 @@ func treeHash() (string, error) {
 	return short(all.Sum(nil)), err
 }
 
-// serverHash reports whether a source of the program has changed that is not the demo's.
+// serverHash returns a hash of the qiao program's sources and the Go version. It leaves out the samples, which only the
+// program's demo uses.
 func serverHash(ctx context.Context) (string, error) {
 	const sources = `{{if and .Module .Module.Main}}{{$package := .ImportPath}}{{range .GoFiles}}{{$package}}/{{.}}
 {{end}}{{range .EmbedFiles}}{{$package}}/{{.}}

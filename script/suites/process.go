@@ -9,14 +9,15 @@ import (
 	"syscall"
 )
 
-// leash runs a command under a watcher that reads standard input until it ends: when this
-// process has ended, even by kill -9, the watcher kills the command's whole group.
+// leash is a shell script that keeps a command from outliving this process. It starts a watcher that reads standard
+// input, a pipe from this process, until EOF. The pipe closes when this process exits, even after kill -9. The watcher
+// then kills the command's whole process group.
 const leash = `exec 3<&0
 (cat <&3; kill -9 -$$) >/dev/null 2>&1 &
 exec "$@" 3<&- </dev/null`
 
-// command is a program that ends, with all that it started in its group, when the context
-// or this process ends, and after its own end.
+// command returns a Cmd that runs args in a new process group. The whole group is killed when ctx is cancelled, when
+// this process exits, or when the command has finished and Wait is called.
 func command(ctx context.Context, environment []string, args ...string) (*exec.Cmd, error) {
 	cmd := exec.CommandContext(ctx, "sh", slices.Concat([]string{"-c", leash, "sh"}, args)...)
 	cmd.Env = append(cmd.Environ(), environment...)
@@ -26,7 +27,7 @@ func command(ctx context.Context, environment []string, args ...string) (*exec.C
 	return cmd, err
 }
 
-// output runs a program to its end and returns what it wrote.
+// output runs a command to completion, and returns its combined standard output and standard error.
 func output(ctx context.Context, args ...string) (string, error) {
 	cmd, err := command(ctx, nil, args...)
 	if err != nil {

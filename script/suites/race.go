@@ -13,8 +13,9 @@ import (
 	"github.com/qiao-tx/qiao/script/tidy"
 )
 
-// peripheral are the directories of the root module that only make race tests with the race detector. They have tools, samples,
-// and tests that drive other processes or repeat what the tests of the core do under it.
+// peripheral lists the directories of the root module that make integration tests without the race detector; make race
+// still covers them. They contain tools, samples, and tests that either drive other processes or exercise code that the
+// core packages' tests already run under the race detector.
 var peripheral = []string{
 	"cmd", "saga/internal/sim", "samples", "script", "server/console", "test/coexist", "test/compat", "test/differential", "test/failover",
 	"test/javaclient", "test/javatc", "test/sagacost", "test/schedules", "test/sharding", "test/sidebyside", "test/tenants", "test/upgrade",
@@ -24,7 +25,8 @@ func isPeripheral(pkg string) bool {
 	return slices.ContainsFunc(peripheral, func(dir string) bool { return strings.HasPrefix(shortName(pkg)+"/", dir+"/") })
 }
 
-// divideCore separates the concurrent core from the sequential and the peripheral packages.
+// divideCore splits packages into the core, which make integration tests with the race detector, and the rest. A
+// package belongs to the core if it is neither sequential nor peripheral.
 func divideCore(packages []string) (rest, core []string) {
 	rest, concurrent := divide(packages)
 	for _, pkg := range concurrent {
@@ -37,7 +39,8 @@ func divideCore(packages []string) (rest, core []string) {
 	return rest, core
 }
 
-// raceDetector is the flag of the race detector, where it can work.
+// raceDetector returns the -race flag if the race detector can work on this machine. Otherwise it notes the reason in
+// the report and returns nil.
 func raceDetector(r *report) []string {
 	compiler, err := exec.Command("go", "env", "CC").Output()
 	if err == nil && runtime.GOOS == "linux" {
@@ -50,7 +53,8 @@ func raceDetector(r *report) []string {
 	return nil
 }
 
-// withLibraries adds to the flag of the race detector, if it is there, which libraries go without.
+// withLibraries appends, if flags contains -race, the compiler flags that exempt some third-party libraries from race
+// instrumentation.
 func withLibraries(flags []string) []string {
 	if slices.Contains(flags, "-race") {
 		return slices.Concat(flags, testenv.Unwatched)
@@ -58,17 +62,18 @@ func withLibraries(flags []string) []string {
 	return flags
 }
 
-// sequential reports whether a package and its tests start no goroutine, so that the race
-// detector has nothing to find there and only makes them several times slower. What is not
-// here starts none if its package is pure.
+// sequential records whether a package and its tests start no goroutines. The race detector can find nothing in such a
+// package, and only makes its tests several times slower. A package that is not listed here counts as sequential if
+// script/tidy marks it as pure.
 var sequential = map[string]bool{
-	"test/history":                false, // its tests run transactions at the same time
+	"test/history":                false, // its tests run concurrent transactions
 	"datasource/internal/counter": false, // likewise
 	"script/tidy":                 true, "protocol/codectest": true, "protocol/wiretext": true, "server/sim": true,
 	"storage/quorum": true, "storage/journal": true,
 }
 
-// divide separates the sequential packages from those for the race detector.
+// divide splits packages into the sequential packages, to be tested without the race detector, and the concurrent
+// packages, to be tested with it.
 func divide(packages []string) (without, with []string) {
 	alone := map[string]bool{}
 	for _, row := range tidy.Packages() {

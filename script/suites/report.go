@@ -18,38 +18,41 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// silence is how long a report says nothing at most.
+// silence is the longest time that a report goes without printing a line.
 const silence = 20 * time.Second
 
-// errFailed: the report has told what failed.
+// errFailed means that the run failed and the report has already printed the details.
 var errFailed = errors.New("something failed")
 
-// report prints how a run goes on, and closes with what failed and what took long. Its
-// methods may be called by any goroutine.
+// report collects the results of a run. It prints progress during the run, and at the end a summary of the failures and
+// the slowest tests. It is safe for concurrent use.
 type report struct {
-	dir   string // for files of this run
+	dir   string // directory for the logs and other files of this run
 	began time.Time
 	ended chan struct{}
 
-	mu                      sync.Mutex
-	out                     io.Writer
+	mu  sync.Mutex
+	out io.Writer
+	// spoke is the time at which the last line was printed.
 	spoke                   time.Time
-	steps                   map[string]bool   // that are at work
-	suites                  map[string]*suite // that are at work, by import path
-	builds                  map[string]string // what compilers said, by import path
+	steps                   map[string]bool   // running steps, by name
+	suites                  map[string]*suite // running packages, by import path
+	builds                  map[string]string // compiler output, by import path
 	passed, failed, skipped int
-	integration             int // skipped tests that belong to make integration
-	remembered              int // packages whose tests had no reason to run again
+	integration             int // tests skipped because they need make integration
+	remembered              int // packages whose results came from go test's cache
 	failures                []failure
 	took                    []timing
 	used                    consumption
 	timeline                []string
-	left                    []string // what did not run, and why
+	left                    []string // summary lines about checks and tests that did not run
 }
 
+// failure describes a failed test or step for the summary. repeat is the command that reproduces the failure, and text
+// is an excerpt of the output.
 type failure struct {
 	name, repeat, text string
-	log                string // the file that has all of it; may be empty
+	log                string // path of the full log; may be empty
 }
 
 type timing struct {
@@ -57,7 +60,7 @@ type timing struct {
 	seconds float64
 }
 
-// newReport keeps the files of a run below .cache, those of each verb apart.
+// newReport starts a report that prints to out. The files of the run go into .cache/VERB, which is emptied first.
 func newReport(out io.Writer, verb string) (*report, error) {
 	dir := filepath.Join(".cache", verb)
 	if err := empty(dir); err != nil {
@@ -79,8 +82,8 @@ func newReport(out io.Writer, verb string) (*report, error) {
 	return r, os.Setenv(testenv.ReportVariable, r.path("not-run"))
 }
 
-// empty makes a directory, or removes what is in it. It does not remove the directory: that
-// would change the one above, which go test looks at for tests that list the tree.
+// empty creates dir, or removes its contents if it exists. It does not remove and recreate dir, because that would
+// modify the parent directory and invalidate go test's cached results of tests that list the tree.
 func empty(dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
@@ -98,14 +101,14 @@ func (r *report) logName(pkg string) string {
 	return r.path(strings.ReplaceAll(shortName(pkg), "/", ".") + ".log")
 }
 
-// say prints a line. The caller has the lock.
+// say prints a line. The caller must hold r.mu.
 func (r *report) say(format string, args ...any) {
 	r.spoke = time.Now()
 	fmt.Fprintf(r.out, format+"\n", args...)
 }
 
-// keepTalking says what is at work when nothing else was said for a while, and looks each second at
-// what the tests below root use.
+// keepTalking runs until the report is closed. Once a second it samples the CPU time of the tests below root. If
+// nothing has been printed for a while, it prints the steps and packages that are still running.
 func (r *report) keepTalking(root string) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
@@ -128,7 +131,8 @@ func (r *report) keepTalking(root string) {
 	}
 }
 
-// step runs a part of the run that is no test, and counts as one.
+// step runs a task other than a Go test, such as a lint check or a build. The summary counts it as one passed or failed
+// test.
 func (r *report) step(name string, run func() (output string, err error)) {
 	began := time.Now()
 	end := r.begin(name)
@@ -145,7 +149,7 @@ func (r *report) step(name string, run func() (output string, err error)) {
 	r.say("ok  \t%s\t%.1fs", name, seconds)
 }
 
-// begin notes that something is at work, until end.
+// begin lists name as running in progress lines, until end is called.
 func (r *report) begin(name string) (end func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -157,28 +161,28 @@ func (r *report) begin(name string) (end func()) {
 	}
 }
 
-// fail notes a failure. The caller has the lock.
+// fail records a failure. The caller must hold r.mu.
 func (r *report) fail(f failure, seconds float64) {
 	r.failed++
 	r.failures = append(r.failures, f)
 	r.say("--- FAIL: %s (%.1fs)", f.name, seconds)
 }
 
-// broken notes that something could not be run to its end.
+// broken records as a failure that a command could not be run to completion.
 func (r *report) broken(name string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.fail(failure{name: name, text: err.Error()}, 0)
 }
 
-// notRun notes what does not run, and why.
+// notRun adds a line to the summary that says which check or test was skipped, and why.
 func (r *report) notRun(line string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.left = append(r.left, line)
 }
 
-// notRunOf is notRun for a list of names, which replaces the %s. It notes nothing for an empty list.
+// notRunOf is like notRun, but replaces the %s in format with a list of names. It does nothing if the list is empty.
 func (r *report) notRunOf(format string, names []string) {
 	if len(names) > 0 {
 		r.notRun(fmt.Sprintf(format, strings.Join(names, ", ")))
@@ -192,8 +196,8 @@ func (r *report) hasFailed() bool {
 	return r.failed > 0
 }
 
-// close prints the summary. Its error tells whether all that ran is well; err is what kept
-// the run from its end.
+// close prints the summary, and returns errFailed if anything failed. err is the error that ended the run early, if
+// any; it counts as a failure.
 func (r *report) close(err error) error {
 	close(r.ended)
 	r.mu.Lock()
@@ -204,7 +208,7 @@ func (r *report) close(err error) error {
 	r.sayTimes()
 	r.sayLeft()
 	r.sayRemembered()
-	r.sayFailures() // last, because a log may be cut down to its end
+	r.sayFailures() // last, because a long log may be truncated to its tail
 	r.say("\nafter %s:", time.Since(r.began).Round(time.Second))
 	r.say("%d passed, %d failed, %d skipped", r.passed, r.failed, r.skipped)
 	if r.failed > 0 {
@@ -213,7 +217,8 @@ func (r *report) close(err error) error {
 	return nil
 }
 
-// sayFailures shows each failure, those of one test once, and then all in a line each.
+// sayFailures prints the output of each failure, followed by a list with one line per failure. A test that failed
+// several times appears once.
 func (r *report) sayFailures() {
 	times := map[string]int{}
 	for _, f := range r.failures {
@@ -240,7 +245,7 @@ func (r *report) sayFailures() {
 	}
 }
 
-// shown is how many of the slowest tests, and of the packages that use most, the summary names.
+// shown is the length of the summary's lists of the slowest tests and of the packages that used the most CPU time.
 const shown = 10
 
 func (r *report) sayTimes() {
@@ -272,9 +277,10 @@ func (r *report) sayRemembered() {
 	}
 }
 
-// sayLeft adds what testenv.Missing has told.
+// sayLeft prints the checks and tests that did not run. It includes the reasons that test processes have written to a
+// file through testenv.Missing.
 func (r *report) sayLeft() {
-	text, _ := os.ReadFile(r.path("not-run")) // it is there when something is missing
+	text, _ := os.ReadFile(r.path("not-run")) // the file exists only if a prerequisite was missing
 	left := append(r.left, strings.Split(strings.TrimSpace(string(text)), "\n")...)
 	if r.integration > 0 {
 		left = append(left, fmt.Sprintf("%d tests need servers, other tools or minutes: make integration runs them", r.integration))

@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// tidyDir has the rules for the whole tree, so its tests run after every change.
+// tidyDir is the package whose tests check rules for the whole tree. They run after every change.
 const tidyDir = "script/tidy"
 
 // set is a set of directories or files.
@@ -22,24 +22,26 @@ func (s set) hasAny(names []string) bool {
 	return slices.ContainsFunc(names, func(name string) bool { return s[name] })
 }
 
-// selection is what a change can affect. Packages are named by their directories.
+// selection lists the packages that make changed lints and tests for a diff. Packages are identified by their
+// directories.
 type selection struct {
 	lint set
-	// near are the packages to test that contain a changed file, or import a changed package of their own top-level directory.
-	// Dependent are the others that import, run or read what has changed.
+	// near holds the packages to test first. They contain a changed file, or directly import a changed package in the
+	// same top-level directory. dependent holds the remaining packages that import, run or read changed code or files.
 	near, dependent set
-	// pageTests has, for other packages, the tests that read a changed page of the manual.
+	// pageTests lists, for packages in neither near nor dependent, the tests that read a changed Markdown page.
 	pageTests map[string][]string
-	// unknown are the other packages whose tests read or build files that their source does not name.
+	// unknown holds the remaining packages whose tests read or build files by computed paths. Any change may affect
+	// them.
 	unknown set
-	// unmapped are the changed files that no package contains and no test names.
+	// unmapped holds the changed files that belong to no package and that no test mentions.
 	unmapped set
 }
 
 // selectAffected maps changed files, which may have been deleted, to the packages that they can affect.
 func selectAffected(packages map[string]*dependencies, files []string) selection {
 	s := selection{lint: set{}, near: set{tidyDir: true}, dependent: set{}, pageTests: map[string][]string{}, unknown: set{}, unmapped: set{}}
-	sources := set{} // packages whose own input to the compiler has changed
+	sources := set{} // packages in which a non-test input of the compiler has changed
 	for _, file := range files {
 		inputOf := compiledFrom(packages, file)
 		for _, dir := range inputOf {
@@ -89,8 +91,9 @@ func selectAffected(packages map[string]*dependencies, files []string) selection
 	return s
 }
 
-// addReader selects a package if it names a changed file. For a page it selects only the tests beside that name, because
-// a corrected sentence should not start all tests of AT.
+// addReader selects the package dir if its reference r matches a changed file. If the file is a Markdown page, only the
+// tests in the source file that mentions the page are selected. Otherwise, correcting one sentence could start all the
+// tests of AT mode.
 func (s selection) addReader(dir string, r reference, files []string) {
 	for _, file := range files {
 		if !matches(r.path+"*", file) {
@@ -105,7 +108,8 @@ func (s selection) addReader(dir string, r reference, files []string) {
 	}
 }
 
-// prune removes packages that are gone or have no tests to run, and leaves each in the set that tests most of it.
+// prune removes deleted packages from the selection, and packages without tests from the sets to test. A package that
+// is in several sets stays in the set that runs most of its tests.
 func (s selection) prune(packages map[string]*dependencies) {
 	untested := func(dir string) bool { return packages[dir] == nil || !packages[dir].hasTests }
 	maps.DeleteFunc(s.lint, func(dir string, _ bool) bool { return packages[dir] == nil })
@@ -119,7 +123,8 @@ func (s selection) prune(packages map[string]*dependencies) {
 	}
 }
 
-// compiledFrom returns the packages for which the compiler reads a file.
+// compiledFrom returns the packages whose build reads file, as Go source, as an embedded file, or as the module's
+// go.mod or go.sum.
 func compiledFrom(packages map[string]*dependencies, file string) (dirs []string) {
 	if path.Ext(file) == ".go" && !isFixture(file) {
 		dirs = append(dirs, path.Dir(file))
@@ -138,7 +143,8 @@ func compiledFrom(packages map[string]*dependencies, file string) (dirs []string
 	return dirs
 }
 
-// withImporters adds the packages that import the given ones, directly or not. Imports of tests do not spread a change.
+// withImporters returns dirs together with all packages that import them, directly or indirectly. Imports in test files
+// are ignored, because they do not propagate a change to further packages.
 func withImporters(packages map[string]*dependencies, dirs set) set {
 	all := maps.Clone(dirs)
 	for size := 0; size < len(all); {
@@ -161,7 +167,7 @@ func isFixture(file string) bool { return slices.Contains(strings.Split(file, "/
 
 func isPage(file string) bool { return path.Ext(file) == ".md" && !isFixture(file) }
 
-// String has a line for each part that is not empty.
+// String formats the selection, with one line for each non-empty set.
 func (s selection) String() string {
 	var text strings.Builder
 	line := func(title string, names []string) {

@@ -21,11 +21,12 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// ours is the path of the root module; the others have their directory behind it.
+// ours is the import path of the root module. The path of every other module is ours followed by the module's
+// directory.
 const ours = "github.com/qiao-tx/qiao"
 
-// longest are the packages that take longest. They start first, so that none of them runs
-// alone at the end.
+// longest lists the packages whose tests take the longest. They are started first, so that the run does not end with
+// one slow package running alone.
 var longest = []string{
 	"test/javaclient", "cmd/qiao", "server/console", "datasource/at", "test/sidebyside", "test/javatc", "test/faults",
 	"storage/sqldb", "saga", "storage/replica", "samples/shop/play", "storage/redis", "datasource/xa", "test/compat",
@@ -34,25 +35,26 @@ var longest = []string{
 	"client/dubbo", "client/dubbomq", "client/rocketmq", "script/release", "client/naming/xds", "samples/orms", "samples/dubbo", // modules
 }
 
-// longestRun is how long the tests of one package may take before they count as hanging.
+// longestRun is the timeout for the tests of one package.
 const longestRun = 40 * time.Minute
 
-// tests is one run of go test.
+// tests describes one invocation of go test.
 type tests struct {
-	// module is its directory.
+	// module is the directory of the module in which go test runs.
 	module   string
 	packages []string
-	// flags belong to what is tested: who repeats a failure gives them again. Speed has
-	// the others.
+	// flags holds the flags that affect the tests' behaviour, such as -race. They are included in the command that
+	// reproduces a failure. speed holds the remaining flags, such as -p and -timeout.
 	flags, speed []string
 	environment  []string
-	// count is how often each test runs; 0 is once, or not at all when it has passed and
-	// nothing that it reads has changed.
+	// count is the value of -count. If it is 0, the flag is omitted, so that go test runs each test once or uses its
+	// cached result.
 	count int
 }
 
-// testAll is make integration. Tests mostly wait, so those of the core, of the rest of the root module and of the other modules
-// begin at once; the checks only compute, and fill the gaps.
+// testAll implements make integration. Tests spend most of their time waiting, so three groups start at once: the core
+// packages, the rest of the root module, and the other modules. The static checks are CPU-bound, and run alongside to
+// use the idle CPU time.
 func testAll(ctx context.Context, r *report, _ []string) error {
 	modules, err := findModules()
 	if err != nil {
@@ -94,7 +96,8 @@ func testAll(ctx context.Context, r *report, _ []string) error {
 	return nil
 }
 
-// testRaces is make race: the tests of all concurrent packages with the race detector, for which each library is compiled again.
+// testRaces implements make race: it tests all concurrent packages with the race detector. Every dependency has to be
+// compiled again for that.
 func testRaces(ctx context.Context, r *report, _ []string) error {
 	modules, err := findModules()
 	if err != nil {
@@ -119,14 +122,15 @@ func testRaces(ctx context.Context, r *report, _ []string) error {
 	return nil
 }
 
-// testBeside runs tests one package after the other, as others run at the same time.
+// testBeside tests one package at a time, because other invocations of go test are running in parallel.
 func testBeside(ctx context.Context, r *report, t tests) {
 	t.speed = []string{"-vet=off", fmt.Sprint("-timeout=", longestRun), "-p=1"}
 	t.run(ctx, r)
 }
 
-// prepare starts the servers that the tests share, if any, and links the program that many of them
-// run. It returns the environment that names them, and that tells what else has changed.
+// prepare builds the qiao program, which many tests run, and calls servers, if it is not nil, to start the shared
+// database servers. It returns the environment variables for the tests. They locate the program and the servers, and
+// carry the hashes that invalidate go test's cache (see inputs.go).
 func prepare(ctx context.Context, r *report, servers func() ([]string, error)) (environment []string, err error) {
 	tree, err := treeHash()
 	if err != nil {
@@ -150,21 +154,22 @@ func prepare(ctx context.Context, r *report, servers func() ([]string, error)) (
 	<-built
 	races := r.path("races-of-others")
 	err = errors.Join(err, os.WriteFile(races, []byte(testenv.RacesOfOthers), 0o644))
-	// With the race detector each process would sleep for a second at its end.
+	// By default, the race detector makes each process sleep for a second when it exits.
 	environment = append(environment, "GORACE=atexit_sleep_ms=0 suppressions="+races+" "+os.Getenv("GORACE"), testenv.TreeVariable+"="+tree)
 	return append(environment, programs...), err
 }
 
-// startServers returns the environment of the integration tests.
+// startServers starts the shared database servers, and returns the environment variables that integration tests need.
 func startServers() (environment []string, err error) {
 	environment, err = testenv.StartShared()
 	return append(environment, integration), err
 }
 
+// integration is the environment entry that enables integration tests.
 const integration = testenv.IntegrationVariable + "=1"
 
-// buildProgram returns the variables that name copies of the program, which stay as they
-// are. The program itself stays, too, so that go need not link it again.
+// buildProgram builds the qiao program, and returns environment variables that point to copies of it. The copies are
+// never modified. The original binary is kept too, so that the next go build can skip linking if nothing has changed.
 func buildProgram(ctx context.Context, r *report) (environment []string, text string, err error) {
 	built := filepath.Join(r.dir+"-program", "qiao")
 	if text, err = output(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-o", built, "./cmd/qiao"); err != nil {
@@ -186,10 +191,12 @@ func buildProgram(ctx context.Context, r *report) (environment []string, text st
 	return environment, "", err
 }
 
-// copyOf names the copy of a program by what a test uses of it, as KIND-HASH, so that the
-// test runs again after a change of that. The copy of an earlier run stays if it has the same
-// name: when a test starts a program that is newer than its last result, go test takes that
-// for a change. Others of the kind are removed.
+// copyOf copies program to a file with the suffix name, and returns the path of the copy. name has the form KIND-HASH,
+// where HASH covers the part of the program that a test uses. When that part changes, so does the path, and go test
+// runs the test again.
+//
+// An existing copy with the same name is left untouched, because go test would treat a newer modification time as a
+// change and discard its cached result. Other copies of the same kind are removed.
 func copyOf(program, name string) (path string, err error) {
 	path = program + "-" + name
 	if _, err := os.Stat(path); err == nil {
@@ -208,8 +215,7 @@ func copyOf(program, name string) (path string, err error) {
 	return path, errors.Join(os.WriteFile(partial, content, 0o755), os.Rename(partial, path))
 }
 
-// list returns the lines of go list, which are import paths of packages unless args say
-// otherwise.
+// list runs go list and returns the lines of its output. They are import paths, unless args select another format.
 func list(ctx context.Context, args ...string) (packages []string, err error) {
 	cmd := exec.CommandContext(ctx, "go", append([]string{"list"}, args...)...)
 	text, err := cmd.Output()
@@ -231,13 +237,15 @@ func longestFirst(packages []string) []string {
 	return packages
 }
 
-// run tells the report what happens.
+// run runs go test and records the results in r.
 func (t tests) run(ctx context.Context, r *report) {
 	if err := t.follow(ctx, r); err != nil {
 		r.broken("go test in "+t.module, err)
 	}
 }
 
+// follow runs go test and streams its events to r. Failed tests are recorded in r; follow returns an error only if go
+// test failed in another way.
 func (t tests) follow(ctx context.Context, r *report) error {
 	args := slices.Concat([]string{"go", "-C", t.module, "test", "-json"}, withLibraries(t.flags), t.speed)
 	if t.count > 0 {
@@ -262,7 +270,7 @@ func (t tests) follow(ctx context.Context, r *report) error {
 	began := time.Now()
 	told, err := t.read(r, events)
 	if err != nil {
-		_ = cmd.Cancel() // nobody reads on
+		_ = cmd.Cancel() // nobody reads its output any more
 	}
 	if ended := cmd.Wait(); ended != nil && !told {
 		err = errors.Join(err, ended)
@@ -274,7 +282,8 @@ func (t tests) follow(ctx context.Context, r *report) error {
 	return nil
 }
 
-// read hands each event on. Told is whether one of them is of a package that failed.
+// read passes each event of go test -json to r. told reports whether any of the events was a failure, which explains a
+// non-zero exit status.
 func (t tests) read(r *report, events io.Reader) (told bool, err error) {
 	lines := json.NewDecoder(events)
 	for {

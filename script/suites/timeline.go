@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// notable is the least duration of a command in the summary's timeline.
+// notable is the minimum time that a command must take to appear in the summary's timeline.
 const notable = 10 * time.Second
 
 // commandStep runs a command as a step.

@@ -12,7 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// testUnit is make test: the tests of the product's modules that need Go alone. It does what go test ./... does in each.
+// testUnit implements make test. It runs the equivalent of go test ./... in the root module and in the modules under
+// client/. Integration tests are disabled, so only a Go toolchain is needed.
 func testUnit(ctx context.Context, r *report, _ []string) error {
 	modules, err := findModules()
 	if err != nil {
@@ -44,7 +45,8 @@ func testUnit(ctx context.Context, r *report, _ []string) error {
 	return nil
 }
 
-// testRoot runs a package for each processor and some extra ones at once, since tests mostly wait.
+// testRoot runs go test on NumCPU+extra packages in parallel. It uses more packages than CPUs because tests spend most
+// of their time waiting.
 func testRoot(ctx context.Context, r *report, t tests, extra int) {
 	t.packages = longestFirst(t.packages)
 	t.speed = append(t.speed, "-vet=off", fmt.Sprint("-timeout=", longestRun), fmt.Sprint("-p=", runtime.NumCPU()+extra))

@@ -7,11 +7,13 @@ import (
 	"strings"
 )
 
-// mayNameDatabases matches the files of AT that belong to one database, or dispatch to those.
+// mayNameDatabases matches the files under datasource/ that may refer to a specific database: the files written for one
+// database, and the files that dispatch to them.
 var mayNameDatabases = regexp.MustCompile(
 	`mysql|postgres|sqlite|/(xa|pgx)/|/(dialects?|database|datasource)\.go$|/sqlparse/parse\.go$`)
 
-// checkDialects keeps conditionals on the database out of the rest of AT.
+// checkDialects reports uses of schema.MySQL, schema.PostgreSQL and schema.SQLite in the other files under datasource/.
+// Database-specific behaviour belongs in dialect.Dialect, not in conditionals spread over AT mode.
 func (t *tally) checkDialects(file sourceFile) {
 	if !strings.HasPrefix(file.name, "datasource/") || mayNameDatabases.MatchString(file.name) {
 		return

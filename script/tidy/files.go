@@ -9,29 +9,30 @@ import (
 	"strings"
 )
 
-// A function or file over these lengths must say why: a comment
-// "//tidy:long reason", for a function in its doc comment, for a file above
-// the package clause. The limit is a question, not a law.
+// A function or file that exceeds these lengths needs a comment of the form "//tidy:long reason". For a function it
+// goes in the doc comment, and for a file above the package clause. The limits are meant to make the author consider a
+// split, not to forbid long code.
 const (
 	maxFunctionLines = 70
 	maxFileLines     = 800
 	longMarker       = "//tidy:long "
 )
 
-// initMarker stands in the doc comment of a function init, and before the reason why an
-// import must do something.
+// initMarker starts the comment that every init function must have in its doc comment. The text after the marker
+// explains why importing the package needs a side effect.
 const initMarker = "//tidy:init "
 
-// emptyNames say nothing about what they hold.
+// emptyNames lists the names that files and directories may not have, because they say nothing about the contents.
 var emptyNames = []string{"util", "utils", "common", "base", "impl", "helper", "helpers", "types", "misc"}
 
-// machinePath finds paths below somebody's home. It is put together so that it
-// does not find itself.
+// machinePath matches absolute paths inside a user's home directory. The expression is assembled from pieces so that it
+// does not match its own source.
 var machinePath = regexp.MustCompile(`(?:^|[^\w.])(/(?:` + strings.Join([]string{`root/`, `home/\w+/`, `Users/\w+/`}, "|") + `))`)
 
+// checkText reports machine-specific paths in a text file.
 func (t *tally) checkText(name string, text []byte) {
 	if bytes.IndexByte(text, 0) >= 0 {
-		return // not a text
+		return // a binary file
 	}
 	for i, line := range bytes.Split(text, []byte("\n")) {
 		if found := machinePath.FindSubmatch(line); found != nil {
@@ -49,6 +50,7 @@ func (t *tally) checkName(name string) {
 	}
 }
 
+// checkFile applies the style rules to one Go file, unless the file is generated.
 func (t *tally) checkFile(file sourceFile) {
 	if ast.IsGenerated(file.ast) {
 		return
@@ -87,14 +89,17 @@ func (t *tally) checkFunction(file sourceFile, fn *ast.FuncDecl) {
 	}
 }
 
+// checkFields reports struct fields that store a context.Context, except in tests.
 func (t *tally) checkFields(file sourceFile, s *ast.StructType) {
 	for _, field := range s.Fields.List {
-		if isSelector(field.Type, "context", "Context") && len(field.Names) > 0 && !file.test { // what embeds one is a context itself
+		if isSelector(field.Type, "context", "Context") && len(field.Names) > 0 && !file.test {
+			// a struct that embeds a context is itself a context
 			t.add(file.name, t.line(field.Pos()), "context", "a context is an argument, never stored")
 		}
 	}
 }
 
+// checkSelector reports time.Sleep in library code, and t.Skip in tests.
 func (t *tally) checkSelector(file sourceFile, n *ast.SelectorExpr) {
 	line := t.line(n.Pos())
 	switch {
@@ -127,6 +132,7 @@ func fileHasReason(file *ast.File) bool {
 	return false
 }
 
+// hasReason reports whether group has a comment that consists of marker followed by some text.
 func hasReason(group *ast.CommentGroup, marker string) bool {
 	return group != nil && slices.ContainsFunc(group.List, func(c *ast.Comment) bool {
 		return len(c.Text) > len(marker) && strings.HasPrefix(c.Text, marker)

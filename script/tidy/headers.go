@@ -45,7 +45,8 @@ func readAllowance(tree fs.FS) (allowance, error) {
 	return allowed, nil
 }
 
-// loweredAllowance returns the text of allowanceFile without what the tree does not use. It never raises a number.
+// loweredAllowance returns new contents for allowanceFile, in which each number is lowered to the number of assignments
+// that the file still has. It never raises a number.
 func loweredAllowance(tree fs.FS) (string, error) {
 	t, err := readTree(tree)
 	if err != nil {
@@ -67,7 +68,8 @@ func loweredAllowance(tree fs.FS) (string, error) {
 	return text.String(), nil
 }
 
-// checkHeaders reports a file that exceeds its allowance. It names every assignment, because a count cannot tell which is new.
+// checkHeaders reports a file that has more assignments in if and switch headers than its allowance. It lists every
+// such assignment, because the count does not show which of them is new.
 func (t *tally) checkHeaders(file sourceFile) {
 	found := headerAssignments(file.ast)
 	allowed := t.allowed[file.name]
@@ -83,8 +85,8 @@ func (t *tally) checkHeaders(file sourceFile) {
 	}
 }
 
-// headerAssignments returns the statements in if and switch headers that change a variable declared outside of them.
-// A reader who looks for the condition misses these.
+// headerAssignments returns the statements in if and switch headers that change a variable declared outside the header,
+// as in "if err = f(); err != nil". A reader who looks only at the condition easily misses such an assignment.
 func headerAssignments(file *ast.File) (found []ast.Stmt) {
 	for n := range ast.Preorder(file) {
 		var header ast.Stmt

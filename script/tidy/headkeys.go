@@ -15,7 +15,8 @@ func (t *tally) headKeys() map[string]bool {
 		for n := range ast.Preorder(file.ast) {
 			if spec, ok := n.(*ast.ValueSpec); ok && strings.HasPrefix(spec.Names[0].Name, "Head") && len(spec.Values) == 1 {
 				keys[spec.Names[0].Name] = true
-				if value, ok := spec.Values[0].(*ast.BasicLit); ok && value.Value != `"qiao"` { // that word has other uses
+				if value, ok := spec.Values[0].(*ast.BasicLit); ok && value.Value != `"qiao"` {
+					// "qiao" also occurs with other meanings
 					keys[value.Value] = true
 				}
 			}
@@ -24,7 +25,8 @@ func (t *tally) headKeys() map[string]bool {
 	return keys
 }
 
-// checkHeadKeys keeps the keys of the head map in protocol/ext.
+// checkHeadKeys reports uses of the keys of the head map outside protocol/ext and protocol/keys.go. The head map holds
+// the key-value headers of a Seata message. Other packages must access it through the types of protocol/ext.
 func (t *tally) checkHeadKeys(file sourceFile, keys map[string]bool) {
 	if strings.HasPrefix(file.name, "protocol/ext/") || file.name == "protocol/keys.go" {
 		return

@@ -1,21 +1,19 @@
 package tidy
 
-// Package is one package and what it may lean on.
+// Package is a row in the table of packages. It describes one package and the imports that it is allowed.
 type Package struct {
 	// Path is the package's directory in the module.
 	Path string
-	// Pure packages have no goroutine, channel, mutex, clock, random source, I/O
-	// or log.
+	// Pure is true if the package may not use goroutines, channels, mutexes, the clock, random numbers, I/O or logging.
 	Pure bool
-	// Job is the package's one job.
+	// Job summarizes the package's single responsibility.
 	Job string
-	// Imports names the packages that it may import, and with each of them the packages
-	// that that one may import. Tests may import more.
+	// Imports lists the packages of this project that the package may import. The permission is transitive: if A lists
+	// B and B lists C, then A may also import C. "*" allows every package. Test files are exempt.
 	Imports []string
 }
 
-// Packages is the table of packages. A package that is not in it fails the test, and
-// so does a row without a package.
+// Packages returns the table of packages. The test fails if a package has no row, or if a row has no package.
 //
 //tidy:long a table
 func Packages() []Package {

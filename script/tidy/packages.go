@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// setPackages notes the table.
+// setPackages indexes the table of packages by path, and reports duplicate rows.
 func (t *tally) setPackages(rows []Package) {
 	t.rows = make(map[string]Package, len(rows))
 	for _, row := range rows {
@@ -20,7 +20,8 @@ func (t *tally) setPackages(rows []Package) {
 	}
 }
 
-// mayImport lists what a package may import: the packages above it, and theirs.
+// mayImport returns the set of packages that row's package may import: the transitive closure of row.Imports, plus a
+// few small helper packages that are available everywhere.
 func (t *tally) mayImport(row Package) map[string]bool {
 	allowed := map[string]bool{
 		"internal/backoff": true, "internal/clip": true, "internal/errdoc": true,
@@ -39,12 +40,13 @@ func (t *tally) mayImport(row Package) map[string]bool {
 	return allowed
 }
 
+// checkPackages applies the rules that need the whole tree, and checks that the table of packages matches the tree.
 func (t *tally) checkPackages() {
 	headKeys := t.headKeys()
 	for _, dir := range slices.Sorted(maps.Keys(t.packages)) {
 		p := t.packages[dir]
 		if !slices.ContainsFunc(p.files, func(f sourceFile) bool { return !f.test && !ast.IsGenerated(f.ast) }) {
-			continue // the generator decides what is in it
+			continue // the package has only generated code or tests
 		}
 		t.checkDoc(dir, p)
 		row, ok := t.rows[dir]
@@ -88,6 +90,6 @@ func (t *tally) checkImports(file sourceFile, allowed map[string]bool) {
 }
 
 func importPath(spec *ast.ImportSpec) string {
-	name, _ := strconv.Unquote(spec.Path.Value) // the parser accepted it
+	name, _ := strconv.Unquote(spec.Path.Value) // the parser has validated the literal
 	return name
 }

@@ -6,7 +6,8 @@ import (
 	"slices"
 )
 
-// impureImports lists packages that bring what a pure package has not.
+// impureImports lists the packages that a pure package may not import, because they provide I/O, logging, randomness or
+// concurrency.
 var impureImports = []string{
 	"crypto/rand", "io/ioutil", "log", "log/slog", "math/rand", "math/rand/v2", "net", "net/http", "os", "os/exec",
 	"os/signal", "runtime", "sync", "sync/atomic", "syscall", "testing/synctest",
@@ -18,6 +19,7 @@ var impureCalls = map[string][]string{
 	"fmt":  {"Print", "Printf", "Println", "Scan", "Scanf", "Scanln"},
 }
 
+// checkPurity reports the imports, calls, goroutines and channels that a pure package may not use. See Package.Pure.
 func (t *tally) checkPurity(file sourceFile) {
 	for _, spec := range file.ast.Imports {
 		if name := importPath(spec); slices.Contains(impureImports, name) {

@@ -6,15 +6,18 @@ import (
 	"slices"
 )
 
-// checkSleeps finds tests that wait for a fixed time, which is too long on most machines and
-// too short on a busy one. A loop may pause that looks again and again for an event, and the
-// clock of testing/synctest costs nothing. A test that must sleep all the same says why at the
-// end of the line.
+// checkSleeps reports tests that sleep for a fixed time. Such a delay is needlessly long on most machines, and too
+// short on a busy machine. These cases are allowed:
+//
+//   - a pause in a loop that polls for an event;
+//   - a file that imports testing/synctest, whose fake clock takes no real time;
+//   - a sleep with a comment at the end of the line that explains it.
 func (t *tally) checkSleeps(file sourceFile) {
 	if slices.ContainsFunc(file.ast.Imports, func(spec *ast.ImportSpec) bool { return importPath(spec) == "testing/synctest" }) {
 		return
 	}
-	allowed := map[int]bool{} // lines; a case of a select is a deadline
+	// allowed holds the lines that may sleep. They include select cases, where time.After is a timeout.
+	allowed := map[int]bool{}
 	for _, group := range file.ast.Comments {
 		allowed[t.line(group.Pos())] = true
 	}
@@ -37,8 +40,8 @@ func (t *tally) checkSleeps(file sourceFile) {
 	})
 }
 
-// pauses returns the statements between two looks of a loop that goes on until something
-// holds, and does not count.
+// pauses returns the statements of a polling loop that run between two checks of its condition. It returns nil for a
+// counting loop, such as "for i := 0; i < n; i++".
 func pauses(loop *ast.ForStmt) []ast.Stmt {
 	if _, counts := loop.Post.(*ast.IncDecStmt); counts {
 		return nil
@@ -53,7 +56,7 @@ func pauses(loop *ast.ForStmt) []ast.Stmt {
 	return all
 }
 
-// isSleep finds time.Sleep(d) and <-time.After(d).
+// isSleep reports whether n is time.Sleep(d) or <-time.After(d).
 func isSleep(n ast.Expr) bool {
 	name := "Sleep"
 	if receive, ok := n.(*ast.UnaryExpr); ok && receive.Op == token.ARROW {

@@ -11,16 +11,16 @@ import (
 	"strings"
 )
 
-// Finding is one breach of a rule.
+// Finding describes one violation of a rule.
 type Finding struct {
-	// File is the path in the tree; Line 0 stands for the file as a whole.
+	// File is the path relative to the root of the tree. Line is 0 if the finding applies to the whole file.
 	File string
 	Line int
 	Rule string
 	Text string
 }
 
-// String has the form of a compiler's message.
+// String formats the finding like a compiler error: "file:line: rule: text".
 func (f Finding) String() string {
 	if f.Line == 0 {
 		return fmt.Sprintf("%s: %s: %s", f.File, f.Rule, f.Text)
@@ -28,9 +28,8 @@ func (f Finding) String() string {
 	return fmt.Sprintf("%s:%d: %s: %s", f.File, f.Line, f.Rule, f.Text)
 }
 
-// Check reads the tree and returns every breach, in the order of the files.
-// Module is the tree's module path. The error tells of files that cannot be
-// read or parsed.
+// Check applies all rules to the tree, and returns the violations sorted by file and line. module is the tree's module
+// path, and rows is the table of packages. Check returns an error if a file cannot be read or parsed.
 func Check(tree fs.FS, module string, rows []Package) ([]Finding, error) {
 	t, err := readTree(tree)
 	if err != nil {
@@ -58,15 +57,15 @@ func readTree(tree fs.FS) (*tally, error) {
 			return err
 		case entry.IsDir() && skipped(name):
 			return fs.SkipDir
-		case !entry.Type().IsRegular(): // a link may lead out of the tree
+		case !entry.Type().IsRegular(): // a symlink may point outside the tree
 			return nil
 		}
 		return t.read(tree, name)
 	})
 }
 
-// skipped tells which directories hold nothing of ours. Fixtures break the
-// rules on purpose.
+// skipped reports whether dir is exempt from the checks. Such directories hold either files that we did not write, or
+// test fixtures, which break the rules on purpose.
 func skipped(dir string) bool {
 	switch path.Base(dir) {
 	case ".git", ".cache", "bin", "testdata", "node_modules", "target":
@@ -75,7 +74,7 @@ func skipped(dir string) bool {
 	return false
 }
 
-// pkg is what the rules about packages need.
+// pkg holds a package's parsed files and its package comment, for the rules that apply to whole packages.
 type pkg struct {
 	files []sourceFile
 	doc   string
@@ -87,7 +86,7 @@ type sourceFile struct {
 	test bool
 }
 
-// tally collects findings while the tree is read.
+// tally holds the state of one Check: the parsed packages and the findings so far. The rules are its methods.
 type tally struct {
 	module   string
 	rows     map[string]Package

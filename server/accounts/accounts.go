@@ -15,47 +15,54 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Store keeps the accounts. Several servers may share it; storage.Movable has the meaning of its
-// methods. What Notes tells may be some moments old at a server that does not write itself.
+// Store is the part of the coordinator's store that holds the accounts. Several servers may share it. See
+// storage.Movable for the semantics of the methods. On a server that does not perform the writes itself, such as a
+// follower in a cluster, Notes may return slightly stale data.
 type Store interface {
 	Notes(ctx context.Context, kind string) ([]storage.Note, error)
 	SwapNote(ctx context.Context, old string, n storage.Note) error
 }
 
-// Config is what Accounts work with. Fields without a default are required.
+// Config holds the dependencies and settings of Accounts. Fields without a default are required.
 type Config struct {
 	Store  Store
 	Logger *slog.Logger
-	// Idle ends a session in which nobody has done anything for so long, Longest any session.
+	// Idle is the period of inactivity after which a session expires. Longest is the maximum lifetime of a session,
+	// even if it is active.
 	Idle, Longest time.Duration
-	// FirstToken is the file for the token that makes the first account.
+	// FirstToken is the path of the file for the bootstrap token, the secret that is needed to create the first
+	// account.
 	FirstToken string
-	// Recover leaves such a token although there are accounts.
+	// Recover makes the server write a bootstrap token even if accounts exist, so that an operator who is locked out
+	// can create another administrator.
 	Recover bool
-	// SignOn tells that people log in elsewhere, too: they have to, even if there is no account here. Without it the sessions and
-	// tokens of such people are not valid at this server.
+	// SignOn is true if users can also log in through an external identity provider. Login is then required even if
+	// there is no local account. If SignOn is false, this server rejects the sessions and tokens of external users.
 	SignOn bool
-	// Lags tells that this server may learn with a delay what another one has written.
+	// Lags is true if this server may see another server's writes only after a delay.
 	Lags bool
-	// Clock tells the time (time.Now).
+	// Clock returns the current time. The default is time.Now.
 	Clock func() time.Time
-	// HashMemory is how many KiB the hash of a password takes (19 MiB, the least that OWASP recommends).
-	// Tests that are not about it need no more than 8.
+	// HashMemory is the memory cost of a password hash, in KiB. The default is 19 MiB, the minimum that OWASP
+	// recommends. Tests that are not about hashing can use 8.
 	HashMemory uint32
 }
 
-// Accounts are the people that one server knows.
+// Accounts manages the user accounts, sessions and access tokens for one server. The store is the source of truth;
+// Accounts caches a snapshot of it for up to a second, so that most requests are authenticated without a read. It is
+// safe for concurrent use.
 type Accounts struct {
 	cfg     Config
 	hashing hasher
 	guesses loginLimiter
 	first   bootstrapToken
 
-	mu   sync.Mutex
+	mu sync.Mutex
+	// seen is the cached snapshot, or nil. It is guarded by mu.
 	seen *view
 }
 
-// New prepares Accounts; Begin makes them ready.
+// New returns an Accounts for cfg. Call Begin before using it.
 func New(cfg Config) *Accounts {
 	if cfg.Clock == nil {
 		cfg.Clock = time.Now
@@ -66,28 +73,31 @@ func New(cfg Config) *Accounts {
 	return &Accounts{cfg: cfg, hashing: hasher{make(chan struct{}, 2), cfg.HashMemory}}
 }
 
-// view is what the store had at a moment.
+// view is an immutable snapshot of the accounts, sessions and tokens in the store.
 type view struct {
 	at     time.Time
-	text   string // of the document
+	text   string // the stored JSON of people, for compare-and-swap
 	people users
-	// sessions and tokens are by the digests of their secrets.
+	// sessions and tokens are keyed by the digest of their secret.
 	sessions map[string]session
 	tokens   map[string]token
-	// texts are those of both in the store.
+	// texts holds the stored JSON of each session and token under the same key, for compare-and-swap.
 	texts map[string]string
 }
 
 const (
-	// fresh is how old a view may be: so long a session that was ended at another server goes on here.
+	// fresh is the maximum age of a cached view. A session that is revoked on another server stays valid here for up to
+	// this long.
 	fresh = time.Second
-	// lag is how long a server that only follows may take to learn what another one wrote.
+	// lag is how long a follower may take to see another server's write. lagStep is the delay between retries.
 	lag, lagStep = 500 * time.Millisecond, 20 * time.Millisecond
-	// patience bounds the attempts to write what others change at once, or while no node leads.
+	// patience limits how long a write is retried, either after conflicts with concurrent changes or while the cluster
+	// has no leader.
 	patience = 5 * time.Second
 )
 
-// viewAfter returns what the store has, read after the given moment.
+// viewAfter returns a snapshot that was read after since. It uses the cached snapshot if that is new enough, and
+// otherwise reads the store.
 func (a *Accounts) viewAfter(ctx context.Context, since time.Time) (*view, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -117,23 +127,26 @@ func (a *Accounts) viewAfter(ctx context.Context, since time.Time) (*view, error
 	return v, nil
 }
 
+// recent returns a snapshot that is at most a second old (see fresh).
 func (a *Accounts) recent(ctx context.Context) (*view, error) {
 	return a.viewAfter(ctx, a.cfg.Clock().Add(-fresh))
 }
 
-// latest reads the store again, also if somebody else has just done so: it is for who has
-// written, or failed to.
+// latest discards the cached snapshot, however new it is, and reads the store again. Use it when the cache may be
+// stale, for example after a write or a failed compare-and-swap.
 func (a *Accounts) latest(ctx context.Context) (*view, error) {
 	a.forget()
 	return a.viewAfter(ctx, time.Time{})
 }
 
+// forget discards the cached snapshot.
 func (a *Accounts) forget() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.seen = nil
 }
 
+// readAll decodes all notes of a kind, and returns them by key. It also adds their raw JSON to texts.
 func readAll[T any](ctx context.Context, store Store, kind string, texts map[string]string) (map[string]T, error) {
 	notes, err := store.Notes(ctx, kind)
 	if err != nil {
@@ -150,7 +163,7 @@ func readAll[T any](ctx context.Context, store Store, kind string, texts map[str
 	return all, nil
 }
 
-// unavailable is an error of the store.
+// unavailable converts an error from the store to an API error.
 func unavailable(err error) error {
 	return &operator.Error{
 		Code: operator.CodeUnavailable, Message: "the store, which has the accounts, does not answer: " + err.Error(),
@@ -158,7 +171,8 @@ func unavailable(err error) error {
 	}
 }
 
-// swap writes one note as JSON, or removes it if the value is nil.
+// swap stores value as a JSON note, or deletes the note if value is nil. It is a compare-and-swap, which fails with
+// storage.ErrMoved unless the note's current text is old.
 func (a *Accounts) swap(ctx context.Context, kind, key, old string, value any) error {
 	n := storage.Note{Kind: kind, Key: key}
 	if value != nil {
@@ -171,8 +185,9 @@ func (a *Accounts) swap(ctx context.Context, kind, key, old string, value any) e
 	return a.cfg.Store.SwapNote(ctx, old, n)
 }
 
-// edit changes the people, and records that, also if who asks does not wait for it. It begins again if somebody else changes
-// them at the same time.
+// edit applies change to the accounts document, and writes r to the audit log. If the document is modified
+// concurrently, edit reads it again and repeats change. It continues even if the caller's context is cancelled, so that
+// a client that disconnects does not leave the change half recorded.
 func (a *Accounts) edit(asked context.Context, r operator.Record, change func(users) (users, error)) error {
 	whole := context.WithoutCancel(asked)
 	ctx, cancel := context.WithTimeout(whole, patience)
@@ -213,14 +228,15 @@ func (a *Accounts) edit(asked context.Context, r operator.Record, change func(us
 	}
 }
 
-// withRetry is audit.Insist for as long as a person waits.
+// withRetry calls audit.Insist with a timeout that is short enough for a waiting user.
 func withRetry(ctx context.Context, write func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	return audit.Insist(ctx, lagStep, write)
 }
 
-// Protected reports whether people have to log in: there are accounts, or they log in elsewhere.
+// Protected reports whether users must log in. That is the case if an account exists, or if an external identity
+// provider is configured.
 func (a *Accounts) Protected(ctx context.Context) (bool, error) {
 	if a.cfg.SignOn {
 		return true, nil
@@ -232,7 +248,7 @@ func (a *Accounts) Protected(ctx context.Context) (bool, error) {
 	return len(v.people.Accounts) > 0, nil
 }
 
-// List returns the accounts in the order of their names.
+// List returns the accounts, sorted by name.
 func (a *Accounts) List(ctx context.Context) ([]operator.Account, error) {
 	v, err := a.latest(ctx)
 	if err != nil {
@@ -252,7 +268,7 @@ func (a *Accounts) List(ctx context.Context) ([]operator.Account, error) {
 	return list, nil
 }
 
-// Add makes an account.
+// Add creates an account.
 func (a *Accounts) Add(ctx context.Context, by By, n operator.NewAccount) error {
 	made, err := a.newAccount(ctx, n)
 	if err != nil {
@@ -268,6 +284,7 @@ type named struct {
 	account
 }
 
+// newAccount validates n and hashes its password. It does not store the account.
 func (a *Accounts) newAccount(ctx context.Context, n operator.NewAccount) (made named, err error) {
 	if made.name, err = nameOf(n.Name); err != nil {
 		return made, err
@@ -283,7 +300,8 @@ func (a *Accounts) newAccount(ctx context.Context, n operator.NewAccount) (made 
 	return made, err
 }
 
-// keyLength tells two passwords of an account apart. It is no secret.
+// keyLength is the length of account.Key. The key only distinguishes successive passwords of an account, and is not
+// secret.
 const keyLength = 10
 
 // Change changes an account's role, its password, or both.
@@ -311,8 +329,8 @@ func (a *Accounts) Change(ctx context.Context, by By, name string, c operator.Ac
 	return a.logChange(err, "an account was changed", "account", name, "role", c.Role, "password", c.Password != "", "by", by.Name)
 }
 
-// SetPassword replaces the password of a person who knows it. All sessions and tokens of the
-// person end.
+// SetPassword changes the caller's own password, after verifying the old password. This invalidates all of the user's
+// sessions and tokens.
 func (a *Accounts) SetPassword(ctx context.Context, by By, n operator.NewPassword) error {
 	known, err := a.check(ctx, by.Name, n.Old, by.From)
 	if err != nil {
@@ -321,7 +339,8 @@ func (a *Accounts) SetPassword(ctx context.Context, by By, n operator.NewPasswor
 	return a.Change(ctx, by, by.Name, operator.AccountChange{Password: n.New, Revision: known.Revision})
 }
 
-// Remove removes an account, and with it the person's sessions and tokens.
+// Remove deletes an account, which invalidates its sessions and tokens. Unless revision is 0, it must match the
+// account's current revision.
 func (a *Accounts) Remove(ctx context.Context, by By, name string, revision uint64) error {
 	name, err := nameOf(name)
 	if err != nil {
@@ -331,7 +350,7 @@ func (a *Accounts) Remove(ctx context.Context, by By, name string, revision uint
 	return a.logChange(err, "an account was removed", "account", name, "by", by.Name)
 }
 
-// logChange logs what was done.
+// logChange logs a change if err is nil. It returns err.
 func (a *Accounts) logChange(err error, what string, about ...any) error {
 	if err == nil {
 		a.cfg.Logger.Info(what, about...)

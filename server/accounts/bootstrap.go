@@ -14,14 +14,16 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// bootstrapToken is the token that makes the first account: whoever can read the server's files may.
+// bootstrapToken holds the one-time secret that authorizes the creation of the first account. The server writes it to a
+// file, so anyone who can read the server's files can create that account.
 type bootstrapToken struct {
 	mu    sync.Mutex
-	token string // empty: none is possible
+	token string // empty if no bootstrap is possible
 }
 
-// Begin leaves the token for the first account in its file if there is no account yet. It waits
-// for the store until ctx ends.
+// Begin initializes Accounts when the server starts. If no account exists yet, or Config.Recover is set, it writes a
+// new bootstrap token to the file Config.FirstToken. Otherwise it removes that file. While the store is unavailable,
+// Begin retries until ctx is done.
 func (a *Accounts) Begin(ctx context.Context) error {
 	v, err := a.latest(ctx)
 	if err == nil {
@@ -41,7 +43,9 @@ func (a *Accounts) Begin(ctx context.Context) error {
 	if len(v.people.Accounts) > 0 && !a.cfg.Recover {
 		return a.removeToken()
 	}
-	a.first.mu.Lock() // whoever finds the file must find that the server knows the token
+	// Lock before writing the file, so that a client that has read the file cannot use the token before the server
+	// knows it.
+	a.first.mu.Lock()
 	defer a.first.mu.Unlock()
 	token := newSecret()
 	if err := writeSecret(path, token); err != nil {
@@ -54,12 +58,12 @@ func (a *Accounts) Begin(ctx context.Context) error {
 	return nil
 }
 
-// writeSecret replaces a file that only this user can read.
+// writeSecret atomically replaces the file at path with a file that only the current user can read.
 func writeSecret(path, text string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(filepath.Dir(path), ".token-*") // with the mode 0600
+	f, err := os.CreateTemp(filepath.Dir(path), ".token-*") // created with mode 0600
 	if err != nil {
 		return err
 	}
@@ -80,7 +84,7 @@ func (a *Accounts) removeToken() error {
 	return nil
 }
 
-// FirstToken is the file with the token for the first account, or empty.
+// FirstToken returns the path of the file that holds the bootstrap token, or "" if this server has no usable token.
 func (a *Accounts) FirstToken() string {
 	a.first.mu.Lock()
 	defer a.first.mu.Unlock()
@@ -90,7 +94,8 @@ func (a *Accounts) FirstToken() string {
 	return a.cfg.FirstToken
 }
 
-// AddFirst makes an administrator for whoever has the token, once.
+// AddFirst creates an administrator if n has the correct bootstrap token. The token can be used only once. from is the
+// client's address.
 func (a *Accounts) AddFirst(ctx context.Context, n operator.FirstAccount, from string) error {
 	if err := a.guesses.begin(a.cfg.Clock(), "", from); err != nil {
 		return err

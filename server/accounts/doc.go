@@ -1,5 +1,10 @@
 // Package accounts authenticates the users of the HTTP API and the console.
 //
-// It keeps accounts with roles and passwords, sessions and access tokens in the store, so all servers that share a
-// store agree on them. server/api decides what a role may do; server/credentials authenticates applications.
+// It manages accounts with roles and passwords, browser sessions, and access tokens. All of them are kept in the
+// coordinator's store as notes (small key-value records, see [storage.Note]), so all servers that share a store agree
+// on them. Package server/api decides what each role may do, and server/credentials authenticates applications instead
+// of people.
+//
+// Start reading at [Accounts]. [Accounts.Login] opens a session, and [Accounts.Session] and [Accounts.Token]
+// authenticate a request.
 package accounts

@@ -12,42 +12,45 @@ import (
 )
 
 const (
-	// An address may fail so often for one account, and for all, before it has to wait: a second
-	// at first, twice as long after each further failure, at most longestWait.
+	// A client address may fail freeFailures times for one account, or freeOfAddress times in total, before it has to
+	// wait. The wait starts at one second and doubles with each further failure, up to longestWait.
 	freeFailures, freeOfAddress = 5, 20
 	longestWait                 = 5 * time.Minute
-	// forgotten is how long after the last failure all is forgotten.
+	// forgotten is the time after the last failure at which a failure count is reset.
 	forgotten = 30 * time.Minute
-	// maxGuessers bounds what is remembered.
+	// maxGuessers limits the number of counters that the limiter keeps in memory.
 	maxGuessers = 20_000
 )
 
-// loginLimiter limits how fast passwords can be guessed. It counts by account and address together,
-// so that whoever guesses from elsewhere does not lock the owner out.
+// loginLimiter limits the rate at which passwords can be guessed. It counts failures per combination of account and
+// client address, so that an attacker at another address cannot lock out the account's owner.
 type loginLimiter struct {
 	mu    sync.Mutex
 	tries map[loginKey]*tries
 }
 
-// loginKey is who fails: an address with the name of an account, or with none for all.
+// loginKey identifies a failure counter by client network and account name. An empty name stands for the network's
+// total over all accounts.
 type loginKey struct {
 	from netip.Prefix
 	name string
 }
 
+// tries counts the failed logins for one loginKey.
 type tries struct {
 	failures int
-	// last is the time of the last failure, before that of the one before it.
+	// last is the time of the latest failure. before is the time of the previous failure, which undo restores.
 	last, before time.Time
 }
 
-// undo makes the last attempt one that has not failed.
+// undo removes the latest attempt from the failure count.
 func (t *tries) undo() {
 	t.failures--
 	t.last = t.before
 }
 
-// wait is how long after the last failure the next attempt may come.
+// wait returns the minimum delay between the last failure and the next attempt. free is the number of failures at which
+// delays begin. t may be nil.
 func (t *tries) wait(free int) time.Duration {
 	if t == nil || t.failures < free {
 		return 0
@@ -55,7 +58,8 @@ func (t *tries) wait(free int) time.Duration {
 	return backoff.Delay(t.failures-free, time.Second, longestWait)
 }
 
-// networkOf is the network that one person can have at least.
+// networkOf returns the network under which a client's failures are counted: the address itself for IPv4, and its /64
+// for IPv6, because a single user typically controls at least a whole /64.
 func networkOf(from string) netip.Prefix {
 	at, err := netip.ParseAddrPort(from)
 	if err != nil {
@@ -70,8 +74,8 @@ func networkOf(from string) netip.Prefix {
 	return network
 }
 
-// begin counts an attempt as failed until succeeded says otherwise, so that many at once are no
-// way around the limit. The error tells how long to wait.
+// begin registers a login attempt, or returns an error that says how long the client must wait. The attempt counts as
+// failed until succeeded is called, so that many concurrent attempts cannot bypass the limit.
 func (g *loginLimiter) begin(now time.Time, name, from string) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -102,7 +106,8 @@ func (g *loginLimiter) begin(now time.Time, name, from string) error {
 	return nil
 }
 
-// evict forgets what is over, and if that is not enough the oldest.
+// evict makes room when the limiter holds maxGuessers counters. It removes expired counters first, and then the oldest,
+// until at most half of that number remain.
 func (g *loginLimiter) evict(now time.Time) {
 	if g.tries == nil {
 		g.tries = make(map[loginKey]*tries)
@@ -119,7 +124,7 @@ func (g *loginLimiter) evict(now time.Time) {
 	}
 }
 
-// cancelAttempt stops counting an attempt.
+// cancelAttempt reverts begin for an attempt whose password was never checked.
 func (g *loginLimiter) cancelAttempt(name, from string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -131,7 +136,8 @@ func (g *loginLimiter) cancelAttempt(name, from string) {
 	}
 }
 
-// succeeded takes an attempt back, and forgives the account's earlier ones.
+// succeeded records a successful login. It clears the address's failures for that account, and removes this attempt
+// from the address's total.
 func (g *loginLimiter) succeeded(name, from string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/text/secure/precis"
 )
 
-// The cost of a password's hash: argon2id with 19 MiB, two passes and one thread, the least that OWASP
+// Passwords are hashed with argon2id, using 19 MiB of memory, two passes and one thread. This is the minimum that OWASP
 // recommends.
 const (
 	hashMemory, hashPasses, hashThreads = 19 << 10, 2, 1
@@ -25,13 +25,15 @@ const (
 	minPassword, maxPassword = 12, 256
 )
 
-// hasher bounds the hashes that are computed at once, so that logins take neither the memory nor
-// the processors that transactions need.
+// hasher computes password hashes. It limits how many are computed concurrently, so that logins cannot take the memory
+// and CPU time that transactions need.
 type hasher struct {
+	// places is a semaphore with one slot per concurrent hash.
 	places chan struct{}
 	memory uint32 // KiB for each new hash
 }
 
+// do waits for a free slot, and then computes an argon2id hash.
 func (h hasher) do(ctx context.Context, password string, salt []byte, memory, passes uint32, bytes int) ([]byte, error) {
 	select {
 	case h.places <- struct{}{}:
@@ -42,7 +44,7 @@ func (h hasher) do(ctx context.Context, password string, salt []byte, memory, pa
 	}
 }
 
-// hash checks a new password and returns what the store keeps of it.
+// hash validates a new password, and returns its salted hash in the stored format.
 func (h hasher) hash(ctx context.Context, password string) (string, error) {
 	known, err := precis.OpaqueString.String(password)
 	switch n := utf8.RuneCountInString(password); {
@@ -53,7 +55,7 @@ func (h hasher) hash(ctx context.Context, password string) (string, error) {
 			fmt.Sprintf("the password has %d characters; it must have at least %d, and at most %d bytes", n, minPassword, maxPassword))
 	}
 	salt := make([]byte, saltBytes)
-	_, _ = rand.Read(salt) // which never fails
+	_, _ = rand.Read(salt) // never fails
 	sum, err := h.do(ctx, known, salt, h.memory, hashPasses, hashBytes)
 	if err != nil {
 		return "", err
@@ -62,16 +64,16 @@ func (h hasher) hash(ctx context.Context, password string) (string, error) {
 	return h.text(encode(salt), encode(sum)), nil
 }
 
-// text is a hash as the store has it: with what it cost.
+// text formats a hash for storage. The format includes the cost parameters with which the hash was computed.
 func (h hasher) text(salt, sum string) string {
 	return fmt.Sprintf("$argon2id$v=%d$m=%d,t=%d,p=%d$%s$%s", argon2.Version, h.memory, hashPasses, hashThreads, salt, sum)
 }
 
-// dummyHash is the hash against which the password of an unknown person is checked, so that the
-// answer takes as long as for others.
+// dummyHash returns a hash to check the password against when the account does not exist. The response then takes as
+// long as for an existing account, so its timing does not reveal which names exist.
 func (h hasher) dummyHash() string { return h.text(strings.Repeat("A", 22), strings.Repeat("A", 43)) }
 
-// matches reports whether a hash is of the password.
+// matches reports whether password matches a stored hash.
 func (h hasher) matches(ctx context.Context, hash, password string) (bool, error) {
 	var version, memory, passes uint32
 	var threads uint8
@@ -88,16 +90,16 @@ func (h hasher) matches(ctx context.Context, hash, password string) (bool, error
 	}
 	known, err := precis.OpaqueString.String(password)
 	if err != nil || len(password) > maxPassword {
-		known = "" // which is nobody's
+		known = "" // matches no account, since passwords cannot be empty
 	}
 	got, err := h.do(ctx, known, salt, memory, passes, len(want))
 	return err == nil && subtle.ConstantTimeCompare(got, want) == 1, err
 }
 
-// newSecret returns a random text that nobody can guess.
+// newSecret returns a cryptographically random string.
 func newSecret() string { return rand.Text() + rand.Text()[:6] } // 160 bits
 
-// digest is what the store keeps of a secret.
+// digest returns the SHA-256 hash of a session's or token's secret. The store holds only the digest, never the secret.
 func digest(secret string) string {
 	sum := sha256.Sum256([]byte(secret))
 	return hex.EncodeToString(sum[:])

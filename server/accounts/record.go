@@ -9,20 +9,22 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// By is who changes something: a name, and the address of the request.
+// By identifies the author of a change for the audit log: the user's name and the client's address.
 type By struct{ Name, From string }
 
-// auditRecord is the audit record of a change of somebody's account.
+// auditRecord returns the audit record for a change that b makes to the given account.
 func (b By) auditRecord(kind operator.Kind, account string) operator.Record {
 	return operator.Record{Kind: kind, Account: account, Who: b.Name, From: b.From}
 }
 
-// now is the time as records have it.
+// now returns the current time in the form used by audit records: UTC, truncated to milliseconds.
 func (a *Accounts) now() time.Time { return a.cfg.Clock().UTC().Truncate(time.Millisecond) }
 
-// flushAudit writes the last change of accounts into the audit record. The accounts' own document has it as
-// well, so that a server that dies in between leaves no change without a record: the next change, or the next
-// start, writes it again, which changes nothing if it is there.
+// flushAudit copies the record of the latest account change from the accounts document to the audit log.
+//
+// The document and the audit log are separate writes, and the server may crash between them. The record is therefore
+// first stored in the document, atomically with the change. The next change or server start calls flushAudit again,
+// which has no effect if the record is already in the log.
 func (a *Accounts) flushAudit(ctx context.Context, p users) error {
 	if p.Last == nil || a.now().Sub(p.Last.At) > audit.Keep {
 		return nil
@@ -30,6 +32,7 @@ func (a *Accounts) flushAudit(ctx context.Context, p users) error {
 	return a.record(ctx, *p.Last, fmt.Sprint("accounts ", p.Revision))
 }
 
+// record writes r to the audit log, with retries. tell makes the record's key unique; see audit.Note.
 func (a *Accounts) record(ctx context.Context, r operator.Record, tell string) error {
 	if err := withRetry(ctx, func(ctx context.Context) error { return audit.Write(ctx, a.cfg.Store, r, tell) }); err != nil {
 		return unavailable(err)
@@ -37,8 +40,8 @@ func (a *Accounts) record(ctx context.Context, r operator.Record, tell string) e
 	return nil
 }
 
-// recordToken records a change of an access token before it is made: a record of one that fails does less
-// harm than a change without a record.
+// recordToken writes the audit record for the creation or removal of an access token. It is called before the change is
+// made, because a record of a failed change does less harm than a change without a record.
 func (a *Accounts) recordToken(ctx context.Context, by By, kind operator.Kind, t token, id string) error {
 	r := by.auditRecord(kind, t.Name)
 	r.At, r.Reason = a.now(), t.About

@@ -13,34 +13,37 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Person is who makes a request.
+// Person is the authenticated user who makes a request.
 type Person struct {
 	Name string
 	Role operator.Role
-	// Token: an access token says so, and not a session.
+	// Token is true if the user authenticated with an access token instead of a session.
 	Token bool
-	// key is that of the person's account as it was when the person was recognized; see session.
+	// key is the account's Key at the time of authentication. It is empty for a user of an external identity provider.
 	key string
 }
 
-// Local reports whether the person has an account here.
+// Local reports whether the user has a local account, as opposed to an identity at an external provider.
 func (p Person) Local() bool { return p.key != "" }
 
-// session is what the store keeps of one, under the digest of its secret.
+// session is the stored form of a login session. Its note is keyed by the digest of the session's secret.
 type session struct {
 	Name string `json:"name"`
-	// Key is that of the person's account; it is empty, and Role is set, for who has logged in elsewhere.
+	// Key is the account's Key at login. For a user of an external identity provider, Key is empty and Role is set
+	// instead.
 	Key  string        `json:"key,omitempty"`
 	Role operator.Role `json:"role,omitempty"`
-	// Ends and Used are in seconds since 1970.
+	// Ends is the time at which the session expires, and Used is the time of its last recorded activity, both in Unix
+	// seconds.
 	Ends int64 `json:"ends"`
 	Used int64 `json:"used"`
 }
 
-// maxSessions is how many a person has at most; the longest unused ends first.
+// maxSessions is the maximum number of sessions per user. Beyond it, the least recently used session is removed.
 const maxSessions = 20
 
-// person is whose a session or token is, if the account is still as it was.
+// person returns the user to whom a session or token with the given fields belongs. It returns false if the account has
+// since been removed or its password has changed. An empty key means an external user, who has no account to check.
 func (v *view) person(name, key string, role operator.Role) (Person, bool) {
 	if key == "" {
 		return Person{Name: name, Role: role}, true
@@ -50,7 +53,7 @@ func (v *view) person(name, key string, role operator.Role) (Person, bool) {
 		return Person{}, false
 	}
 	if role == "" || !a.Role.Includes(role) {
-		role = a.Role // a token has at most what its person has
+		role = a.Role // a token never has a higher role than its owner
 	}
 	return Person{Name: name, Role: role, key: key}, true
 }
@@ -69,7 +72,7 @@ var (
 	errWrong = &operator.Error{Code: operator.CodeLogin, Message: "the name or the password is wrong", Remedy: "try again; an administrator can set another password"}
 )
 
-// Login opens a session and returns its secret.
+// Login verifies a name and password, opens a session, and returns the session's secret. from is the client's address.
 func (a *Accounts) Login(ctx context.Context, l operator.Login, from string) (secret string, err error) {
 	known, err := a.check(ctx, l.Name, l.Password, from)
 	if err != nil {
@@ -78,23 +81,25 @@ func (a *Accounts) Login(ctx context.Context, l operator.Login, from string) (se
 	return a.open(ctx, session{Name: known.name, Key: known.Key})
 }
 
-// LoginElsewhere opens a session for somebody whom a provider knows.
+// LoginElsewhere opens a session for a user whom an external identity provider has authenticated, and returns the
+// session's secret.
 func (a *Accounts) LoginElsewhere(ctx context.Context, name string, role operator.Role) (secret string, err error) {
 	return a.open(ctx, session{Name: name, Role: role})
 }
 
-// check reports whose name and password these are. The account may have changed when it answers.
+// check verifies a name and password, subject to the login rate limit, and returns the account. The account may have
+// been modified by the time check returns.
 func (a *Accounts) check(ctx context.Context, name, password, from string) (known named, err error) {
 	known.name, err = nameOf(name)
 	if err != nil {
-		known.name = "" // nobody has it
+		known.name = "" // no account has an invalid name
 	}
 	if err := a.guesses.begin(a.cfg.Clock(), known.name, from); err != nil {
 		return known, err
 	}
 	v, err := a.latest(ctx)
 	if err != nil {
-		a.guesses.cancelAttempt(known.name, from) // nobody has looked at the password
+		a.guesses.cancelAttempt(known.name, from) // the password was not checked
 		return known, err
 	}
 	of, there := v.people.Accounts[known.name]
@@ -111,7 +116,7 @@ func (a *Accounts) check(ctx context.Context, name, password, from string) (know
 	return known, nil
 }
 
-// open writes a new session, after it has removed those that are over.
+// open stores a new session and returns its secret. It first deletes expired sessions and tokens.
 func (a *Accounts) open(ctx context.Context, s session) (secret string, err error) {
 	v, err := a.recent(ctx)
 	if err != nil {
@@ -139,7 +144,8 @@ func (a *Accounts) open(ctx context.Context, s session) (secret string, err erro
 	return secret, nil
 }
 
-// overdue lists the sessions that are over, and the longest unused ones of the person who opens another one and has too many.
+// overdue returns the keys of the sessions to delete before next is opened. These are all invalid sessions, and as many
+// of the same user's least recently used sessions as is necessary to stay within maxSessions.
 func overdue(v *view, next *session, now time.Time, idle time.Duration) (gone []string) {
 	var own []string
 	for _, key := range sorted(v.sessions) {
@@ -154,8 +160,8 @@ func overdue(v *view, next *session, now time.Time, idle time.Duration) (gone []
 	return append(gone, own[:max(0, len(own)-maxSessions+1)]...)
 }
 
-// end removes a session or token as it was seen. It is no error if somebody else has done so, or
-// has renewed it meanwhile.
+// end deletes a session or token if it is unchanged since the snapshot v. It is not an error if it has been deleted or
+// renewed in the meantime.
 func (a *Accounts) end(ctx context.Context, v *view, kind, key string) error {
 	if err := a.swap(ctx, kind, key, v.texts[key], nil); err != nil && !errors.Is(err, storage.ErrMoved) {
 		return unavailable(err)
@@ -163,8 +169,8 @@ func (a *Accounts) end(ctx context.Context, v *view, kind, key string) error {
 	return nil
 }
 
-// Session reports whose session a secret opens. With active the person has just done something, which keeps the session
-// from ending.
+// Session returns the user of the session with the given secret. If active is true, the request counts as user activity
+// and postpones the session's idle timeout.
 func (a *Accounts) Session(ctx context.Context, secret string, active bool) (Person, error) {
 	key := digest(secret)
 	v, err := a.viewWith(ctx, func(v *view) bool { _, there := v.sessions[key]; return there })
@@ -184,7 +190,7 @@ func (a *Accounts) Session(ctx context.Context, secret string, active bool) (Per
 	return p, nil
 }
 
-// renew writes that a session is used. If it cannot, the next request tries again.
+// renew stores a session's new activity time. A failure is only logged, because the next request tries again.
 func (a *Accounts) renew(ctx context.Context, v *view, key string, s session) {
 	err := a.swap(ctx, storage.NoteSession, key, v.texts[key], s)
 	if err != nil && !errors.Is(err, storage.ErrMoved) {
@@ -193,8 +199,9 @@ func (a *Accounts) renew(ctx context.Context, v *view, key string, s session) {
 	a.forget()
 }
 
-// viewWith returns a view that has what is asked for, unless there is no such thing: another
-// server may have written it a moment ago.
+// viewWith returns a snapshot that satisfies has, if it can get one. Another server may have created a session or token
+// a moment ago, so a miss in the cached snapshot makes it read the store again. If Config.Lags is set, it keeps polling
+// for up to lag. In the end it returns the last snapshot even if has is false.
 func (a *Accounts) viewWith(ctx context.Context, has func(*view) bool) (*view, error) {
 	began := a.cfg.Clock()
 	v, err := a.recent(ctx)
@@ -210,12 +217,13 @@ func (a *Accounts) viewWith(ctx context.Context, has func(*view) bool) (*view, e
 	return v, err
 }
 
-// Logout ends the session that a secret opens.
+// Logout ends the session with the given secret.
 func (a *Accounts) Logout(ctx context.Context, secret string) error {
 	return a.revoke(ctx, storage.NoteSession, digest(secret))
 }
 
-// revoke removes a session or token, also one that is renewed at the same moment.
+// revoke deletes a session or token. It repeats until the note is gone, so that a concurrent renewal cannot keep a
+// session alive.
 func (a *Accounts) revoke(ctx context.Context, kind, key string) error {
 	for {
 		v, err := a.latest(ctx)

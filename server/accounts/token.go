@@ -13,10 +13,11 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// token is what the store keeps of an access token, under the digest of its secret.
+// token is the stored form of an access token, the credential that commands and scripts use. Its note is keyed by the
+// digest of the token's secret.
 type token struct {
 	Name  string        `json:"name"`
-	Key   string        `json:"key,omitempty"` // as that of a session
+	Key   string        `json:"key,omitempty"` // see session.Key
 	Role  operator.Role `json:"role"`
 	About string        `json:"about"`
 	Made  int64         `json:"made"`
@@ -24,13 +25,13 @@ type token struct {
 }
 
 const (
-	// tokenPrefix lets programs that look for secrets in texts find ours.
+	// tokenPrefix starts every token, so that secret scanners can recognize leaked tokens.
 	tokenPrefix = "qiao_"
-	// idLength is how much of the digest names a token for people.
+	// idLength is the number of leading characters of the digest that form a token's public id.
 	idLength = 12
 
 	usualDays, maxDays = 90, 366
-	maxTokens          = 50 // of one person
+	maxTokens          = 50 // per user
 	maxAbout           = 200
 )
 
@@ -39,11 +40,12 @@ func (t token) valid(v *view, now time.Time) bool {
 	return there && now.Unix() < t.Ends
 }
 
+// public converts the token stored under key to its API representation.
 func (t token) public(key string) operator.Token {
 	return operator.Token{ID: key[:idLength], About: t.About, Name: t.Name, Role: t.Role, Made: time.Unix(t.Made, 0).UTC(), Ends: time.Unix(t.Ends, 0).UTC()}
 }
 
-// Token reports whose access token a secret is.
+// Token returns the user who owns the access token with the given secret.
 func (a *Accounts) Token(ctx context.Context, secret string) (Person, error) {
 	key := digest(secret)
 	v, err := a.viewWith(ctx, func(v *view) bool { _, there := v.tokens[key]; return there })
@@ -59,7 +61,8 @@ func (a *Accounts) Token(ctx context.Context, secret string) (Person, error) {
 	return p, nil
 }
 
-// MakeToken makes an access token for a person, who asks from an address.
+// MakeToken creates an access token for p. The token's role cannot exceed p's role. from is the client's address, for
+// the audit log.
 func (a *Accounts) MakeToken(ctx context.Context, p Person, from string, n operator.NewToken) (made operator.MadeToken, err error) {
 	role, days := cmp.Or(n.Role, p.Role), cmp.Or(n.Days, usualDays)
 	if err := checkRole(role); err != nil {
@@ -103,8 +106,9 @@ func (a *Accounts) MakeToken(ctx context.Context, p Person, from string, n opera
 	return made, a.logChange(nil, "an access token was made", "account", p.Name, "token", made.ID, "role", role, "ends", made.Ends)
 }
 
-// Tokens lists the access tokens that a person may remove, those that end first at the beginning:
-// the person's own, and for an administrator all. An access token removes none that may do more.
+// Tokens lists the valid access tokens that p may remove, sorted by expiry time. An administrator sees all tokens.
+// Other users see only the tokens that they created. If a non-administrator authenticated with an access token, tokens
+// with a higher role than that token are left out.
 func (a *Accounts) Tokens(ctx context.Context, p Person) ([]operator.Token, error) {
 	v, err := a.latest(ctx)
 	if err != nil {
@@ -125,7 +129,7 @@ func (v *view) mayRemove(p Person, t token) bool {
 	return p.Role == operator.Administer || p.Name == t.Name && p.key == t.Key && (!p.Token || p.Role.Includes(of.Role))
 }
 
-// EndToken ends the access token that a secret is.
+// EndToken revokes the access token with the given secret. An unknown secret is not an error.
 func (a *Accounts) EndToken(ctx context.Context, secret, from string) error {
 	key := digest(secret)
 	v, err := a.latest(ctx)
@@ -146,7 +150,8 @@ func (a *Accounts) endToken(ctx context.Context, by By, key string, t token) err
 	return a.logChange(a.revoke(ctx, storage.NoteToken, key), "an access token was removed", "account", t.Name, "token", key[:idLength], "by", by.Name)
 }
 
-// RemoveToken ends an access token for a person, who asks from an address.
+// RemoveToken revokes the access token with the given public id, if p may remove it. from is the client's address, for
+// the audit log.
 func (a *Accounts) RemoveToken(ctx context.Context, p Person, from, id string) error {
 	v, err := a.latest(ctx)
 	if err != nil {

@@ -14,31 +14,33 @@ import (
 )
 
 const (
-	// maxAccounts keeps the document small, which is written whole with each change.
+	// maxAccounts keeps the accounts document small, because every change rewrites all of it.
 	maxAccounts = 500
 	maxName     = 64
 )
 
-// users are all accounts. They are one document of the store, so that a rule about several
-// accounts, such as that one administrator is left, holds whoever changes them at once.
+// users is the accounts document, which holds all accounts in a single note. The note is updated by compare-and-swap.
+// Rules that span several accounts, such as "at least one administrator remains", therefore hold even under concurrent
+// changes.
 type users struct {
-	// Revision makes each version of the document another text.
+	// Revision increases with every change, so that no two versions of the document have the same text.
 	Revision uint64             `json:"revision"`
 	Accounts map[string]account `json:"accounts"`
-	// Last is the record of the change that led to this revision: see flushAudit.
+	// Last is the audit record of the change that produced this revision. See flushAudit.
 	Last *operator.Record `json:"last,omitempty"`
 }
 
-// account is one person's.
+// account is the stored form of one user's account.
 type account struct {
 	Role     operator.Role `json:"role"`
 	Password string        `json:"password"` // hashed
 	Revision uint64        `json:"revision"`
-	// Key is another one after each change of the password. Sessions and tokens name it, and end
-	// with it.
+	// Key is a random value that changes whenever the password changes. Sessions and tokens store a copy, and become
+	// invalid when it no longer matches.
 	Key string `json:"key"`
 }
 
+// peopleKey is the key of the note that holds the accounts document.
 const peopleKey = "people"
 
 func readPeople(value string) (p users, err error) {
@@ -51,13 +53,13 @@ func readPeople(value string) (p users, err error) {
 	return p, nil
 }
 
-// note is the document in the store.
+// note encodes the document for the store.
 func (p users) note() (storage.Note, error) {
 	value, err := json.Marshal(p)
 	return storage.Note{Kind: storage.NotePeople, Key: peopleKey, Value: storage.ASCII(string(value))}, err
 }
 
-// nameOf is a name as accounts are found by it: Ann and ann are the same person.
+// nameOf validates an account name and returns its canonical form. For example, "Ann" and "ann" are the same account.
 func nameOf(name string) (string, error) {
 	known, err := precis.UsernameCaseMapped.String(name)
 	if err != nil || known == "" || len(known) > maxName {
@@ -73,7 +75,8 @@ func checkRole(r operator.Role) error {
 	return nil
 }
 
-// with returns the people with one account added or replaced, or, if a is nil, removed.
+// with returns the next revision of the document, in which the named account is added or replaced. If a is nil, the
+// account is removed. p is not modified.
 func (p users) with(name string, a *account) users {
 	p.Accounts = maps.Clone(p.Accounts)
 	if p.Accounts == nil {
@@ -100,7 +103,8 @@ func (p users) add(name string, a account) (users, error) {
 	return p.with(name, &a), nil
 }
 
-// find returns an account for a change by who has seen it at a revision; 0 is any.
+// find returns an account that is about to be changed. revision is the account's revision that the caller last saw;
+// find returns a conflict error if the account has changed since. A revision of 0 skips that check.
 func (p users) find(name string, revision uint64) (account, error) {
 	a, there := p.Accounts[name]
 	if !there {
@@ -112,7 +116,8 @@ func (p users) find(name string, revision uint64) (account, error) {
 	return a, nil
 }
 
-// change replaces the parts of an account that are not empty.
+// change returns the document with an account updated. An empty role, password or key keeps the old value. seen is the
+// expected revision, as for find.
 func (p users) change(name string, seen uint64, role operator.Role, password, key string) (users, error) {
 	a, err := p.find(name, seen)
 	if err != nil {
@@ -131,7 +136,7 @@ func (p users) remove(name string, seen uint64) (users, error) {
 	return p.with(name, nil).requireAdmin()
 }
 
-// requireAdmin refuses people without an administrator.
+// requireAdmin returns p, and an error if p contains no administrator.
 func (p users) requireAdmin() (users, error) {
 	for _, a := range p.Accounts {
 		if a.Role == operator.Administer {

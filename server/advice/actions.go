@@ -11,14 +11,16 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Advice is what an operator can do with a transaction.
+// Advice holds the actions that an operator can take on a transaction, and the precautions to observe.
 type Advice struct {
 	Actions []operator.Offer
-	// Note and InFlight are Advice and InFlight of operator.Details.
+	// Note describes the precautions for a manual repair, and InFlight is true if a call may still be running. They
+	// become the fields Advice and InFlight of operator.Details.
 	Note     string
 	InFlight bool
 }
 
+// adviser holds the arguments of Advise, and the Advice that is being built.
 type adviser struct {
 	Advice
 	s         *storage.State
@@ -27,8 +29,9 @@ type adviser struct {
 	report    ext.Report
 }
 
-// Advise lists the actions that can succeed at now, in Unix milliseconds. connected reports whether a client is
-// connected that would get a phase-two request to a branch. report is the result of Coordinator.Examine.
+// Advise lists the actions that can succeed on transaction s at the time now, in Unix milliseconds. connected reports
+// whether a client is connected that could receive a branch's phase-two request. report is the service's own account of
+// its work, as returned by Coordinator.Examine.
 func Advise(s *storage.State, now int64, connected func(*storage.Branch) bool, report ext.Report) Advice {
 	a := adviser{Advice{Actions: []operator.Offer{}}, s, now, connected, report}
 	b := txn.Blocking(s)
@@ -45,7 +48,8 @@ func Advise(s *storage.State, now int64, connected func(*storage.Branch) bool, r
 	return a.Advice
 }
 
-// futile reports whether an action that the coordinator accepts would fail at the service of the blocking branch.
+// futile reports whether an action would achieve nothing at the service, although the coordinator would accept it. b is
+// the branch that blocks the transaction, or nil.
 func (a *adviser) futile(kind operator.Kind, b *storage.Branch) bool {
 	switch {
 	case kind == operator.Rollback:
@@ -55,10 +59,11 @@ func (a *adviser) futile(kind operator.Kind, b *storage.Branch) bool {
 	case txn.Commits(a.s) && (a.report.NoForward || a.report.Awaits != "" && !txn.Parked(a.s)):
 		return true
 	}
-	return b != nil && !txn.Parked(a.s) && !a.connected(b) // it gets its request as soon as it connects
+	// A retry is pointless for a disconnected service, which gets its request as soon as it connects.
+	return b != nil && !txn.Parked(a.s) && !a.connected(b)
 }
 
-// possible asks the machine itself.
+// possible reports whether the transaction's state machine would accept e. It runs one step and discards the result.
 func possible(s *storage.State, now int64, e txn.Operate) bool {
 	_, effects, err := txn.Machine{}.WithDefaults().Step(*s, now, e)
 	return err == nil && !slices.ContainsFunc(effects, func(e txn.Effect) bool {
@@ -67,6 +72,7 @@ func possible(s *storage.State, now int64, e txn.Operate) bool {
 	})
 }
 
+// consequence describes the effect of an action, for display to the operator.
 func consequence(s *storage.State, kind operator.Kind) string {
 	way := "commit"
 	if !txn.Commits(s) {
@@ -86,7 +92,8 @@ func consequence(s *storage.State, kind operator.Kind) string {
 	return "All changes of the transaction are undone, and its rows are free afterwards. It cannot be committed any more."
 }
 
-// beforeRetry says what has to be done first, if the services would fail again.
+// beforeRetry returns a sentence about the repair that must precede a retry, if the services would otherwise fail
+// again. It returns "" if none is needed.
 func beforeRetry(s *storage.State) string {
 	for _, p := range txn.Problems(s) {
 		b := s.Branch(p.Branch)

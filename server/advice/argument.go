@@ -10,8 +10,9 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Argument returns what phase two of a TCC branch or a compensable call gets, without the metadata that clients add.
-// That includes the values of an HTTP branch's headers, which must never be shown.
+// Argument returns the argument that phase two of a TCC branch or a compensable call receives. It returns "" for other
+// branch types. The metadata that clients add is removed. This matters because the metadata includes the header values
+// of an HTTP branch, which must never be shown.
 func Argument(b *storage.Branch) string {
 	if b.Type != protocol.TypeTCC && b.Type != protocol.TypeSagaAnnotation {
 		return ""
@@ -27,6 +28,6 @@ func Argument(b *storage.Branch) string {
 	maps.DeleteFunc(data.ActionContext, func(key string, _ json.RawMessage) bool {
 		return strings.HasPrefix(key, "sys::") || slices.Contains(metadata, key)
 	})
-	text, _ := json.Marshal(data.ActionContext) // it has just been parsed
+	text, _ := json.Marshal(data.ActionContext) // cannot fail: the values have just been parsed
 	return string(text)
 }

@@ -18,14 +18,15 @@ var asks = map[operator.Kind]txn.Ask{
 // AskOf returns the state machine's name for an action.
 func AskOf(kind operator.Kind) txn.Ask { return asks[kind] }
 
-// These cap what a person may write, in bytes.
+// Length limits for the text fields of an action, in bytes.
 const (
 	maxReason = 2000
 	maxWho    = 200
 	maxResult = 8000
 )
 
-// Check trims the texts of an action, and says how to correct it if it is malformed.
+// Check validates an action on the transaction with XID x. It trims white space from the action's Reason and Who. If
+// the action is malformed, the error says how to correct it.
 func Check(x string, a *operator.Action) error {
 	bad := func(remedy, message string) error {
 		return &operator.Error{Code: operator.CodeBadRequest, Message: message, Remedy: remedy}

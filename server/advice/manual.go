@@ -13,25 +13,29 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Work by hand is advised only when the service cannot do the same work as well: the retries are stopped, and no
-// call is in flight. The console translates each sentence of this file.
+// A manual repair is advised only when the service cannot do the same work at the same time or later: the retries must
+// be stopped, and no call may be in flight. Otherwise the work could be done twice.
+//
+// The console translates every sentence in this file, so keep its translations in step with them.
 const (
 	stopFirst = "Do nothing by hand while the retries go on, or the work may be done twice. " +
 		"If the cause cannot be removed, stop the retries, and look again."
 	stillBusy  = "A call may still be in flight, and may yet succeed. Do nothing by hand, and look again in a moment."
 	cannotTell = "The service cannot confirm that no call is in flight, so do nothing by hand. "
 	checkFirst = "A call that has failed may still have taken effect: check that first, and use its idempotency key. "
-	// alreadyDone is for an offer that is withdrawn in the middle of a repair, as when a node or the service dies.
+	// alreadyDone covers the case in which the offer to resolve a branch disappears while the operator is in the middle
+	// of a repair, for example because a node or the service dies.
 	alreadyDone = "If somebody has already done the work by hand, do not retry, resume or roll back: " +
 		"resolve the branch once that is offered."
 )
 
-// manual advises on ending the blocking branch by hand.
+// manual adds advice on how to finish the blocking branch b by hand. It either offers the resolve action, with which an
+// operator declares the branch done, or explains why that is not safe yet.
 func (a *adviser) manual(b *storage.Branch) {
 	switch {
 	case b.Type == protocol.TypeAT && txn.Commits(a.s):
 		a.resolve(b.ID, nil, "The branch is committed, and only its undo record is left. It ends without deleting that.")
-	case b.Type == protocol.TypeAT && !a.hasProblem(b, txn.Problem.Final): // the service ends it when it can
+	case b.Type == protocol.TypeAT && !a.hasProblem(b, txn.Problem.Final): // the service will finish it without help
 	case !txn.Parked(a.s):
 		a.Note = stopFirst
 	case a.report.Busy:
@@ -45,6 +49,7 @@ func (a *adviser) manual(b *storage.Branch) {
 	}
 }
 
+// manualStep adds the advice for the failed step of a saga. saga is the placeholder branch that represents all steps.
 func (a *adviser) manualStep(saga *storage.Branch) {
 	step := a.report.Step
 	id, _ := strconv.ParseInt(step.Branch, 10, 64)
@@ -68,14 +73,15 @@ func (a *adviser) manualStep(saga *storage.Branch) {
 	}
 }
 
-// manualAction is for TCC and for compensable calls.
+// manualAction adds the advice for a TCC branch or a compensable call. If the service has a fence (a table that lets
+// each phase run at most once), the advice includes an SQL statement that marks the branch as finished in that table.
 func (a *adviser) manualAction(b *storage.Branch) {
 	const (
 		ends      = "The branch counts as done, and its service gets no further request for it."
 		ifChanged = "Only if it changes a row, do the call's work by hand. " +
 			"Otherwise the branch has ended, or was never tried: compare the service's data with the decision. "
 		byFence = "Run the statement in the service's database. " + ifChanged
-		// A branch is registered before its try, which may never have run.
+		// A branch is registered before its try runs, so the try may never have run.
 		wasTried = "First check in the service's data that the branch's try or call took effect: if it did not, do no work by hand. "
 		stopAll  = "If the cause cannot be removed, stop all processes that serve the branch, and look again."
 	)
@@ -100,7 +106,8 @@ func (a *adviser) manualAction(b *storage.Branch) {
 	unanswered := a.hasProblem(b, func(p txn.Problem) bool { return p.Status == protocol.BranchUnknown })
 	switch {
 	case a.report.Error != "" && txn.HasFence(b) && len(a.Actions) > 0:
-		// The statement waits for a call in flight, and keeps later ones out. The service then ends the branch itself.
+		// The fence statement is safe even though the service's state is unknown: it waits for a call in flight, and
+		// blocks later calls. On the next retry, the service then finishes the branch itself.
 		retry := &a.Actions[0]
 		retry.Consequence += " If the cause cannot be removed, do the following first. " + strings.TrimSpace(byFence)
 		retry.Work = work
@@ -116,7 +123,8 @@ func (a *adviser) manualAction(b *storage.Branch) {
 	}
 }
 
-// manualInDatabase is for AT and XA, whose service has to verify the repair.
+// manualInDatabase adds the advice for an AT or XA branch. It offers nothing while the service is disconnected, because
+// the service has to verify the repair.
 func (a *adviser) manualInDatabase(b *storage.Branch) {
 	const verifies = "XA RECOVER or pg_prepared_xacts lists it. The service checks that it is gone."
 	switch {
@@ -135,11 +143,14 @@ func (a *adviser) manualInDatabase(b *storage.Branch) {
 	}
 }
 
+// foundUndone reports whether a rollback stopped at rows that already have the values from before their statement.
 func foundUndone(p txn.Problem) bool {
 	d := rowdiff.Decode(p.Rows)
 	return d != nil && d.Undone
 }
 
+// resolve offers to resolve a branch, if the state machine would accept that. work describes the manual work to do
+// first, and may be nil.
 func (a *adviser) resolve(branch int64, work *operator.Work, consequence string) {
 	if !possible(a.s, a.now, txn.Operate{Ask: txn.AskResolve, Branch: branch, Reachable: txn.IsSaga(a.s)}) {
 		return

@@ -16,7 +16,7 @@ const ListStuck = "qiao tx list --stuck"
 // Show returns the command that explains a transaction.
 func Show(x string) string { return "qiao tx show " + x }
 
-// Refused is the machine's refusal in the words of the API.
+// Refused converts a refusal by the transaction's state machine to an API error, with a suggested remedy.
 func Refused(r *txn.Refusal) error {
 	code := operator.CodeRefused
 	switch r.Code {
@@ -35,8 +35,8 @@ func Refused(r *txn.Refusal) error {
 	return &operator.Error{Code: code, Message: r.Message, Remedy: remedy}
 }
 
-// Unresolved is the error of a resolve after which the branch still has problem p. served reports whether its service
-// is connected.
+// Unresolved returns the error for a resolve action after which branch b still has problem p. served is true if the
+// branch's service is connected.
 func Unresolved(s *storage.State, b *storage.Branch, p txn.Problem, served bool) error {
 	why := strings.ReplaceAll(p.Why(), b.ResourceID, protocol.HideCredentials(b.ResourceID))
 	return &operator.Error{
@@ -45,7 +45,7 @@ func Unresolved(s *storage.State, b *storage.Branch, p txn.Problem, served bool)
 	}
 }
 
-// Unanswered is the error of a resolve that the branch's service has not verified yet.
+// Unanswered returns the error for a resolve action that the branch's service has not verified yet.
 func Unanswered(x string, branch int64) error {
 	return &operator.Error{
 		Code: operator.CodeUnavailable, Message: fmt.Sprintf("the service of branch %d has not answered yet", branch),
@@ -53,9 +53,10 @@ func Unanswered(x string, branch int64) error {
 	}
 }
 
-// remedyOf says how a person makes the participant find a branch of AT or XA done. Only what the
-// participant cannot end by itself is for a person: whoever deletes an undo record because its
-// service is away keeps half of a transaction that is rolled back.
+// remedyOf returns instructions for bringing a branch into a state that its service accepts as finished.
+//
+// It suggests manual work only if the service cannot finish the branch by itself. For example, an operator who deleted
+// an undo record merely because the service is down would keep half of a transaction that is being rolled back.
 func remedyOf(s *storage.State, b *storage.Branch, p txn.Problem, served bool) string {
 	switch {
 	case b.Type == protocol.TypeSaga && txn.IsStopped(s):

@@ -8,11 +8,12 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// actWait is how long an action may take that waits for services, which go on with it: after half a minute the connection ends, and who
-// asks would take the server for dead.
+// actWait limits how long a request waits for an action that depends on services. The action itself continues after
+// this timeout. The limit is needed because the connection is closed after 30 seconds, and the client would then assume
+// that the server is dead.
 const actWait = 25 * time.Second
 
-// act does something to a transaction, and answers with how that stands afterwards.
+// act performs an operator's action on a transaction, and returns the transaction's details afterwards.
 func (s *Server) act(ctx context.Context, q *request) (any, error) {
 	action := *q.body.(*operator.Action)
 	if q.who.Name != "" {
@@ -27,21 +28,21 @@ func (s *Server) act(ctx context.Context, q *request) (any, error) {
 	var err error
 	if s.follows() {
 		leader := s.colleagues.client(s.cfg.Cluster.Leader())
-		leader.HTTP.Timeout = max(leader.HTTP.Timeout, leaderTimeout) // it may have to ask the services
+		leader.HTTP.Timeout = max(leader.HTTP.Timeout, leaderTimeout) // the leader may query the services
 		answer, err = leader.Transaction(ctx, q.xid)
 	} else {
 		answer, err = s.transaction(ctx, q)
 	}
-	if err != nil { // which is no reason to act again
+	if err != nil { // The action has been carried out, so the error must not make the caller repeat it.
 		return nil, failed(operator.CodeUnavailable, "look at it in a moment: qiao tx show "+q.xid, "the action was carried out, but the transaction's current status is not known: "+err.Error())
 	}
 	return answer, nil
 }
 
-// maxRecords is how many audit records a page has.
+// maxRecords is the number of audit records per page.
 const maxRecords = 100
 
-// audit answers with a page of what operators did.
+// audit returns a page of the audit log.
 func (s *Server) audit(ctx context.Context, q *request) (any, error) {
 	records, err := s.records(ctx, q.text("xid"))
 	if err != nil {
@@ -54,7 +55,7 @@ func (s *Server) audit(ctx context.Context, q *request) (any, error) {
 	return pageOf(records, from, maxRecords), nil
 }
 
-// records are what operators did, to one transaction or to all.
+// records returns the audit records of the transaction x, or all records if x is empty.
 func (s *Server) records(ctx context.Context, x string) ([]operator.Record, error) {
 	if notes, ok := s.cfg.Store.(audit.Store); ok {
 		return audit.List(ctx, notes, x)

@@ -12,16 +12,17 @@ import (
 )
 
 const (
-	// recentPeriod is how far the activity and the summary of rollbacks reach back.
+	// recentPeriod is the period covered by the activity charts and the summary of rollbacks.
 	recentPeriod = time.Hour
 	// Intervals start at multiples of activityInterval, so that the counts of different nodes can be added.
 	activityInterval = 10 * time.Second
 )
 
-// activityLog holds this node's counts of the last hour.
+// activityLog holds this node's transaction counts for the last hour, in intervals of activityInterval. The console
+// draws its charts from them.
 type activityLog struct {
 	mu sync.Mutex
-	// counted has the coordinator's counters at the previous sample.
+	// counted holds the values of the coordinator's counters at the previous sample.
 	counted   coordinator.Stats
 	intervals []operator.Interval
 }
@@ -30,7 +31,9 @@ type activityLog struct {
 func (s *Server) RecordActivity(ctx context.Context) {
 	for {
 		var backlog *operator.Backlog
-		if s.cfg.Store.ReadsAtOnce() { // a database would scan its tables although nobody is looking
+		if s.cfg.Store.ReadsAtOnce() {
+			// Sample the backlog only from an in-memory store. A database would have to scan its tables even when
+			// nobody is viewing the charts.
 			backlog = s.backlog()
 		}
 		s.sampleActivity(backlog)
@@ -42,6 +45,7 @@ func (s *Server) RecordActivity(ctx context.Context) {
 	}
 }
 
+// backlog returns the number of open transactions and of locked rows.
 func (s *Server) backlog() *operator.Backlog {
 	held := s.storeCounts()
 	return &operator.Backlog{Open: held.Globals, Locks: held.Locks}
@@ -56,7 +60,7 @@ func (s *Server) sampleActivity(backlog *operator.Backlog) []operator.Interval {
 	counts := s.cfg.Coordinator.Stats()
 	growth := growthSince(&l.counted, &counts)
 	growth.Start = start
-	if len(l.intervals) > 0 { // it belongs to the interval of the previous sample, which may have just ended
+	if len(l.intervals) > 0 { // The growth belongs to the interval of the previous sample, which may have just ended.
 		growth.Start = l.intervals[len(l.intervals)-1].Start
 	}
 	l.intervals = addInterval(l.intervals, growth)
@@ -67,7 +71,7 @@ func (s *Server) sampleActivity(backlog *operator.Backlog) []operator.Interval {
 	return slices.Clone(l.intervals)
 }
 
-// growthSince returns how far the counters have grown beyond counted, and raises counted to them.
+// growthSince returns the increase of each counter from counted to now, and advances counted to now.
 func growthSince(counted, now *coordinator.Stats) operator.Interval {
 	advance := func(before *uint64, after uint64) uint64 {
 		growth := after - min(*before, after)
@@ -89,7 +93,8 @@ func growthSince(counted, now *coordinator.Stats) operator.Interval {
 	return i
 }
 
-// addInterval adds counts to the interval with the same start in a sorted list, or inserts them.
+// addInterval adds the counts in more to the interval with the same start time. If list has no such interval, it
+// inserts more. list must be sorted by start time.
 func addInterval(list []operator.Interval, more operator.Interval) []operator.Interval {
 	at, found := slices.BinarySearchFunc(list, more.Start, func(i operator.Interval, start time.Time) int { return i.Start.Compare(start) })
 	if !found {
@@ -103,7 +108,7 @@ func addInterval(list []operator.Interval, more operator.Interval) []operator.In
 	sum.Conflicts += more.Conflicts
 	// All nodes see the same transactions, so their backlogs are not added.
 	sum.Backlog = cmp.Or(more.Backlog, sum.Backlog)
-	// Copies of the list share the old histogram.
+	// Allocate a new histogram, because copies of the list share the old slice.
 	times := make([]uint64, max(len(sum.BeginTimes), len(more.BeginTimes)))
 	copy(times, sum.BeginTimes)
 	for bucket, n := range more.BeginTimes {
@@ -113,7 +118,7 @@ func addInterval(list []operator.Interval, more operator.Interval) []operator.In
 	return list
 }
 
-// activity answers with the counts of the last hour, summed over all nodes.
+// activity returns the counts for the last hour, summed over all nodes.
 func (s *Server) activity(ctx context.Context, q *request) (any, error) {
 	a := operator.Activity{Seconds: int(activityInterval / time.Second)}
 	for _, p := range gather(ctx, s, q, func(ctx context.Context, c *operator.Client) (operator.Activity, error) { return c.Activity(ctx) }) {
@@ -129,7 +134,8 @@ func (s *Server) activity(ctx context.Context, q *request) (any, error) {
 	if !q.node {
 		backlog = s.backlog()
 	}
-	for _, i := range s.sampleActivity(backlog) { // last, so that this node's backlog wins, as in the overview
+	for _, i := range s.sampleActivity(backlog) {
+		// Add this node last, so that its backlog takes precedence, as it does in the overview.
 		a.Intervals = addInterval(a.Intervals, i)
 	}
 	a.Now = time.Now().UTC()

@@ -11,12 +11,13 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// examiner is a Coordinator that can ask the services of a transaction.
+// examiner is an optional interface of the Coordinator. Examine asks a transaction's services about the state of their
+// work, for example whether a call is still in flight.
 type examiner interface {
 	Examine(ctx context.Context, s *storage.State) ext.Report
 }
 
-// advise adds what the operator can do, and the data that a repair by hand needs.
+// advise adds to d the actions that the operator can take, and the data needed for a manual repair.
 func (s *Server) advise(ctx context.Context, q *request, state *storage.State, d *operator.Details) {
 	report := ext.Report{Error: "this server cannot ask its clients"}
 	if c, ok := s.cfg.Coordinator.(examiner); ok {
@@ -37,7 +38,8 @@ func (s *Server) advise(ctx context.Context, q *request, state *storage.State, d
 	}
 }
 
-// maxArguments bounds the arguments in one answer, in bytes. That of the branch to resolve is always there.
+// maxArguments limits the total size of the branch arguments in one response, in bytes. The argument of the branch to
+// resolve is always included, as part of the offered action.
 const maxArguments = 256 << 10
 
 func addArguments(state *storage.State, d *operator.Details) {
@@ -48,13 +50,15 @@ func addArguments(state *storage.State, d *operator.Details) {
 	}
 }
 
-// maySeeInputs reports whether the caller has the role operate. Without accounts that depends on the caller's address,
-// which a request that another node passes on does not have.
+// maySeeInputs reports whether the caller may see the arguments of calls, which requires the operate role. If there are
+// no accounts, that role depends on the caller's address. A request forwarded by another node has lost that address, so
+// it is not granted access.
 func (s *Server) maySeeInputs(q *request) bool {
 	who, err := s.authorize(q.request, operator.Operate)
 	return err == nil && (!q.node || who.Name != "")
 }
 
+// hideInputs removes the arguments of calls from d, and sets d.InputsHidden if there were any.
 func hideInputs(d *operator.Details) {
 	hide := func(text *string) { d.InputsHidden, *text = d.InputsHidden || *text != "", "" }
 	for i := range d.Parts {

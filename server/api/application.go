@@ -16,34 +16,38 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// Applications is what serves transactions over HTTP.
+// Applications holds the dependencies of the endpoints through which applications run transactions over HTTP. Each HTTP
+// request is translated to a message of Seata's protocol, and takes the same path to the coordinator as a request from
+// an SDK.
 type Applications struct {
 	Gateway   Gateway
 	Callbacks *callback.Client
-	// Supported returns an error until every node of the coordinator can end such transactions.
+	// Supported returns an error until every node of the coordinator is able to finish transactions that were started
+	// over HTTP.
 	Supported func() error
-	// KeyRetention is how long after its transaction's time-out the idempotency key of a begin is remembered.
+	// KeyRetention is how long the idempotency key of a begin request is kept after its transaction's timeout.
 	KeyRetention time.Duration
 }
 
-// Gateway applies the credentials and limits of all clients.
+// Gateway authenticates applications and passes their requests to the coordinator. It applies the same credentials and
+// limits as for all other clients.
 type Gateway interface {
 	Authenticate(r *http.Request, application string) (coordinator.Caller, error)
 	Request(from coordinator.Caller, m protocol.Message, head map[string]string, reply coordinator.Replier) bool
 }
 
-// application is what the routes of applications need in place of a person's role.
+// application is a pseudo-role for route.needs. It marks the routes that are called by applications instead of users.
 const application operator.Role = "application"
 
 const (
 	headerApplication = "Qiao-Application"
 	headerKey         = "Idempotency-Key"
 	maxKey            = 255
-	// requestTimeout leaves time to answer within the server's write time-out.
+	// requestTimeout leaves enough time to send a response before the HTTP server's write timeout.
 	requestTimeout = 28 * time.Second
 )
 
-// serveApplication answers one request of an application.
+// serveApplication handles one request from an application.
 func (s *Server) serveApplication(w http.ResponseWriter, h *http.Request, r *route) {
 	q, err := s.readApplication(w, h, r)
 	if err != nil {
@@ -60,6 +64,7 @@ func (s *Server) serveApplication(w http.ResponseWriter, h *http.Request, r *rou
 	s.write(w, http.StatusOK, answer)
 }
 
+// readApplication authenticates and validates an application's request.
 func (s *Server) readApplication(w http.ResponseWriter, h *http.Request, r *route) (*request, error) {
 	from, err := s.authenticateApplication(h)
 	if err != nil {
@@ -96,7 +101,7 @@ func (s *Server) authenticateApplication(h *http.Request) (from coordinator.Call
 		return from, failed(operator.CodeForbidden, "set http.allow and http.secret-file: see docs/http.md",
 			"transactions over HTTP are turned off on this server")
 	case h.Header.Get("Origin") != "" || h.Header.Get("Sec-Fetch-Site") != "":
-		// Even the same origin, which a page can have by DNS rebinding.
+		// Reject even same-origin requests, because a web page can obtain the same origin by DNS rebinding.
 		return from, failed(operator.CodeForbidden, "send the request from a service, without Origin and Sec-Fetch-Site",
 			"web pages cannot take part in transactions")
 	case !isName(name):
@@ -122,7 +127,8 @@ func isVisibleASCII(text string) bool {
 
 const repeatUnchanged = "repeat the request unchanged, at any node"
 
-// submit has the coordinator carry out a request of an application, and returns a successful answer with its head map.
+// submit sends m to the coordinator on behalf of the application, and waits for the response. It returns the response
+// with its head map (the protocol's key-value headers), and an error unless the response is a success.
 func (s *Server) submit(ctx context.Context, q *request, m protocol.Message, head map[string]string,
 ) (protocol.Message, map[string]string, error) {
 	type answer struct {
@@ -141,7 +147,8 @@ func (s *Server) submit(ctx context.Context, q *request, m protocol.Message, hea
 	}
 }
 
-// errorOf translates the coordinator's answer. Whatever is not known to be final may be repeated.
+// errorOf converts the coordinator's response to an API error, or to nil on success. A failure that is not known to be
+// permanent is reported as retryable.
 func (q *request) errorOf(m protocol.Message, head map[string]string) error {
 	result, _ := protocol.ResultOf(m)
 	switch {

@@ -21,7 +21,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// applicationRoutes are the paths by which applications run transactions.
+// applicationRoutes returns the endpoints through which applications run transactions.
 func applicationRoutes() []route {
 	return []route{
 		{
@@ -54,6 +54,8 @@ const (
 	maxOutcomeWait       = 25 * time.Second
 )
 
+// begin starts a global transaction. A repeated request with the same idempotency key returns the existing transaction.
+// A digest of the body is stored with the key, to detect a key that is reused for a different request.
 func (s *Server) begin(ctx context.Context, q *request) (any, error) {
 	t := q.body.(*operator.NewTransaction)
 	switch {
@@ -87,6 +89,7 @@ func (s *Server) begin(ctx context.Context, q *request) (any, error) {
 	return s.progress(ctx, q)
 }
 
+// enlist registers a branch whose phase two the coordinator will deliver by calling the branch's URLs.
 func (s *Server) enlist(ctx context.Context, q *request) (any, error) {
 	b := q.body.(*operator.NewBranch)
 	if !isName(b.Action) {
@@ -113,7 +116,8 @@ func (s *Server) rollback(ctx context.Context, q *request) (any, error) {
 		ext.Rollback{Cause: cause}.Head())
 }
 
-// decide succeeds only if the decision is the one that was asked for: many callers look at nothing but the status code.
+// decide submits a commit or rollback request. It returns an error if the transaction's actual decision differs from
+// want, because many callers check only the HTTP status code.
 func (s *Server) decide(ctx context.Context, q *request, want operator.Decision, m protocol.Message, head map[string]string) (any, error) {
 	_, head, err := s.submit(ctx, q, m, head)
 	if err != nil {
@@ -128,7 +132,8 @@ func (s *Server) decide(ctx context.Context, q *request, want operator.Decision,
 	return p, err
 }
 
-// awaitOutcome polls, because any node may be the one that ends the transaction.
+// awaitOutcome returns the transaction's progress once it has finished, or when the requested waiting time is over. It
+// polls, because the transaction may be finished by any node.
 func (s *Server) awaitOutcome(ctx context.Context, q *request) (any, error) {
 	until := time.Now().Add(min(q.period("wait"), maxOutcomeWait))
 	for attempt := 0; ; attempt++ {
@@ -151,6 +156,7 @@ func (s *Server) progress(ctx context.Context, q *request) (operator.Progress, e
 	return progressOf(q.xid, m.(*protocol.GlobalStatusResult).Status)
 }
 
+// progressOf reduces one of Seata's global statuses to a decision and a flag that says whether phase two is complete.
 func progressOf(x string, status protocol.GlobalStatus) (operator.Progress, error) {
 	p := operator.Progress{XID: x, Status: status.String()}
 	switch status {

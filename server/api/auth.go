@@ -11,19 +11,21 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// cookie has the secret of a person's session in a browser.
+// cookie is the name of the cookie that holds the secret of a browser session.
 const cookie = "qiao_session"
 
-// headActive marks the requests of a page after its person has done something there: a page that
-// only shows what is new keeps no session open.
+// headActive is the header that the console sets after the user has interacted with the page. A GET request without it
+// does not count as activity, so a page that merely refreshes itself does not keep the session alive.
 const headActive = "Qiao-Active"
 
-// credentials are the headers by which another node recognizes the same person.
+// credentials holds a request's authentication headers. They are forwarded so that another node can authenticate the
+// same user.
 type credentials struct{ authorization, cookie string }
 
 type credentialsKey struct{}
 
-// withCredentials lets requests to other nodes be made in the name of who makes this one.
+// withCredentials stores the caller's credentials in the request's context, so that requests to other nodes can be made
+// on the caller's behalf.
 func withCredentials(h *http.Request) *http.Request {
 	c := credentials{authorization: h.Header.Get("Authorization")}
 	if own, err := h.Cookie(cookie); err == nil {
@@ -32,7 +34,7 @@ func withCredentials(h *http.Request) *http.Request {
 	return h.WithContext(context.WithValue(h.Context(), credentialsKey{}, c))
 }
 
-// forwardCredentials adds the credentials to a request to another node.
+// forwardCredentials copies the credentials from r's context to the headers of r, an outgoing request to another node.
 func forwardCredentials(r *http.Request) {
 	c, _ := r.Context().Value(credentialsKey{}).(credentials)
 	if c.authorization != "" {
@@ -43,8 +45,8 @@ func forwardCredentials(r *http.Request) {
 	}
 }
 
-// Admitted reports whether who makes a request has a role, and answers it if not. Where people need not log in,
-// everybody has.
+// Admitted reports whether the caller has the role needs. If not, it writes an error response to w. If the server does
+// not require a login, every caller is admitted.
 func (s *Server) Admitted(w http.ResponseWriter, h *http.Request, needs operator.Role) bool {
 	if s.cfg.Accounts == nil {
 		return true
@@ -59,8 +61,9 @@ func (s *Server) Admitted(w http.ResponseWriter, h *http.Request, needs operator
 	return err == nil
 }
 
-// authorize is the one place that decides who may do what; the error tells why not. Where people
-// have to log in, each role may do what needs it; else see allow.
+// authorize identifies the caller and checks that the caller has the role needs. All access decisions for operators go
+// through it. If the server does not require a login, the decision is left to allow, and the returned Person may be
+// empty. The error explains why access is denied.
 func (s *Server) authorize(h *http.Request, needs operator.Role) (accounts.Person, error) {
 	if s.cfg.Accounts == nil {
 		return accounts.Person{}, s.allow(h, needs)
@@ -85,8 +88,8 @@ func (s *Server) authorize(h *http.Request, needs operator.Role) (accounts.Perso
 	return who, sameSite(h)
 }
 
-// sameSite refuses what a page of another site makes a browser ask for. A program that sends a
-// token is none.
+// sameSite protects against cross-site request forgery: it rejects a state-changing request that a browser sends for
+// another site's page. Requests with a bearer token come from programs, and are exempt.
 func sameSite(h *http.Request) error {
 	if bearer(h) == "" && new(http.CrossOriginProtection).Check(h) != nil {
 		return failed(operator.CodeForbidden, "use the console of this server, or the command qiao", "actions are not taken from other web pages")
@@ -102,7 +105,7 @@ func bearer(h *http.Request) string {
 	return strings.TrimSpace(secret)
 }
 
-// authenticate reports who makes a request.
+// authenticate identifies the caller by the bearer token, or else by the session cookie.
 func (s *Server) authenticate(h *http.Request) (who accounts.Person, err error) {
 	if secret := bearer(h); secret != "" {
 		return s.cfg.Accounts.Token(h.Context(), secret)
@@ -114,12 +117,12 @@ func (s *Server) authenticate(h *http.Request) (who accounts.Person, err error) 
 	return s.cfg.Accounts.Session(h.Context(), own.Value, h.Method != http.MethodGet || h.Header.Get(headActive) != "")
 }
 
-// secure reports whether the browser asks with TLS, here or at a proxy.
+// secure reports whether the browser connects over TLS, either to this server or to a proxy in front of it.
 func (s *Server) secure(h *http.Request) bool {
 	return s.cfg.Secure || h.Header.Get("X-Forwarded-Proto") == "https"
 }
 
-// sessionCookie is the cookie that opens a session, or with an empty secret ends it.
+// sessionCookie returns the Set-Cookie value for a session. If secret is empty, the value deletes the cookie.
 func (s *Server) sessionCookie(h *http.Request, secret string) string {
 	c := http.Cookie{
 		Name: cookie, Value: secret, Path: "/", HttpOnly: true, SameSite: http.SameSiteStrictMode,
@@ -131,6 +134,7 @@ func (s *Server) sessionCookie(h *http.Request, secret string) string {
 	return c.String()
 }
 
+// self returns the caller's identity and the ways to log in to this server.
 func (s *Server) self(ctx context.Context, q *request) (any, error) {
 	if s.cfg.Accounts == nil {
 		return operator.Self{}, nil
@@ -169,7 +173,7 @@ func (s *Server) logout(ctx context.Context, q *request) (any, error) {
 	return done(s.cfg.Accounts.Logout(ctx, own.Value))
 }
 
-// by is who asks, for the audit record.
+// by returns the caller's name and address, for the audit log.
 func (q *request) by() accounts.By { return accounts.By{Name: q.who.Name, From: q.from} }
 
 func done(err error) (any, error) {
@@ -195,7 +199,8 @@ func (s *Server) accounts(ctx context.Context, _ *request) (any, error) {
 	return operator.Page[operator.Account]{Items: list}, err
 }
 
-// errNoAccount is for who need not log in yet.
+// errNoAccount is returned to an anonymous caller who tries to add an account or a token before the first account
+// exists.
 var errNoAccount = failed(operator.CodeRefused, "make the first one on the server's machine: qiao account first --help", "there is no account yet")
 
 func (s *Server) addAccount(ctx context.Context, q *request) (any, error) {
@@ -233,31 +238,35 @@ func (s *Server) removeToken(ctx context.Context, q *request) (any, error) {
 	return done(s.cfg.Accounts.RemoveToken(ctx, q.who, q.from, q.request.PathValue("id")))
 }
 
-// SignOn logs people in elsewhere: see package signon.
+// SignOn logs users in through an OpenID Connect provider. Begin returns the provider's URL, and the state kept, which
+// the browser must bring back for End. See package signon for the implementation.
 type SignOn interface {
 	Begin(ctx context.Context) (address, kept string, err error)
 	End(ctx context.Context, kept string, query url.Values) (name string, role operator.Role, err error)
 }
 
-// redirect is an answer that leads a browser to another address.
+// redirect is a handler result that sends the browser to the given URL.
 type redirect string
 
 const (
 	signOnPath = "session/sign-on"
-	// signOnCookie keeps what a login elsewhere needs until the browser comes back.
+	// signOnCookie holds the state of an OpenID Connect login until the browser returns from the provider.
 	signOnCookie  = "qiao_sign_on"
 	signOnSeconds = 600
 )
 
+// signOnPage returns the URL that starts an OpenID Connect login, or "" if no provider is configured.
 func (s *Server) signOnPage() string {
 	if s.cfg.SignOn == nil {
 		return ""
 	}
-	return strings.TrimPrefix(Prefix+signOnPath, "/") // relative, as a proxy may have the console elsewhere
+	// The URL is relative, because a proxy may serve the console under another path.
+	return strings.TrimPrefix(Prefix+signOnPath, "/")
 }
 
 var errNoSignOn = notFound("log in with name and password", "people cannot log in with OpenID Connect here")
 
+// signOn starts an OpenID Connect login.
 func (s *Server) signOn(ctx context.Context, q *request) (any, error) {
 	if s.cfg.SignOn == nil {
 		return nil, errNoSignOn
@@ -269,14 +278,16 @@ func (s *Server) signOn(ctx context.Context, q *request) (any, error) {
 	return s.toProvider(q, address, kept), nil
 }
 
-// toProvider sends the browser to the provider, with a cookie that it brings back.
+// toProvider redirects the browser to the identity provider, and stores the login state kept in a cookie.
 func (s *Server) toProvider(q *request, address, kept string) redirect {
-	// It has to come along when the provider's page leads back, which a strict one would not.
+	// Use SameSite=Lax, because the browser would not send a Strict cookie when the provider redirects back to us.
 	c := http.Cookie{Name: signOnCookie, Value: kept, Path: "/", MaxAge: signOnSeconds, HttpOnly: true, SameSite: http.SameSiteLaxMode, Secure: s.secure(q.request)}
 	q.reply.Set("Set-Cookie", c.String())
 	return redirect(address)
 }
 
+// signedOn handles the redirect back from the identity provider. It opens a session and sends the browser to the
+// console.
 func (s *Server) signedOn(ctx context.Context, q *request) (any, error) {
 	if s.cfg.SignOn == nil {
 		return nil, errNoSignOn
@@ -303,7 +314,7 @@ func (s *Server) signedOn(ctx context.Context, q *request) (any, error) {
 	return redirect("../../../"), nil
 }
 
-// accountRoutes are the paths about people, sessions and tokens.
+// accountRoutes returns the endpoints for accounts, sessions and access tokens.
 //
 //tidy:long a table
 func accountRoutes() []route {

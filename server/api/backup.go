@@ -9,13 +9,13 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// Download is an answer that is a file instead of JSON.
+// Download is a handler result that is streamed to the client as a file, instead of being encoded as JSON.
 type Download interface {
 	io.WriterTo
 	io.Closer
 }
 
-// backup answers with all that the store holds.
+// backup returns a backup of the whole store as a Download.
 func (s *Server) backup(context.Context, *request) (any, error) {
 	if s.cfg.Backup == nil {
 		return nil, failed(operator.CodeRefused, "back it up with the tools of that database: see docs/upgrading.md",
@@ -27,27 +27,28 @@ func (s *Server) backup(context.Context, *request) (any, error) {
 	return s.cfg.Backup()
 }
 
-// downloadPause is how long a client may take for a piece of a download.
+// downloadPause is how long a client may take to receive one chunk of a download.
 const downloadPause = time.Minute
 
-// send answers with a file. Its end has a checksum by which the client sees whether it has all.
+// send streams a file to the client. A backup ends with a checksum, which lets the client verify that it is complete.
 func (s *Server) send(w http.ResponseWriter, d Download) {
 	defer d.Close()
 	w.Header().Set("Content-Type", "application/octet-stream")
 	if _, err := d.WriteTo(&deadlineWriter{w, http.NewResponseController(w)}); err != nil {
 		s.cfg.Logger.Warn("a download was interrupted", "error", err)
-		panic(http.ErrAbortHandler) // a regular end of the answer would look like a success
+		panic(http.ErrAbortHandler) // ending the response normally would look like success
 	}
 }
 
-// deadlineWriter writes to a client for as long as that reads.
+// deadlineWriter extends the connection's write deadline before each write. A download can therefore take any length of
+// time, as long as the client keeps reading.
 type deadlineWriter struct {
 	http.ResponseWriter
 	connection *http.ResponseController
 }
 
 func (p *deadlineWriter) Write(b []byte) (int, error) {
-	// Where it is not possible there is no deadline either.
+	// The error can be ignored: a connection that does not support deadlines has none to extend.
 	_ = p.connection.SetWriteDeadline(time.Now().Add(downloadPause))
 	return p.ResponseWriter.Write(b)
 }

@@ -22,7 +22,8 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// readBody reads a request's JSON into a struct. Its errors quote no value, as that may be a secret.
+// readBody decodes the request's JSON body into the struct that into points to. Its errors never quote a value, because
+// the value may be a secret.
 func (r *route) readBody(w http.ResponseWriter, h *http.Request, into any) error {
 	data, err := io.ReadAll(http.MaxBytesReader(w, h.Body, maxBody))
 	if errors.As(err, new(*http.MaxBytesError)) {
@@ -41,7 +42,7 @@ func (r *route) readBody(w http.ResponseWriter, h *http.Request, into any) error
 		return &failure{http.StatusUnsupportedMediaType, operator.Error{
 			Code: operator.CodeBadRequest, Message: "the request does not say that its body is JSON", Remedy: "send the header Content-Type: application/json",
 		}}
-	case err != nil && r.optionalBody: // a damaged character in its cause must not prevent a rollback
+	case err != nil && r.optionalBody: // a badly encoded cause must not prevent a rollback
 		body = data
 	case err != nil:
 		return bad("send it uncompressed in UTF-8, or name its encoding, as in Content-Type: application/json; charset=GBK", err.Error())
@@ -52,7 +53,8 @@ func (r *route) readBody(w http.ResponseWriter, h *http.Request, into any) error
 	return nil
 }
 
-// toUTF8 decodes a body. The encodings of Unicode are recognized by their bytes, and all others by the declared charset.
+// toUTF8 converts a request body to UTF-8. Unicode encodings are detected from the bytes. Any other encoding must be
+// declared by charset, which comes from the Content-Type header.
 func toUTF8(data []byte, charset string) ([]byte, error) {
 	detected, err := textfile.Decode(data)
 	if declared := codePage(charset); declared != nil && (err != nil || !mislabelled(data, detected, declared)) {
@@ -69,7 +71,8 @@ func toUTF8(data []byte, charset string) ([]byte, error) {
 	return nil, errors.New("the request's body is not UTF-8, and declares no charset")
 }
 
-// codePage returns nil if a charset is unknown, or one of Unicode.
+// codePage returns the legacy encoding with the given name, such as GBK. It returns nil if charset is unknown or is a
+// Unicode encoding.
 func codePage(charset string) encoding.Encoding {
 	e, err := htmlindex.Get(charset)
 	if err != nil {
@@ -81,9 +84,12 @@ func codePage(charset string) encoding.Encoding {
 	return e
 }
 
-// mislabelled reports whether a body that is valid Unicode is meant so, although it declares a code page. Some HTTP
-// clients declare their platform's whatever they send. Only code pages such as GBK form valid UTF-8 by chance, and then
-// nearly always in pairs of bytes that spell no word.
+// mislabelled reports whether a body that is valid Unicode really is Unicode, although it declares a legacy code page.
+// Some HTTP clients declare their platform's code page regardless of what they send. data is the raw body, and detected
+// is the result of decoding it as Unicode.
+//
+// Only multi-byte code pages such as GBK produce valid UTF-8 by chance. When they do, the result nearly always consists
+// of two-byte characters that do not form a word. In every other case the declaration is assumed to be wrong.
 func mislabelled(data, detected []byte, declared encoding.Encoding) bool {
 	_, singleBytes := declared.(*charmap.Charmap)
 	longRunes := bytes.ContainsFunc(data, func(r rune) bool { return utf8.RuneLen(r) > 2 })
@@ -92,7 +98,8 @@ func mislabelled(data, detected []byte, declared encoding.Encoding) bool {
 
 const accented = `[À-ÖØ-öø-žȘ-ț]`
 
-// alphabeticWord matches text in the two-byte characters of UTF-8 that is unlikely to be East Asian text read as UTF-8.
+// alphabeticWord matches two-byte UTF-8 characters that look like part of a real word or quantity. Such text is
+// unlikely to be East Asian text misread as UTF-8.
 var alphabeticWord = regexp.MustCompile(strings.Join([]string{
 	`[A-Za-z]` + accented + `[[:ascii:]]`,       // café
 	`[[:ascii:]]` + accented + `[A-Za-z]`,       // Émile
@@ -102,7 +109,8 @@ var alphabeticWord = regexp.MustCompile(strings.Join([]string{
 	`£\d|\d°`,
 }, "|"))
 
-// decodeObject decodes each member by itself, so that errors can name it, and a json.RawMessage keeps its bytes.
+// decodeObject decodes a JSON object one member at a time. This lets an error name the offending member, and preserves
+// the exact bytes of a json.RawMessage.
 func decodeObject(body []byte, into any) error {
 	if err := checkSyntax(body); err != nil {
 		return err
@@ -123,6 +131,7 @@ func decodeObject(body []byte, into any) error {
 	return nil
 }
 
+// checkSyntax returns an error if body is not valid JSON. The error gives the position, but does not quote the body.
 func checkSyntax(body []byte) error {
 	var syntax *json.SyntaxError
 	if !errors.As(json.Unmarshal(body, new(json.RawMessage)), &syntax) {
@@ -139,6 +148,7 @@ func checkSyntax(body []byte) error {
 		len(lines), utf8.RuneCount(lines[len(lines)-1])+1)
 }
 
+// decodeMember stores one member of a JSON object in the matching field of into. Unknown members are an error.
 func decodeMember(key string, value []byte, into any) error {
 	var names []string
 	for field, target := range reflect.ValueOf(into).Elem().Fields() {
@@ -149,10 +159,11 @@ func decodeMember(key string, value []byte, into any) error {
 		if json.Unmarshal(fmt.Appendf(nil, "{%q:%s}", name, value), into) == nil {
 			return nil
 		}
-		if strings.Contains(options, "string") { // as a number, JavaScript may have rounded it to another id
+		if strings.Contains(options, "string") {
+			// An id must be sent as a string, because JavaScript may round a large number to a different id.
 			return fmt.Errorf(`%s must be an id in quotes, such as "123"`, name)
 		}
-		// 30000.0, 3e4 and "30000" are whole numbers, too.
+		// Also accept integers that are written as 30000.0, 3e4 or "30000".
 		if (target.CanInt() || target.CanUint()) && exactjson.Unmarshal(value, target.Addr().Interface()) == nil {
 			return nil
 		}
@@ -161,7 +172,7 @@ func decodeMember(key string, value []byte, into any) error {
 	return fmt.Errorf("there is no field %.80q, only %s", key, strings.Join(names, ", "))
 }
 
-// jsonType says what the value of a field must be.
+// jsonType describes the JSON value that a field of type t accepts, for error messages.
 func jsonType(t reflect.Type) string {
 	switch t.Kind() {
 	case reflect.String:

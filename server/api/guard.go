@@ -12,12 +12,12 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// anyone may ask what needs this, also without an account.
+// anyone is a pseudo-role for route.needs. It marks the routes that require no login.
 const anyone operator.Role = "anyone"
 
-// allow decides who may do what as long as there is no account. Questions are answered wherever
-// the port is reachable, and actions are taken from programs on this machine alone, and not from
-// a web page that a browser there shows.
+// allow authorizes a request on a server that has no accounts. Anyone who can reach the port may read. Changes are
+// accepted only from the server's own machine, and not from another site's page that is open in a browser on that
+// machine.
 func (s *Server) allow(r *http.Request, needs operator.Role) error {
 	if needs == anyone || needs == operator.Read {
 		return nil
@@ -39,7 +39,8 @@ func (s *Server) allow(r *http.Request, needs operator.Role) error {
 	return nil
 }
 
-// proxyHeaders are headers that a proxy adds: the request comes from elsewhere.
+// proxyHeaders lists headers that proxies add. A request with one of them may originate on another machine, even if it
+// arrives from a loopback address.
 var proxyHeaders = []string{"Forwarded", "X-Forwarded-For", "X-Real-Ip", "Via"}
 
 // fromLoopback reports whether a request was made on this machine.
@@ -53,7 +54,7 @@ func fromLoopback(r *http.Request) bool {
 	return err == nil && from.Addr().Unmap().IsLoopback()
 }
 
-// hostOf is the host in host:port, or in a host alone.
+// hostOf returns the host part of an address. The port is optional.
 func hostOf(address string) string {
 	if host, _, err := net.SplitHostPort(address); err == nil {
 		return host
@@ -61,7 +62,8 @@ func hostOf(address string) string {
 	return strings.Trim(address, "[]")
 }
 
-// isLoopback reports whether a host is this machine for every browser, whatever a name server says.
+// isLoopback reports whether host is a loopback address or "localhost". Every browser resolves these to the local
+// machine, regardless of DNS.
 func isLoopback(host string) bool {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return ip.Unmap().IsLoopback()
@@ -69,7 +71,8 @@ func isLoopback(host string) bool {
 	return strings.EqualFold(strings.TrimSuffix(host, "."), "localhost")
 }
 
-// sameOrigin reports whether a request comes from no web page, or from one of this server.
+// sameOrigin reports whether a request comes either from a program other than a browser, or from one of this server's
+// own pages.
 func sameOrigin(r *http.Request) bool {
 	switch r.Header.Get("Sec-Fetch-Site") {
 	case "", "none", "same-origin":
@@ -84,7 +87,7 @@ func sameOrigin(r *http.Request) bool {
 	return err == nil && (from.Scheme == "http" || from.Scheme == "https") && strings.EqualFold(from.Host, r.Host)
 }
 
-// isJSON reports whether a request says that its body is JSON, which a form of another web page cannot.
+// isJSON reports whether the request's Content-Type is JSON. An HTML form on another site cannot send that type.
 func isJSON(r *http.Request) bool {
 	kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type"))
 	return err == nil && kind == "application/json"

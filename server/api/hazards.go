@@ -9,31 +9,38 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// A called service does not know the business key, and its report may arrive when only the history has the transaction.
-// To take a report must not need the store, so the key is looked up when an operator asks.
+// A hazard is a reported sign that a transaction may not be atomic. The overview shows recent examples, and this file
+// adds their business keys (the application's name for a transaction, such as an order number).
+//
+// A report often lacks the key, because a called service does not know it. The report may also arrive when the
+// transaction is only in the history. Accepting a report must not depend on the store, so the key is looked up later,
+// when an operator requests the overview.
 
 const (
-	// keyLookupTime bounds what the lookups add to one overview. The next one continues them.
+	// keyLookupTime limits the time that one overview spends on lookups. The next overview continues with the remaining
+	// lookups.
 	keyLookupTime = 500 * time.Millisecond
-	// keyLookback is how long before a report its transaction may have ended.
+	// keyLookback is how far before the time of a report the history is searched for its transaction.
 	keyLookback = 24 * time.Hour
 )
 
-// keyCache has the lookups for the examples of the last overview, by XID.
+// keyCache caches the business keys of the hazard examples in the last overview, by XID.
 type keyCache struct {
 	mu sync.Mutex
-	// lookups is replaced, never changed.
+	// lookups is never modified in place, only replaced, so the map can be read after mu is released.
 	lookups map[string]keyLookup
 }
 
-// keyLookup is the result of a search for a transaction. One that was found may have no key.
+// keyLookup is the result of the latest search for a transaction, which took place at the time at. key may be empty
+// even if found is true, because business keys are optional.
 type keyLookup struct {
 	key   string
 	found bool
 	at    time.Time
 }
 
-// due reports whether to search again for a hazard of a time. The pauses double, as the transaction may be unknown for good.
+// due reports whether it is time to search again for the transaction of a hazard that was reported at the given time.
+// The interval between searches doubles each time, because the transaction may never be found.
 func (l keyLookup) due(reported time.Time) bool {
 	return !l.found && (l.at.IsZero() || time.Since(l.at) >= l.at.Sub(reported))
 }
@@ -45,7 +52,7 @@ func (s *Server) recentHazards() []operator.Hazards {
 	return s.cfg.Hazards.Recent()
 }
 
-// addBusinessKeys completes the examples that lack one.
+// addBusinessKeys fills in the missing business keys of the hazard examples in all.
 func (s *Server) addBusinessKeys(ctx context.Context, all []operator.Hazards) {
 	ctx, cancel := context.WithTimeout(ctx, keyLookupTime)
 	defer cancel()
@@ -76,7 +83,8 @@ func (s *Server) addBusinessKeys(ctx context.Context, all []operator.Hazards) {
 	s.keys.lookups = lookups
 }
 
-// businessKey finds a transaction among the open ones, or else in this node's history. Failures are told elsewhere.
+// businessKey returns the business key of transaction x. It searches the open transactions and this node's history; a
+// follower asks the leader for the open transactions. Errors count as not found, because they are reported elsewhere.
 func (s *Server) businessKey(ctx context.Context, x string, reported time.Time) (key string, found bool) {
 	if !s.follows() {
 		if state, err := s.cfg.Store.Load(ctx, x); err == nil && state.Exists() && !state.Finished() {

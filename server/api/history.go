@@ -41,7 +41,7 @@ func historyRoute() route {
 	}
 }
 
-// history answers with a page of the finished transactions.
+// history returns a page of finished transactions.
 func (s *Server) history(ctx context.Context, q *request) (any, error) {
 	common, err := q.filter()
 	if err != nil {
@@ -69,7 +69,8 @@ func (s *Server) history(ctx context.Context, q *request) (any, error) {
 	return s.searchHistory(ctx, q, f)
 }
 
-// searchHistory asks the other nodes as well where they may know more.
+// searchHistory searches this node's history. If other nodes may have more results, it queries them too and merges the
+// pages.
 func (s *Server) searchHistory(ctx context.Context, q *request, f operator.HistoryFilter) (operator.History, error) {
 	if s.cfg.History == nil {
 		return operator.History{Items: []operator.Finished{}, Coverage: operator.Coverage{Off: true}}, nil
@@ -105,38 +106,47 @@ func historyUnreadable(err error) error {
 	return failed(operator.CodeUnavailable, "transactions are not affected; see qiao doctor", "the history cannot be read: "+err.Error())
 }
 
-// addLeaderlessGap adds a gap if this node knows no leader, because the other nodes may have gone on without it.
+// addLeaderlessGap marks the time since the last record as a gap in the history if this node knows of no leader. The
+// rest of the cluster may have continued without this node.
 func (s *Server) addLeaderlessGap(c *operator.Coverage) {
 	if s.cfg.Cluster != nil && s.cfg.Cluster.Leader() == "" {
 		c.Gaps = append(c.Gaps, s.cfg.History.Unseen())
 	}
 }
 
-// suffices reports whether other nodes have nothing to add to this node's page.
+// suffices reports whether this node's page of results is complete, so that the other nodes need not be queried.
 func (s *Server) suffices(f *operator.HistoryFilter, own *operator.History) bool {
 	switch {
 	case s.cfg.Cluster != nil && (f.Warning != "" || time.Since(time.Unix(s.historyTimedOut.Load(), 0)) > time.Minute):
-		return false // a hazard is only in the copy of the node that learned of it
+		// In a cluster, a hazard is recorded only in the history of the node that learned of it. So the other nodes are
+		// queried, unless one of them has timed out in the last minute and the search is not for hazards.
+		return false
 	case f.XID != "":
 		return len(own.Items) > 0
 	case s.cfg.Cluster == nil:
-		return f.Key == "" // an order that has just ended may still be in another node's queue
+		// A search by business key may be for a transaction that has just finished, and whose record is still queued on
+		// another node.
+		return f.Key == ""
 	}
-	// Each node has a copy with its own ends and gaps. In between, an export need not wait for a node that is down.
-	// The pages of a search by key are not strictly in the order of time.
+	// Each cluster node has its own copy of the history, with its own start, end and gaps. A full page from the middle
+	// of this node's copy is complete, so an export need not wait for a node that is down. This does not apply to a
+	// search by key, whose pages are not strictly ordered by time.
 	return f.Cursor != "" && !f.ByKey() && own.Next != "" && len(own.Items) == f.Limit && len(own.Coverage.Gaps) == 0 &&
 		own.Items[f.Limit-1].Ended.After(own.Coverage.CommittedSince) && own.Items[0].Ended.Before(s.cfg.History.Unseen().From)
 }
 
-// lookupTimeout bounds what the history adds to the answer about one transaction, and a summary of rollbacks.
+// lookupTimeout limits the time spent reading the history, for the details of one transaction or for a summary of
+// rollbacks.
 const lookupTimeout = 3 * time.Second
 
-// finished describes a transaction that is not open. unknown is the error of a store that has not even its outcome.
+// finished returns the details of a transaction that is no longer open. It prefers the record in the history, and falls
+// back to the outcome in state. unknown is the store's "not found" error if the store does not have the outcome either,
+// and is returned when the history has no record.
 func (s *Server) finished(ctx context.Context, q *request, state *storage.State, unknown error) (any, error) {
 	f := operator.Finished{XID: q.xid, Status: state.Outcome.String()}
 	lookup, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
-	// A fresh request, since one that a follower has forwarded would not be passed to other nodes.
+	// Use an empty request, because a request that a follower has forwarded would not be sent on to other nodes.
 	page, err := s.searchHistory(lookup, &request{}, operator.HistoryFilter{XID: q.xid, Limit: 1})
 	if err == nil && len(page.Items) > 0 {
 		f = page.Items[0]

@@ -19,13 +19,14 @@ func (f *lockFilter) selects(table, key string) bool {
 	return (f.table == "" || f.table == table) && (f.key == "" || f.key == key)
 }
 
-// lockCursor is where a list of locks goes on: at the transaction with an id, after so many of its
-// rows, or at the next transaction if that one has ended.
+// lockCursor is a position in the list of locks. The list continues at the transaction whose id is at, after skipping
+// the given number of its rows. If that transaction has ended, the list continues at the next transaction.
 type lockCursor struct {
 	at   int64
 	rows int
 }
 
+// place parses the request's cursor parameter as a lockCursor.
 func (q *request) place() (p lockCursor, err error) {
 	text := q.text("cursor")
 	if text == "" {
@@ -43,7 +44,7 @@ func (q *request) place() (p lockCursor, err error) {
 
 func (p lockCursor) String() string { return strconv.FormatInt(p.at, 10) + "-" + strconv.Itoa(p.rows) }
 
-// locks answers with a page of the locked rows.
+// locks returns a page of the locked rows.
 func (s *Server) locks(ctx context.Context, q *request) (any, error) {
 	f := lockFilter{resource: q.text("resource"), table: q.text("table"), key: q.text("key")}
 	limit, err := q.limit()
@@ -75,7 +76,7 @@ func (s *Server) locks(ctx context.Context, q *request) (any, error) {
 	return s.withWaiters(ctx, q, list.page), err
 }
 
-// withWaiters counts who waits for the rows of a page.
+// withWaiters fills in the number of transactions that wait for each row of the page.
 func (s *Server) withWaiters(ctx context.Context, q *request, page operator.Page[operator.Lock]) operator.Page[operator.Lock] {
 	if len(page.Items) == 0 {
 		return page
@@ -92,12 +93,13 @@ func (s *Server) withWaiters(ctx context.Context, q *request, page operator.Page
 	return page
 }
 
-// waits answers with who waits for rows of others.
+// waits lists the transactions that are waiting for rows held by other transactions.
 func (s *Server) waits(ctx context.Context, q *request) (any, error) {
 	return operator.Page[operator.Wait]{Items: s.waitsOf(ctx, q, "")}, nil
 }
 
-// lockOf finds who holds one row, in all resources that are asked for and connected.
+// lockOf finds the holder of a single row without scanning the transactions. It checks every resource that matches f
+// and has a connected client.
 func (s *Server) lockOf(ctx context.Context, f lockFilter) ([]operator.Lock, error) {
 	var found []operator.Lock
 	for _, resource := range s.cfg.Peers.Served() {
@@ -118,7 +120,7 @@ func (s *Server) lockOf(ctx context.Context, f lockFilter) ([]operator.Lock, err
 	return found, nil
 }
 
-// lockList gathers a page of locks.
+// lockList accumulates a page of locks during a scan of the transactions.
 type lockList struct {
 	filter lockFilter
 	limit  int

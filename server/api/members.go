@@ -20,8 +20,8 @@ func (s *Server) members(ctx context.Context, _ *request) (any, error) {
 	return operator.Page[operator.Member]{Items: all}, err
 }
 
-// changeMember does what an administrator wants with a node of the cluster. Any node takes it, as the wish is a note in the
-// store, which the leader follows.
+// changeMember adds a node to the cluster, removes a node, or transfers leadership. Any node can accept the request,
+// because it is stored as a note in the store, which the leader then acts on.
 func (s *Server) changeMember(ctx context.Context, q *request) (any, error) {
 	if s.cfg.Cluster == nil {
 		return nil, failed(operator.CodeRefused, "start it with cluster.nodes: docs/cluster.md says how one server becomes three", "this server is no node of a cluster")
@@ -40,7 +40,7 @@ func (s *Server) changeMember(ctx context.Context, q *request) (any, error) {
 	return done(s.cfg.Cluster.Change(ctx, name, a, q.from))
 }
 
-// membersNow asks the leader if this node is none.
+// membersNow returns the current members of the cluster. A follower fetches them from the leader.
 func (s *Server) membersNow(ctx context.Context) ([]operator.Member, error) {
 	if !s.follows() {
 		return s.cfg.Cluster.Members(ctx)
@@ -55,7 +55,7 @@ func (s *Server) membersNow(ctx context.Context) ([]operator.Member, error) {
 
 const longestName = 64
 
-// refusal reports why a node's part cannot be changed so, or returns nil.
+// refusal returns an error if action a cannot be applied to the named node. all lists the current members.
 func refusal(all []operator.Member, name string, a *operator.MemberAction) error {
 	i := slices.IndexFunc(all, func(m operator.Member) bool { return m.Name == name })
 	if a.Kind == operator.AddNode {
@@ -77,7 +77,8 @@ func refusal(all []operator.Member, name string, a *operator.MemberAction) error
 	return bad("give add-node, remove-node or pass-lead", fmt.Sprintf("there is no action %.80q here", string(a.Kind)))
 }
 
-// refuseNew reports why a node cannot be added; known is its place among all, or negative.
+// refuseNew returns an error if a node cannot be added. known is the index in all of the member with the same name, or
+// negative if there is none.
 func refuseNew(all []operator.Member, known int, name, address string) error {
 	strange := func(r rune) bool {
 		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && r != '.' && r != '-' && r != '_'
@@ -103,9 +104,11 @@ func refuseNew(all []operator.Member, known int, name, address string) error {
 		return failed(operator.CodeConflict, "choose another name; to move that node, start its server with the new address, and the others find it",
 			"node "+name+" is a member of the cluster already, at "+all[known].Address)
 	}
-	return nil // it has moved
+	return nil // an unreachable member has moved to a new address
 }
 
+// refuseToRemove returns an error if m cannot be removed, in particular if the remaining voters would lack a reachable
+// majority.
 func refuseToRemove(all []operator.Member, m *operator.Member) error {
 	votes, answer, rest := 0, 0, 0
 	var silent []string
@@ -139,6 +142,7 @@ func refuseToRemove(all []operator.Member, m *operator.Member) error {
 	return nil
 }
 
+// refuseToLead returns an error if leadership cannot be transferred to m.
 func refuseToLead(m *operator.Member) error {
 	switch {
 	case m.Role == operator.Leader:

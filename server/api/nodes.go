@@ -13,40 +13,45 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// Cluster reports who leads a cluster of which this server is a node.
+// Cluster gives access to the leadership and membership of the Raft cluster to which this server belongs. Servers that
+// only share a database or Redis have no leader, and no Cluster.
 type Cluster interface {
-	// Leads reports whether this node does.
+	// Leads reports whether this node is the leader.
 	Leads() bool
-	// Leader is the address of the node that does, or empty.
+	// Leader returns the leader's address, or "" if no leader is known.
 	Leader() string
-	// Members reports how all nodes stand. Only the leader knows.
+	// Members returns the status of all nodes. Only the leader has this information.
 	Members(ctx context.Context) ([]operator.Member, error)
-	// Change has the cluster do what was found to be possible with a node; from is where the request comes from.
+	// Change requests a membership or leadership change for the named node. The caller has already validated the
+	// action. from is the client's address.
 	Change(ctx context.Context, name string, a operator.MemberAction, from string) error
 }
 
-// headAsked marks the requests of one node to another, which answers them for itself.
+// headAsked is the header that marks a request from another node. The receiver responds from its own data, instead of
+// forwarding the request or merging the results of all nodes.
 const headAsked = "Qiao-Asked-By"
 
 const (
-	// leaderTimeout is how long the leader may take for an answer that is passed on, and
-	// nodeTimeout how long a node may for its part of one.
+	// leaderTimeout is the timeout for a request that is forwarded to the leader. nodeTimeout is the timeout for
+	// fetching one node's part of a merged response.
 	leaderTimeout = 10 * time.Second
 	nodeTimeout   = 2 * time.Second
 )
 
-// peerClient are the other nodes, as this one asks them.
+// peerClient sends API requests to the other nodes. It marks each request with headAsked, and adds the original
+// caller's credentials.
 type peerClient struct {
 	self string
 	http *http.Transport
-	// timeout is nodeTimeout.
+	// timeout is the timeout for one request, normally nodeTimeout.
 	timeout time.Duration
 }
 
-// newColleagues asks them over connections that dial makes: with TLS if the server's port speaks
-// it, though the addresses begin with http.
+// newColleagues returns a peerClient that connects through dial. If the servers use TLS, dial provides it, even though
+// the URLs start with "http://".
 func newColleagues(self string, dial func(ctx context.Context, network, address string) (net.Conn, error)) *peerClient {
-	return &peerClient{self, &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 4, IdleConnTimeout: 30 * time.Second}, nodeTimeout} // without a proxy
+	// The transport deliberately uses no HTTP proxy.
+	return &peerClient{self, &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 4, IdleConnTimeout: 30 * time.Second}, nodeTimeout}
 }
 
 // RoundTrip implements http.RoundTripper.
@@ -61,7 +66,7 @@ func (c *peerClient) client(node string) *operator.Client {
 	return &operator.Client{Server: node, HTTP: &http.Client{Transport: c, Timeout: c.timeout}}
 }
 
-// askLeader passes a request on to the leader of the cluster, and its answer back.
+// askLeader forwards a GET request to the cluster's leader, and copies the response to w.
 func (s *Server) askLeader(w http.ResponseWriter, h *http.Request) {
 	const again = "ask again; if it lasts, start nodes until more than half of all are connected"
 	leader := s.cfg.Cluster.Leader()
@@ -86,19 +91,20 @@ func (s *Server) askLeader(w http.ResponseWriter, h *http.Request) {
 	defer answer.Body.Close()
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(answer.StatusCode)
-	// A client that has gone misses nothing; a broken answer is no JSON.
+	// The error can be ignored. Either the client has disconnected, or it receives a truncated body, which it will
+	// reject as invalid JSON.
 	_, _ = io.Copy(w, io.LimitReader(answer.Body, operator.MaxAnswer))
 }
 
-// part is one node's part of an answer, or why there is none.
+// part holds one node's contribution to a merged response, or the error from querying that node.
 type part[T any] struct {
 	node  string
 	value T
 	err   error
 }
 
-// gather asks all other nodes at once for their parts of an answer. There is none if another
-// node asks this one.
+// gather calls ask for all other nodes in parallel, and returns their results. It returns nil if q itself comes from
+// another node, which merges the results on its own.
 func gather[T any](ctx context.Context, s *Server, q *request, ask func(context.Context, *operator.Client) (T, error)) []part[T] {
 	if s.cfg.Nodes == nil || q.node {
 		return nil
@@ -117,11 +123,12 @@ func gather[T any](ctx context.Context, s *Server, q *request, ask func(context.
 	return parts
 }
 
-// needsPeerDiagnostics reports whether other nodes know of transactions that wait, and this one does not: in a cluster
-// with a leader that one knows all.
+// needsPeerDiagnostics reports whether other nodes may know of waiting or stuck transactions that this node does not.
+// That is the case when nodes share a store. In a cluster, the leader knows all of them.
 func (s *Server) needsPeerDiagnostics() bool { return s.cfg.Cluster == nil }
 
-// waitsOf lists who waits for the rows of a transaction, or with an empty XID of all.
+// waitsOf lists the transactions that wait for rows held by transaction x, longest wait first. If x is empty, it lists
+// all waiting transactions.
 func (s *Server) waitsOf(ctx context.Context, q *request, x string) []operator.Wait {
 	all := s.cfg.Coordinator.Trouble().Waits
 	if s.needsPeerDiagnostics() {

@@ -6,8 +6,8 @@ import (
 	"encoding/json"
 )
 
-// document describes the API in OpenAPI 3.1. A test writes it from routes and from the types of
-// package operator (make docs).
+// document is the OpenAPI 3.1 description of the API. A test generates it from the route tables and the types of
+// package operator; run make docs to update it.
 //
 //go:embed openapi.json
 var document json.RawMessage

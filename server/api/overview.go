@@ -17,8 +17,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// overview answers with how the server and its transactions are doing, with what the other
-// nodes count.
+// overview returns the health and statistics of the server and its transactions, merged with the figures of the other
+// nodes.
 func (s *Server) overview(ctx context.Context, q *request) (any, error) {
 	counts, held, trouble := s.cfg.Coordinator.Stats(), s.storeCounts(), s.cfg.Coordinator.Trouble()
 	o := operator.Overview{
@@ -54,11 +54,11 @@ func (s *Server) overview(ctx context.Context, q *request) (any, error) {
 	for _, p := range gather(ctx, s, q, func(ctx context.Context, c *operator.Client) (operator.Overview, error) { return c.Overview(ctx) }) {
 		i := slices.IndexFunc(o.Nodes, func(n operator.Node) bool { return n.Address == p.node })
 		switch {
-		case i < 0: // it has just left
+		case i < 0: // the node has just left
 		case p.err != nil:
 			o.Nodes[i].Problem = p.err.Error()
 			if known := new(operator.Error); errors.As(p.err, &known) {
-				o.Nodes[i].Problem = known.Message // its remedy is for somebody who asked that node
+				o.Nodes[i].Problem = known.Message // omit the remedy, which addresses that node's client
 			}
 		case p.value.Ready != "ok":
 			o.Nodes[i].Problem = p.value.Ready
@@ -67,13 +67,16 @@ func (s *Server) overview(ctx context.Context, q *request) (any, error) {
 			add(&o, &p.value)
 		}
 	}
-	if !q.node { // else it is about all nodes together, as those that share a store time out transactions for each other
+	if !q.node {
+		// Only the node that merges the results does this. The timeout rate must be judged over all nodes, because
+		// nodes that share a store time out each other's transactions.
 		o.Warnings = append(o.Warnings, manyTimeOuts(&o.TimeOuts)...)
 		s.addBusinessKeys(ctx, o.Hazards)
 	}
 	return o, nil
 }
 
+// timesOf converts a latency histogram to its API form. The last bucket has no upper bound, which is represented as 0.
 func timesOf(counts coordinator.Times) []operator.Times {
 	times := make([]operator.Times, len(counts))
 	for i, n := range counts {
@@ -83,18 +86,19 @@ func timesOf(counts coordinator.Times) []operator.Times {
 	return times
 }
 
-// cachedCounts is what the store held when it was last asked.
+// cachedCounts caches the store's statistics until the time until.
 type cachedCounts struct {
 	mu    sync.Mutex
 	held  storage.Stats
 	until time.Time
 }
 
-// countShare is which part of the time, at most, a database may count what it holds: it reads
-// an index whole for that.
+// countShare limits the load of counting, for which a database has to read a whole index. A result is cached for
+// countShare times as long as it took to compute, so counting takes at most about 2% of the time.
 const countShare = 50
 
-// storeCounts is what the store holds now, or has held a moment ago where it has to count.
+// storeCounts returns the store's statistics. They are current for an in-memory store, and may come from the cache for
+// a store that has to count.
 func (s *Server) storeCounts() storage.Stats {
 	if s.cfg.Store.ReadsAtOnce() {
 		return s.cfg.Store.Stats()
@@ -109,14 +113,14 @@ func (s *Server) storeCounts() storage.Stats {
 	return t.held
 }
 
-// add adds another node's part to an overview.
+// add merges another node's overview into o.
 func add(o, part *operator.Overview) {
 	o.Begun += part.Begun
 	o.Committed += part.Committed
 	o.RolledBack += part.RolledBack
 	o.TimedOut += part.TimedOut
 	o.Conflicts += part.Conflicts
-	if len(part.BeginTimes) == len(o.BeginTimes) { // the node has this version
+	if len(part.BeginTimes) == len(o.BeginTimes) { // another version may use different buckets
 		for i := range o.BeginTimes {
 			o.BeginTimes[i].Count += part.BeginTimes[i].Count
 		}
@@ -126,17 +130,17 @@ func add(o, part *operator.Overview) {
 		Last: cmp.Or(o.TimeOuts.Last, part.TimeOuts.Last),
 	}
 	o.Retrying += part.Retrying
-	o.Blocking = max(o.Blocking, part.Blocking)          // several may have met the same one
-	o.Lingering = max(o.Lingering, part.Lingering)       // only the leader of a cluster sees them
-	o.ForOperator = max(o.ForOperator, part.ForOperator) // each finds most of them at its start
+	o.Blocking = max(o.Blocking, part.Blocking)          // several nodes may report the same blocker
+	o.Lingering = max(o.Lingering, part.Lingering)       // only a cluster's leader sees these
+	o.ForOperator = max(o.ForOperator, part.ForOperator) // each node finds most of these at startup
 	for _, n := range part.Notices {
-		if !slices.Contains(o.Notices, n) { // all servers may tell of a service
+		if !slices.Contains(o.Notices, n) { // every node may report the same service
 			o.Notices = append(o.Notices, n)
 		}
 	}
 	o.Hazards = hazards.Merge(o.Hazards, part.Hazards...)
 	for _, w := range part.Warnings {
-		if w.Node != "" || !slices.Contains(o.Warnings, w) { // all servers may warn of a service
+		if w.Node != "" || !slices.Contains(o.Warnings, w) { // every node may warn about the same service
 			o.Warnings = append(o.Warnings, w)
 		}
 	}
@@ -157,7 +161,7 @@ func add(o, part *operator.Overview) {
 	}
 }
 
-// nodes lists the servers of the cluster, or this one alone.
+// nodes lists all servers of the deployment with their roles. A standalone server lists only itself.
 func (s *Server) nodes() []operator.Node {
 	self := operator.Node{Address: s.cfg.Address, Role: "leader", Self: true}
 	if s.cfg.Nodes == nil {
@@ -181,12 +185,12 @@ func (s *Server) nodes() []operator.Node {
 	return nodes
 }
 
-// services lists the connected clients, those of other nodes too.
+// services lists the clients that are connected to any node.
 func (s *Server) services(ctx context.Context, q *request) (any, error) {
 	items := []operator.Service{}
 	for _, c := range s.cfg.Peers.Clients() {
 		if c.Node != "" {
-			continue // that node tells of it
+			continue // the client's own node lists it
 		}
 		resources := make([]string, 0, len(c.Resources))
 		for _, id := range c.Resources {

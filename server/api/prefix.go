@@ -6,8 +6,9 @@ import (
 	"strings"
 )
 
-// nextWithDigits is the lowest id above another one that begins with some digits, or 0 if there
-// is none. Ids are numbers: those that begin with 46 are 46, 460 to 469, 4600 to 4699 and so on.
+// nextWithDigits returns the lowest id greater than after whose decimal form starts with digits, or 0 if there is none.
+// A search by XID prefix uses it to skip ids that cannot match. The matching ids form separate ranges: for "46" they
+// are 46, 460 to 469, 4600 to 4699, and so on.
 func nextWithDigits(after int64, digits string) int64 {
 	low, err := strconv.ParseUint(digits, 10, 64)
 	if err != nil || low == 0 || digits[0] == '0' {
@@ -27,10 +28,10 @@ func nextWithDigits(after int64, digits string) int64 {
 	}
 }
 
-// digitsOf are the digits with which the ids begin that a beginning of an XID selects; empty if
-// it does not reach into the id.
+// digitsOf returns the part of an XID prefix that belongs to the transaction id. For example, it returns "46" for
+// "10.0.0.1:8091:46". It returns "" if the prefix ends before the id.
 func digitsOf(prefix string) string {
-	end := ":" // of the host
+	end := ":" // the separator after the host
 	if strings.HasPrefix(prefix, "[") {
 		end = "]:"
 	}

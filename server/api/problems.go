@@ -20,9 +20,11 @@ import (
 )
 
 var (
-	// variable matches what differs between errors of one cause: UUIDs, and words with digits.
+	// variable matches the parts of an error message that vary between errors with the same cause: UUIDs, and words
+	// that contain digits.
 	variable = regexp.MustCompile(`\w{8}(-\w{4}){3}-\w{12}|\w*\d\w*`)
-	// dirtyTable finds the table in the error of a dirty rollback, which all releases of the SDK word alike.
+	// dirtyTable extracts the table name from the error of a dirty rollback, which is a rollback that found its rows
+	// changed by another writer. All releases of the SDK use the same wording.
 	dirtyTable = regexp.MustCompile(`the rows were changed by others since .*?: table (.*?), row `)
 	problemID  = regexp.MustCompile(`^[0-9a-f]{8}$`)
 
@@ -32,12 +34,13 @@ var (
 	}
 )
 
-// problemOf classifies a stuck transaction.
+// problemOf classifies a stuck transaction. Transactions that are stuck for the same reason get the same problem ID, so
+// that operators can list and handle them as a group.
 func problemOf(state *storage.State, item *operator.Transaction) operator.Problem {
 	return problemAt(state, item, (*storage.Branch).Service)
 }
 
-// problemAt is problemOf with a choice of the name that a failing branch goes by.
+// problemAt implements problemOf. service returns the name of the service to which a failing branch is attributed.
 func problemAt(state *storage.State, item *operator.Transaction, service func(*storage.Branch) string) operator.Problem {
 	g := &state.Global
 	p := operator.Problem{Service: g.ApplicationID}
@@ -70,18 +73,19 @@ func problemAt(state *storage.State, item *operator.Transaction, service func(*s
 	default:
 		p.Kind = operator.ProblemRetrying
 	}
-	// Scripts keep IDs, so this text must not change.
+	// Users' scripts store problem IDs, so the hashed text must not change.
 	sum := sha256.Sum256(fmt.Appendf(nil, `{"" %q %q %q %q} %t %s`,
 		p.Kind, p.Service, p.Resource, p.Table, txn.Commits(state), variable.ReplaceAllString(message, "0")))
 	p.ID = fmt.Sprintf("%x", sum[:4])
 	return p
 }
 
-// changedTable names the table of a dirty rollback. Older SDKs send no report, so their message is read.
+// changedTable returns the table at which a dirty rollback stopped, or "" for any other failure. Older SDKs send no
+// structured report, so it falls back to parsing the error message.
 func changedTable(report, message string) string {
 	if d := rowdiff.Decode(report); d != nil {
 		row := d.Rows[0]
-		if row.Schema == "" || row.Schema == "public" { // as in the message
+		if row.Schema == "" || row.Schema == "public" { // use the same form as the error message
 			return row.Table
 		}
 		return row.Schema + "." + row.Table
@@ -92,7 +96,8 @@ func changedTable(report, message string) string {
 	return ""
 }
 
-// mainProblem prefers a failure that retries cannot fix, and does not depend on the order in which answers came.
+// mainProblem chooses the branch failure that represents a transaction. It prefers a failure that retries cannot fix,
+// and then the lowest branch id. The choice therefore does not depend on the order in which responses arrived.
 func mainProblem(state *storage.State) (main txn.Problem) {
 	for i, p := range txn.Problems(state) {
 		if i == 0 || p.Final() && !main.Final() || p.Final() == main.Final() && p.Branch < main.Branch {
@@ -104,7 +109,7 @@ func mainProblem(state *storage.State) (main txn.Problem) {
 
 // problemFilter selects stuck transactions by their problem.
 type problemFilter struct {
-	// problems are kinds and IDs, with commas between.
+	// problems is a comma-separated list of problem kinds and IDs.
 	problems, service, table string
 }
 
@@ -119,8 +124,8 @@ func (q *request) problemFilter() (problemFilter, error) {
 	return f, nil
 }
 
-// selects reports whether item has such a problem. That of a branch that was enlisted over HTTP is found under the
-// participant's host, and under the application that has enlisted it.
+// selects reports whether item's problem matches the filter. The problem of a branch that was enlisted over HTTP
+// matches under two service names: the participant's host, and the application that enlisted the branch.
 func (f problemFilter) selects(state *storage.State, item *operator.Transaction) bool {
 	p := item.Problem
 	services, names := []string{p.Service}, []string{p.Kind, p.ID}
@@ -135,7 +140,8 @@ func (f problemFilter) selects(state *storage.State, item *operator.Transaction)
 // stuckTime is how long one request may page through the stuck transactions.
 const stuckTime = 5 * time.Second
 
-// allStuck lists the stuck transactions that a request selects; more reports that it had to stop early.
+// allStuck lists the stuck transactions that match the request's filter. more is true if the list was cut short by the
+// size or time limit.
 func (s *Server) allStuck(ctx context.Context, q *request) (all []operator.Transaction, more bool, err error) {
 	f, err := q.filter()
 	if err != nil {
@@ -146,12 +152,12 @@ func (s *Server) allStuck(ctx context.Context, q *request) (all []operator.Trans
 		if all = append(all, page.Items...); err != nil || page.Next == "" {
 			return all, false, err
 		}
-		after, _ = strconv.ParseInt(page.Next, 10, 64) // stuck wrote it
+		after, _ = strconv.ParseInt(page.Next, 10, 64) // s.stuck produced the cursor, so it is valid
 	}
 	return all, true, nil
 }
 
-// problems answers with the stuck transactions in groups.
+// problems returns the stuck transactions, grouped by problem.
 func (s *Server) problems(ctx context.Context, q *request) (any, error) {
 	all, more, err := s.allStuck(ctx, q)
 	return operator.Problems{Groups: operator.GroupByProblem(all), More: more}, err

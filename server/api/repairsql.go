@@ -11,7 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/server/repairsql"
 )
 
-// repairSQL answers with the script that repairs dirty rollbacks.
+// repairSQL returns an SQL script that repairs dirty rollbacks. A dirty rollback is an AT rollback that stopped because
+// another writer had changed its rows. The script is generated from the services' reports of those rows.
 func (s *Server) repairSQL(ctx context.Context, q *request) (any, error) {
 	var options operator.RepairOptions
 	for name, list := range map[string]*[]string{"amounts": &options.Amounts, "values": &options.Values} {
@@ -43,7 +44,8 @@ func (s *Server) repairSQL(ctx context.Context, q *request) (any, error) {
 	return repair, nil
 }
 
-// openReports returns the latest report of each dirty rollback, followed by its earlier ones from the same database.
+// openReports returns the reports for the selected dirty rollbacks that are still open. Each transaction's latest
+// report is followed by its earlier reports from the same database.
 func (s *Server) openReports(ctx context.Context, q *request) (reports []repairsql.Report, more bool, err error) {
 	stuck, more, err := s.allStuck(ctx, q)
 	if err != nil {
@@ -66,7 +68,7 @@ func (s *Server) openReports(ctx context.Context, q *request) (reports []repairs
 		if latest == nil && item.Problem.Table == "" {
 			continue
 		}
-		if latest == nil { // the script lists it as one to repair by hand
+		if latest == nil { // without a report, the script lists it for manual repair
 			latest = &operator.BranchDifferences{Resource: item.Problem.Resource}
 		}
 		reports = append(reports, repairsql.Report{XID: item.XID, BranchDifferences: *latest})
@@ -79,7 +81,7 @@ func (s *Server) openReports(ctx context.Context, q *request) (reports []repairs
 	return reports, more, nil
 }
 
-// auditReports finds reports whether or not their transactions have ended.
+// auditReports returns reports from the audit log only, so it also covers transactions that have ended.
 func (s *Server) auditReports(ctx context.Context, q *request) (reports []repairsql.Report, more bool, err error) {
 	for name := range q.values {
 		if !slices.Contains([]string{"audit", "xid", "resource", "amounts", "values"}, name) {
@@ -90,6 +92,8 @@ func (s *Server) auditReports(ctx context.Context, q *request) (reports []repair
 	return reports, false, err
 }
 
+// recordedReports returns the reports that the audit log holds for transaction x, or for all transactions if x is
+// empty.
 func (s *Server) recordedReports(ctx context.Context, x string) (reports []repairsql.Report, err error) {
 	records, err := s.records(ctx, x)
 	for _, r := range records {

@@ -9,7 +9,8 @@ import (
 )
 
 const (
-	// summaryBudget is how long a summary may read the history. It is below nodeTimeout.
+	// summaryBudget is how long a summary may spend reading the history. It is less than nodeTimeout, so that a summary
+	// requested by another node arrives in time.
 	summaryBudget = time.Second
 	// A summary is reused for summaryReuse times as long as it took, up to maxSummaryAge. That bounds the load on the
 	// history, however many consoles are open.
@@ -17,7 +18,7 @@ const (
 	maxSummaryAge = 30 * time.Second
 )
 
-// cachedRollbacks is this node's latest summary of its history, or the error of reading it.
+// cachedRollbacks caches this node's latest summary of rollbacks, or the error from computing it.
 type cachedRollbacks struct {
 	mu      sync.Mutex
 	summary operator.Rollbacks
@@ -25,8 +26,9 @@ type cachedRollbacks struct {
 	until   time.Time
 }
 
-// rollbacks answers with the rollbacks of the last hour by cause. The counts of nodes are never added: they share one
-// history, or each has a copy. If this node's copy may be incomplete, the copy with the most rollbacks is used.
+// rollbacks returns the rollbacks of the last hour, grouped by cause. The nodes' counts are never summed, because the
+// nodes either share one history or each hold a copy of it. If this node's copy may be incomplete, the copy with the
+// most rollbacks is used.
 func (s *Server) rollbacks(ctx context.Context, q *request) (any, error) {
 	if s.cfg.History == nil {
 		return operator.Rollbacks{
@@ -50,6 +52,7 @@ func (s *Server) rollbacks(ctx context.Context, q *request) (any, error) {
 	return best, nil
 }
 
+// ownRollbacks returns the summary of this node's history, from the cache if it has not expired.
 func (s *Server) ownRollbacks(ctx context.Context) (operator.Rollbacks, error) {
 	c := &s.recentRollbacks
 	c.mu.Lock()
@@ -58,7 +61,7 @@ func (s *Server) ownRollbacks(ctx context.Context) (operator.Rollbacks, error) {
 	if began.Before(c.until) {
 		return c.summary, c.err
 	}
-	// Other requests share the result, so this one must not cancel it.
+	// Other requests share the result, so the cancellation of this request must not abort the query.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lookupTimeout)
 	defer cancel()
 	c.summary, c.err = s.cfg.History.Rollbacks(ctx, began.Add(-recentPeriod), summaryBudget)

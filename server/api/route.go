@@ -17,37 +17,40 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// route is one path of the API. The OpenAPI document describes the same table.
+// route describes one endpoint of the API. The same route tables drive request dispatch, validation and the generation
+// of the OpenAPI document.
 type route struct {
 	method string
-	// path follows Prefix; {xid} is a part of it.
+	// path is relative to Prefix. It may contain wildcards such as {xid}.
 	path    string
 	summary string
-	// needs is the role that a person must have, or anyone.
+	// needs is the role that the caller must have, or one of the pseudo-roles anyone and application.
 	needs operator.Role
-	// people: the path is there only where the server has accounts.
+	// people is true if the endpoint exists only on servers that support accounts.
 	people bool
-	// leader: in a cluster with a leader that one answers.
+	// leader is true if a follower in a cluster forwards the request to the leader.
 	leader     bool
 	parameters []parameter
-	// foreign: others than this API choose the parameters.
+	// foreign is true if a third party, such as an identity provider, chooses the query parameters. They are then not
+	// validated.
 	foreign bool
-	// keyed: the request needs an idempotency key. optionalBody: it may have no body.
+	// keyed is true if the request needs an idempotency key. optionalBody is true if the request body may be empty.
 	keyed, optionalBody bool
-	// body is what a request carries, result what it is answered with, each as a zero value. Without
-	// a result the answer is a Download.
+	// body and result are zero values of the request and response types. body is nil if the request has no body. result
+	// is nil if the response is a Download.
 	body, result any
-	answer       func(*Server, context.Context, *request) (any, error)
+	// answer is the endpoint's handler.
+	answer func(*Server, context.Context, *request) (any, error)
 }
 
-// parameter is a part of a request's query.
+// parameter describes a query parameter. about is its description in the OpenAPI document.
 type parameter struct {
 	name  string
 	kind  kind
 	about string
 }
 
-// kind is what a parameter's text must be.
+// kind is the type of a query parameter's value.
 type kind int
 
 const (
@@ -58,7 +61,7 @@ const (
 )
 
 const (
-	// maxParameter caps a parameter's text, maxBody a request's body, in bytes.
+	// maxParameter and maxBody are the maximum sizes of a parameter's value and of a request body, in bytes.
 	maxParameter = 4096
 	maxBody      = 64 << 10
 )
@@ -66,18 +69,19 @@ const (
 // request is a validated HTTP request.
 type request struct {
 	request *http.Request
-	// reply has the headers of the answer.
+	// reply holds the response headers.
 	reply http.Header
-	// who makes it, as far as that is known.
+	// who is the authenticated user. It is empty for an anonymous request.
 	who accounts.Person
-	// caller is the application that makes it instead, and key a hash of that and of the idempotency key.
+	// caller is the authenticated application, on application routes. key is a hash of the application's id and the
+	// request's idempotency key.
 	caller coordinator.Caller
 	key    [16]byte
-	// from is the address that it came from.
+	// from is the client's address.
 	from string
-	// node: another node of the cluster asks, for what this one knows itself.
+	// node is true if the request comes from another node, which wants only this node's own data.
 	node bool
-	// xid is that of the path.
+	// xid is the value of the {xid} wildcard in the path.
 	xid    string
 	values url.Values
 	// body points to a value of the type of route.body.
@@ -96,11 +100,12 @@ func (q *request) number(name string, otherwise int) int {
 func (q *request) yes(name string) bool { return q.values.Get(name) == "true" }
 
 func (q *request) period(name string) time.Duration {
-	d, _ := duration.Parse(q.values.Get(name)) // which was checked
+	d, _ := duration.Parse(q.values.Get(name)) // route.check has validated the value
 	return d
 }
 
-// read checks a request. Everything that is wrong with it is an error for its caller.
+// read validates the query parameters and decodes the body. Every error that it returns is a client error, to be sent
+// in the response.
 func (r *route) read(w http.ResponseWriter, h *http.Request) (*request, error) {
 	q := &request{request: h, reply: w.Header(), from: h.RemoteAddr, xid: h.PathValue("xid"), node: h.Header.Get(headAsked) != ""}
 	var err error
@@ -119,7 +124,7 @@ func (r *route) read(w http.ResponseWriter, h *http.Request) (*request, error) {
 	return q, nil
 }
 
-// check reports what is wrong with a parameter, or nil.
+// check validates the values given for one query parameter.
 func (r *route) check(name string, all []string) error {
 	i := slices.IndexFunc(r.parameters, func(p parameter) bool { return p.name == name })
 	if i < 0 {
@@ -160,7 +165,7 @@ func (r *route) check(name string, all []string) error {
 	return nil
 }
 
-// matches reports whether a URL's path is that of the route.
+// matches reports whether a URL path matches the route's path, regardless of the method.
 func (r *route) matches(path string) bool {
 	want, have := strings.Split(Prefix+r.path, "/"), strings.Split(path, "/")
 	if len(want) != len(have) {

@@ -6,13 +6,13 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// Parameters that several paths have.
+// Pagination parameters, which several endpoints share.
 var (
 	limitParameter  = parameter{"limit", number, "how many items a page has at most: 50 unless told, up to 500"}
 	cursorParameter = parameter{"cursor", text, "next of the page before"}
 )
 
-// filterParameters are those that select transactions, and more.
+// filterParameters returns the parameters that filter transactions, followed by more.
 func filterParameters(more ...parameter) []parameter {
 	return append([]parameter{
 		{"status", text, "statuses by their names, with commas between"},
@@ -31,10 +31,10 @@ func filterParameters(more ...parameter) []parameter {
 	}, more...)
 }
 
-// routes lists the paths of the API.
+// routes returns all endpoints of the operator API.
 func routes() []route { return append(operatorsRoutes(), accountRoutes()...) }
 
-// operatorsRoutes are the paths about transactions.
+// operatorsRoutes returns the endpoints for inspecting and managing transactions, the server and the cluster.
 //
 //tidy:long a table
 func operatorsRoutes() []route {

@@ -10,8 +10,12 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// sagasOf describes the state machines whose states are branches of a transaction: a saga, and
-// those inside it, in the order in which they began.
+// sagasOf reconstructs the progress of a saga from its transaction's branches. Each run of a state is registered as a
+// branch with the resource id "machine#state". The result has an entry for the saga's state machine and for each nested
+// machine, in the order in which they started.
+//
+// The first branch of a machine may carry an outline, which lists all states and transitions. Without an outline, only
+// the states that have run are known.
 func sagasOf(state *storage.State) (sagas []operator.Saga) {
 	for i := range state.Branches {
 		b := &state.Branches[i]
@@ -32,7 +36,8 @@ func sagasOf(state *storage.State) (sagas []operator.Saga) {
 	return sagas
 }
 
-// markPassed is for a saga that is known to have left the state that began last.
+// markPassed marks the current state as passed. It is used when the saga is known to have moved on from the state that
+// started last.
 func markPassed(states []operator.SagaState) {
 	for i := range states {
 		if states[i].Standing == operator.SagaHere {
@@ -41,8 +46,9 @@ func markPassed(states []operator.SagaState) {
 	}
 }
 
-// over reports whether the saga around a machine has gone on after it. The state that runs a machine is called like it,
-// in code, or has begun just before it.
+// over reports whether the nested machine name has finished, which is the case when the enclosing saga has passed the
+// state that ran it. In a saga written in code, that state has the same name as the nested machine. Otherwise it is the
+// state that started just before the nested machine, whose resource id is before.
 func over(around []operator.Saga, name, before string) bool {
 	passed := false
 	for _, saga := range around {
@@ -56,7 +62,7 @@ func over(around []operator.Saga, name, before string) bool {
 	return passed
 }
 
-// statesOf lists the states of an outline but those that only compensate others.
+// statesOf lists the states of an outline, except for compensation states.
 func statesOf(o *protocol.SagaOutline) (states []operator.SagaState) {
 	for i, name := range o.States {
 		if slices.Contains(o.Undo, i) {
@@ -74,8 +80,9 @@ func statesOf(o *protocol.SagaOutline) (states []operator.SagaState) {
 	return states
 }
 
-// markStates marks the states of a saga by its branches, of which each is one run of a state. A machine
-// that is not known becomes the path of the runs.
+// markStates returns the saga's states with their run counts and statuses, which it derives from the branches. Each
+// branch is one run of a state. If the machine's outline is unknown, the states and transitions are inferred from the
+// sequence of runs.
 func markStates(saga operator.Saga, branches []storage.Branch) []operator.SagaState {
 	states, last := saga.States, -1
 	for i := range branches {
@@ -100,8 +107,9 @@ func markStates(saga operator.Saga, branches []storage.Branch) []operator.SagaSt
 	return states
 }
 
-// stateStatus is how the latest run of a state stands. Engines report failures and compensations,
-// and mostly leave out that a run succeeded.
+// stateStatus returns the status of the run of a state that branch b represents. Saga engines report failures and
+// compensations, but usually not successes. A run without a reported result therefore counts as current, until
+// markStates sees a later run.
 func stateStatus(b *storage.Branch) operator.SagaStanding {
 	switch b.Status {
 	case protocol.BranchPhaseTwoRollbacked:

@@ -15,9 +15,9 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// SeataPrefix is where a coordinator of Seata 2.5 answers its console and scripts
-// (org.apache.seata.server.console.controller). What they ask is answered in its shapes. What
-// they do to transactions becomes an operator's action, or is refused with the reason.
+// SeataPrefix is the path prefix under which a Seata 2.5 coordinator serves its console and scripts
+// (org.apache.seata.server.console.controller). Qiao emulates that API. Queries get responses in Seata's format. A
+// request that modifies a transaction is either mapped to an operator action, or refused with an explanation.
 const SeataPrefix = "/api/v1/console/"
 
 // seataPage is org.apache.seata.common.result.PageResult.
@@ -31,7 +31,7 @@ type seataPage struct {
 	Data     []any `json:"data"`
 }
 
-// seataResult is what all answers have (org.apache.seata.common.result.Result).
+// seataResult holds the fields common to all responses (org.apache.seata.common.result.Result).
 type seataResult struct {
 	Code    string `json:"code"`
 	Message string `json:"message"`
@@ -91,7 +91,7 @@ type seataLock struct {
 	Modified      int64  `json:"gmtModified"`
 }
 
-// seataActions are the operator's actions that do what Seata's are for.
+// seataActions maps Seata's modifying endpoints to the operator actions that serve the same purpose.
 var seataActions = map[string]operator.Kind{
 	"PUT globalSession/stopGlobalSession":      operator.Stop,
 	"PUT globalSession/startGlobalSession":     operator.Resume,
@@ -107,7 +107,7 @@ const (
 	notOneBranch = "retries are stopped and resumed for a whole transaction: use globalSession/stopGlobalSession and startGlobalSession"
 )
 
-// seataRefusals say why the others are not carried out.
+// seataRefusals maps the endpoints that Qiao refuses to the explanation that it returns.
 var seataRefusals = map[string]string{
 	"DELETE globalSession/forceDeleteGlobalSession": notByForce,
 	"DELETE branchSession/forceDeleteBranchSession": notByForce,
@@ -116,7 +116,7 @@ var seataRefusals = map[string]string{
 	"PUT branchSession/startBranchSession":          notOneBranch,
 }
 
-// seata answers as a coordinator of Seata does: with status 200 and what is wrong in the body.
+// seata handles the requests under SeataPrefix.
 func (s *Server) seata(w http.ResponseWriter, h *http.Request) {
 	asked := h.Method + " " + strings.TrimPrefix(h.URL.Path, SeataPrefix)
 	questions := map[string]func(context.Context, url.Values) (any, error){
@@ -151,6 +151,8 @@ func (s *Server) seata(w http.ResponseWriter, h *http.Request) {
 	s.seataAnswer(w, seataSingle{seataResult: seataOK}, err)
 }
 
+// seataAnswer writes value, or err if it is not nil. Like Seata's coordinator, it reports an error in the body, with
+// status 200. Only authentication and authorization failures keep their HTTP status.
 func (s *Server) seataAnswer(w http.ResponseWriter, value any, err error) {
 	if err == nil {
 		s.write(w, http.StatusOK, value)
@@ -164,8 +166,8 @@ func (s *Server) seataAnswer(w http.ResponseWriter, value any, err error) {
 	s.write(w, status, seataSingle{seataResult: seataResult{"500", err.Error(), false}})
 }
 
-// seataAct does to a transaction what Seata's console asks for; with ends it is a failure if the
-// transaction, or the branch, is there afterwards.
+// seataAct performs the operator action for a request from Seata's console. ends is true for a delete request, which
+// fails if the transaction or branch still exists afterwards.
 func (s *Server) seataAct(h *http.Request, who accounts.Person, kind operator.Kind, ends bool) error {
 	query := h.URL.Query()
 	action := operator.Action{Kind: kind, Reason: "asked for through Seata's console API"}
@@ -187,8 +189,8 @@ func (s *Server) seataAct(h *http.Request, who accounts.Person, kind operator.Ki
 	return nil
 }
 
-// seataMatch selects transactions by the parameters of Seata's queries, most of which name a
-// part of a text.
+// seataMatch returns a predicate that filters transactions by Seata's query parameters. Most of the parameters match
+// substrings.
 func seataMatch(v url.Values) func(*storage.State) bool {
 	status := v.Get("status")
 	from, _ := strconv.ParseInt(v.Get("timeStart"), 10, 64)
@@ -202,8 +204,9 @@ func seataMatch(v url.Values) func(*storage.State) bool {
 	}
 }
 
-// seataList makes a page. Seata's pages have numbers and a total, not a cursor: they are those of
-// as many transactions as a page of ours may examine.
+// seataList builds a page in Seata's format, from the items that the function items emits for each transaction. Seata
+// uses page numbers and a total instead of a cursor, so each request scans from the start. The pages and the total
+// cover only as many transactions as one scan may examine.
 func (s *Server) seataList(ctx context.Context, v url.Values, items func(*storage.State, func(any))) (any, error) {
 	number, size := atLeast(v.Get("pageNum"), 1, 1), min(atLeast(v.Get("pageSize"), 1, 20), operator.MaxPage)
 	page := seataPage{seataResult: seataOK, PageNum: number, CurrPage: number, PageSize: size, Data: []any{}}
@@ -270,7 +273,7 @@ func (s *Server) seataLocks(ctx context.Context, v url.Values) (any, error) {
 			if !b.Locked || !strings.Contains(branch, v.Get("branchId")) || !strings.Contains(resource, v.Get("resourceId")) {
 				continue
 			}
-			_ = storage.EachRow(b.LockKey, func(table, key string) error { // what is there was checked
+			_ = storage.EachRow(b.LockKey, func(table, key string) error { // the lock key was validated before it was stored
 				if strings.Contains(table, v.Get("tableName")) && (v.Get("pk") == "" || key == v.Get("pk")) {
 					add(seataLock{state.XID, id, branch, resource, table, key, string(storage.NewRowKey(resource, table, key)), b.RegisteredAt, b.RegisteredAt})
 				}

@@ -21,79 +21,80 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Prefix is where the API is.
+// Prefix is the path prefix of the API.
 const Prefix = "/api/v2/"
 
-// Coordinator is what decides about transactions, as far as operators ask for it.
+// Coordinator is the part of the transaction coordinator that the operator API uses.
 type Coordinator interface {
 	Stats() coordinator.Stats
-	// Trouble is what keeps transactions from their end, as far as this server knows.
+	// Trouble returns this server's diagnostics on transactions that are stuck or waiting.
 	Trouble() coordinator.Trouble
-	// Operate does to a transaction what a person asks for. The error may be an
-	// *operator.Error.
+	// Operate performs an operator's action on the transaction with XID x. from is the client's address. The error may
+	// be an *operator.Error.
 	Operate(ctx context.Context, x string, a operator.Action, from string) error
 }
 
-// Config is what a Server works with. All fields are required, but for those with a comment
-// that explains their zero.
+// Config holds the dependencies and settings of a Server. All fields are required, unless their comment explains the
+// zero value.
 type Config struct {
-	// Address is this server's, as the other nodes know it.
+	// Address is the address by which the other nodes know this server.
 	Address     string
 	Store       storage.Store
 	Coordinator Coordinator
 	Peers       *peers.Registry
-	// Cluster is what is known of the nodes of a cluster with a leader; nil where there is
-	// none.
+	// Cluster gives access to the Raft cluster. It is nil if the server is not part of one.
 	Cluster Cluster
-	// Nodes lists the servers that share the store; nil: this is the only one.
+	// Nodes lists the servers that share the store. It is nil for a standalone server.
 	Nodes func() []storage.Node
-	// Dial connects to another node; nil is over TCP without TLS.
+	// Dial connects to another node. If it is nil, plain TCP without TLS is used.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	// Accounts are people's; nil: there are none, and none can be made.
+	// Accounts authenticates users. If it is nil, there are no accounts and none can be created.
 	Accounts *accounts.Accounts
-	// Applications serves transactions over HTTP; nil where they are turned off.
+	// Applications enables transactions over HTTP. If it is nil, they are disabled.
 	Applications *Applications
-	// SignOn logs people in elsewhere; nil where nobody can.
+	// SignOn enables login through OpenID Connect. If it is nil, such logins are disabled.
 	SignOn SignOn
-	// Secure: browsers reach the server with TLS only.
+	// Secure is true if browsers reach the server only over TLS. Cookies then get the Secure attribute.
 	Secure bool
 	// DistrustLoopback treats peers at loopback addresses as remote, because a proxy on this machine connects from there.
 	DistrustLoopback bool
-	// Settings tells the server's, without secrets; nil: they are not known.
+	// Settings returns the server's settings, without secrets. If it is nil, no settings are listed.
 	Settings func() []operator.Setting
-	// Ready reports why clients had better use another server, or nil.
+	// Ready returns nil if the server is ready, and otherwise the reason why clients should use another server.
 	Ready func() error
-	// Warnings are what somebody has to do at this server before it is too late; nil: nothing is watched.
+	// Warnings returns the conditions on this server that need an operator's attention before they cause harm. It may
+	// be nil.
 	Warnings func() []operator.Warning
-	// Notices are the faults of this server that cannot affect a transaction. It may be nil.
+	// Notices returns the faults of this server that cannot affect a transaction. It may be nil.
 	Notices func() []operator.Warning
-	// Hazards are those that this server has learned of. It may be nil.
+	// Hazards holds the signs of non-atomic transactions that were reported to this server. It may be nil.
 	Hazards *hazards.Recorder
-	// History has the finished transactions; nil: none are kept.
+	// History holds the finished transactions. It is nil if the server keeps no history.
 	History *history.History
-	// Backup writes down what the store holds; nil where a database has the store.
+	// Backup creates a backup of the store. It is nil if the store is an external database.
 	Backup func() (Download, error)
 	Build  build.Info
-	// Place names the store for people.
+	// Place is a human-readable description of the store.
 	Place  string
 	Logger *slog.Logger
 }
 
-// Server answers the requests of operators. It implements http.Handler.
+// Server handles the HTTP API requests of operators and applications. It implements http.Handler.
 type Server struct {
-	cfg        Config
-	started    time.Time
-	mux        *http.ServeMux
+	cfg     Config
+	started time.Time
+	mux     *http.ServeMux
+	// colleagues sends requests to the other nodes.
 	colleagues *peerClient
 	tally      cachedCounts
 	keys       keyCache
-	// historyTimedOut is when a node last failed to answer a search in time, in Unix seconds.
+	// historyTimedOut is the last time at which a history search on another node timed out, in Unix seconds.
 	historyTimedOut atomic.Int64
 	recentActivity  activityLog
 	recentRollbacks cachedRollbacks
 }
 
-// New prepares a Server.
+// New returns a Server with all routes registered.
 func New(cfg Config) *Server {
 	s := &Server{cfg: cfg, started: time.Now(), mux: http.NewServeMux(), colleagues: newColleagues(cfg.Address, cfg.Dial)}
 	for _, r := range routes() {
@@ -107,7 +108,7 @@ func New(cfg Config) *Server {
 	return s
 }
 
-// Close ends the connections to other nodes.
+// Close closes the idle connections to other nodes.
 func (s *Server) Close() { s.colleagues.http.CloseIdleConnections() }
 
 // ServeHTTP implements http.Handler.
@@ -117,7 +118,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mux.ServeHTTP(w, withCredentials(r))
 }
 
-// serve answers one request.
+// serve handles one request to the operator API. It authorizes and validates the request, then forwards it to the
+// leader or calls the route's handler, and writes the result.
 func (s *Server) serve(w http.ResponseWriter, h *http.Request, r *route) {
 	who, err := s.authorize(h, r.needs)
 	if err == nil && r.people && s.cfg.Accounts == nil {
@@ -137,7 +139,7 @@ func (s *Server) serve(w http.ResponseWriter, h *http.Request, r *route) {
 		s.askLeader(w, h)
 		return
 	}
-	if r.result == nil { // the time that a download takes depends on its size
+	if r.result == nil { // a download's duration depends on its size
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Time{})
 	}
 	answer, err := r.answer(s, h.Context(), q)
@@ -150,17 +152,19 @@ func (s *Server) serve(w http.ResponseWriter, h *http.Request, r *route) {
 		return
 	}
 	if to, leads := answer.(redirect); leads {
-		w.Header().Set("Location", string(to)) // which may be relative, as a proxy may have us below a path
+		// The URL may be relative, because a proxy may serve the API under a path prefix.
+		w.Header().Set("Location", string(to))
 		w.WriteHeader(http.StatusFound)
 		return
 	}
 	s.write(w, http.StatusOK, answer)
 }
 
-// follows reports whether another node of the cluster leads, or none does.
+// follows reports whether this server is a cluster node other than the leader. It is also true while the cluster has no
+// leader.
 func (s *Server) follows() bool { return s.cfg.Cluster != nil && !s.cfg.Cluster.Leads() }
 
-// unknown answers requests for paths and methods that do not exist.
+// unknown handles requests for paths and methods that do not exist.
 func (s *Server) unknown(w http.ResponseWriter, h *http.Request) {
 	var methods []string
 	for _, r := range append(routes(), applicationRoutes()...) {
@@ -178,7 +182,7 @@ func (s *Server) unknown(w http.ResponseWriter, h *http.Request) {
 	s.fail(w, notFound("see "+Prefix+"openapi.json for what there is", "there is no such path"))
 }
 
-// fail answers with an error.
+// fail writes an error response, and logs internal errors.
 func (s *Server) fail(w http.ResponseWriter, err error) {
 	f := failureOf(err)
 	if f.status == http.StatusInternalServerError {
@@ -195,11 +199,11 @@ func (s *Server) write(w http.ResponseWriter, status int, v any) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	// A client that has gone misses nothing.
+	// A write error means that the client has disconnected, so it can be ignored.
 	_, _ = w.Write(text)
 }
 
-// failure is an answer that is not a success.
+// failure is an error together with the HTTP status and body of its response.
 type failure struct {
 	status int
 	body   operator.Error
@@ -213,6 +217,7 @@ var statusOf = map[string]int{
 	operator.CodeLogin: http.StatusUnauthorized, operator.CodeTooMany: http.StatusTooManyRequests, operator.CodeUnavailable: http.StatusServiceUnavailable,
 }
 
+// failed returns an API error with the HTTP status for code. remedy suggests to the caller how to fix the problem.
 func failed(code, remedy, message string) error {
 	return &failure{statusOf[code], operator.Error{Code: code, Message: message, Remedy: remedy}}
 }
@@ -220,7 +225,7 @@ func failed(code, remedy, message string) error {
 func bad(remedy, message string) error      { return failed(operator.CodeBadRequest, remedy, message) }
 func notFound(remedy, message string) error { return failed(operator.CodeNotFound, remedy, message) }
 
-// failureOf makes an answer of any error.
+// failureOf converts any error to an error response. Unrecognized errors get status 500.
 func failureOf(err error) *failure {
 	var f *failure
 	var e *operator.Error

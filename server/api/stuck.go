@@ -18,8 +18,15 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// stuck answers with a page of the transactions that wait for an operator or for a service, keep others waiting, or linger.
-// The coordinators know nearly all, so that nobody has to look through the others.
+// stuck returns a page of the stuck transactions with ids greater than after. A transaction is stuck if it:
+//
+//   - waits for an operator;
+//   - waits for a service to complete phase two;
+//   - is blocking: it is undecided, and other transactions have been refused its rows; or
+//   - lingers: it is still undecided after half of its timeout.
+//
+// The coordinators already track nearly all of these, so there is no need to scan every transaction. If nodes share a
+// store, the pages of all nodes are merged.
 func (s *Server) stuck(ctx context.Context, q *request, f *filter, after int64, limit int) (page operator.Page[operator.Transaction], err error) {
 	page, err = s.ownStuck(ctx, q, f, after, limit)
 	if err != nil || !s.needsPeerDiagnostics() {
@@ -42,12 +49,15 @@ func (s *Server) stuck(ctx context.Context, q *request, f *filter, after int64, 
 		if p.value.Items, err = s.refilter(ctx, f, p.value.Items); err != nil {
 			return page, err
 		}
-		pages = append(pages, p.value) // a node that does not answer has none, and the overview names it
+		pages = append(pages, p.value) // An unreachable node contributes an empty page. The overview reports that node.
 	}
-	return mergePages(append(pages, page), limit), nil // the others first: one may know for whose rows others wait
+	// Put the other nodes' pages first, so that their entries win among duplicates. One of those nodes may know that a
+	// transaction is blocking others.
+	return mergePages(append(pages, page), limit), nil
 }
 
-// refilter applies f to what another node has listed. That node may run a release without business keys and problems.
+// refilter applies f to the transactions that another node has listed, and fills in their business keys and problems.
+// The other node may run an older release that supports neither.
 func (s *Server) refilter(ctx context.Context, f *filter, items []operator.Transaction) (selected []operator.Transaction, err error) {
 	for _, item := range items {
 		state, err := s.cfg.Store.Load(ctx, item.XID)
@@ -62,7 +72,7 @@ func (s *Server) refilter(ctx context.Context, f *filter, items []operator.Trans
 	return selected, nil
 }
 
-// ownStuck is the part of stuck that this node knows.
+// ownStuck returns a page of the stuck transactions that this node knows of.
 func (s *Server) ownStuck(ctx context.Context, q *request, f *filter, after int64, limit int) (operator.Page[operator.Transaction], error) {
 	began, page := time.Now(), operator.Page[operator.Transaction]{Items: []operator.Transaction{}}
 	trouble := s.cfg.Coordinator.Trouble()
@@ -77,14 +87,15 @@ func (s *Server) ownStuck(ctx context.Context, q *request, f *filter, after int6
 	}
 	slices.Sort(ids)
 	for i, id := range ids {
-		late := i > 0 && time.Since(began) >= s.colleagues.timeout/2 // the node that asks would miss the page
+		// End the page early enough that a requesting node does not time out and lose it.
+		late := i > 0 && time.Since(began) >= s.colleagues.timeout/2
 		if i == s.scanLimit() || len(page.Items) == limit || late {
 			page.Next = strconv.FormatInt(ids[i-1], 10)
 			break
 		}
 		state, err := s.cfg.Store.Load(ctx, xids[id])
 		if errors.Is(err, storage.ErrDamaged) {
-			continue // the log tells of it
+			continue // the damage is reported in the log
 		}
 		if err != nil {
 			return page, err
@@ -104,23 +115,26 @@ func (s *Server) ownStuck(ctx context.Context, q *request, f *filter, after int6
 }
 
 const (
-	// blocksAfter is how old a transaction is when it counts as one that keeps others waiting, or lingers. A client waits for a
-	// row for 3 s by default, and a busy row is always locked by somebody.
+	// blocksAfter is the minimum age at which a transaction can count as blocking or lingering. Short waits are normal:
+	// by default a client waits up to 3 s for a row, and a busy row is always locked by some transaction.
 	blocksAfter = 10 * time.Second
-	// maxBlocking caps those that are looked at: whoever has ended them looks again.
+	// maxBlocking limits how many blocking transactions are examined. An operator who has dealt with them sees the next
+	// ones on the next request.
 	maxBlocking = 10
-	// blockingWait is how long the store may take to tell about all of them. Who asks wants to know other things, too, above
-	// all when the store does not answer.
+	// blockingWait is the total timeout for loading these transactions from the store. It is short because the caller
+	// needs the rest of the response too, especially when the store is not responding.
 	blockingWait = time.Second
 )
 
-// Blocking counts the transactions without a decision that keep others waiting, as far as this server knows.
+// Blocking returns the number of undecided transactions that keep other transactions waiting, as far as this server
+// knows.
 func (s *Server) Blocking(ctx context.Context) int {
 	trouble := s.cfg.Coordinator.Trouble()
 	return len(s.blocking(ctx, &trouble))
 }
 
-// blocking finds the transactions without a decision that keep others waiting, and says of each how.
+// blocking finds the undecided transactions that keep other transactions waiting. It returns a description of each, by
+// XID.
 func (s *Server) blocking(ctx context.Context, trouble *coordinator.Trouble) map[string]string {
 	ctx, cancel := context.WithTimeout(ctx, blockingWait)
 	defer cancel()
@@ -128,21 +142,22 @@ func (s *Server) blocking(ctx context.Context, trouble *coordinator.Trouble) map
 	for _, b := range trouble.Blockers[:min(len(trouble.Blockers), maxBlocking)] {
 		state, err := s.cfg.Store.Load(ctx, b.XID)
 		if err != nil || !state.Exists() || phaseOf(&state) != operator.Open || !isOld(&state) {
-			continue // that a store does not answer is told elsewhere
+			continue // store failures are reported elsewhere
 		}
 		how[b.XID] = blocks(&b)
 	}
 	return how
 }
 
-// blocks says how a transaction keeps others waiting.
+// blocks describes how a transaction keeps other transactions waiting.
 func blocks(b *coordinator.Blocker) string {
 	resource, table, key := b.Row.Split()
 	return fmt.Sprintf("it is not decided, and others wait in vain for its rows: %d requests were refused, the last one %s ago for %s:%s of %s",
 		b.Refused, time.Since(moment(b.Last)).Round(time.Second), table, key, protocol.HideCredentials(resource))
 }
 
-// describeDisconnected says so if nobody is connected who could decide a transaction.
+// describeDisconnected returns a remark to append to a description if the application that must decide the transaction
+// is not connected to this server. Otherwise it returns "".
 func (s *Server) describeDisconnected(state *storage.State) string {
 	overHTTP := state.Global.Labels.Get(storage.LabelClaim) != ""
 	if id := state.Global.ApplicationID; id != "" && !overHTTP && !s.cfg.Peers.HasApplication(id) {
@@ -153,9 +168,11 @@ func (s *Server) describeDisconnected(state *storage.State) string {
 
 func isOld(state *storage.State) bool { return time.Since(moment(state.Global.BeganAt)) >= blocksAfter }
 
-// longRunning finds the oldest open transaction and those that take long, with the progress of each. A service may
-// hang, for example on a lock in its database, without the coordinator hearing of it. Of the nodes that share a store,
-// only the one that was asked first looks.
+// longRunning scans the store for the oldest open transaction and for lingering transactions. It returns a description
+// of each lingering transaction's progress, by XID. A scan is needed because a service can hang, for example on a lock
+// in its database, without the coordinator noticing.
+//
+// If nodes share a store, only the node that received the operator's request scans it.
 func (s *Server) longRunning(ctx context.Context, q *request) (oldest *storage.State, lingering map[string]string) {
 	if q.node && s.needsPeerDiagnostics() {
 		return nil, nil
@@ -166,7 +183,7 @@ func (s *Server) longRunning(ctx context.Context, q *request) (oldest *storage.S
 	began, left := time.Now(), s.scanLimit()
 	for after, more := int64(0), true; more; {
 		more = false
-		// That the store does not answer, or a node does not lead, is told elsewhere.
+		// Ignore the error. An unavailable store or a loss of leadership is reported elsewhere.
 		_ = s.cfg.Store.Scan(ctx, after, func(state storage.State) bool {
 			if oldest == nil || state.Global.BeganAt < oldest.Global.BeganAt {
 				oldest = &state
@@ -181,18 +198,21 @@ func (s *Server) longRunning(ctx context.Context, q *request) (oldest *storage.S
 			if left > 0 && isOld(&state) {
 				return true
 			}
-			after, more = storage.LastOfWorker(state.Global.ID), true // those that follow are younger
+			// Skip to the next worker's id range. Within one range, ids are ordered by time, so the remaining
+			// transactions are younger.
+			after, more = storage.LastOfWorker(state.Global.ID), true
 			return false
 		})
 	}
 	return oldest, lingering
 }
 
+// lingers reports whether a transaction is undecided after half of its timeout, and at least blocksAfter old.
 func lingers(state *storage.State) bool {
 	return isOld(state) && txn.Lingers(state, time.Now().UnixMilli())
 }
 
-// describeProgress says how far a transaction without a decision has come.
+// describeProgress describes an undecided transaction's remaining time and latest branch.
 func describeProgress(state *storage.State) string {
 	ago := func(millis int64) time.Duration { return time.Since(moment(millis)).Round(time.Second) }
 	end := "will be over in " + (-ago(state.Global.Deadline())).String()
@@ -213,7 +233,7 @@ func lastBranch(state *storage.State) (last *storage.Branch) {
 	return last
 }
 
-// timeOuts are the transactions that this node has found not to be decided in time.
+// timeOuts summarizes the transactions that this node has recently timed out.
 func timeOuts(late *coordinator.Late) operator.TimeOuts {
 	t := operator.TimeOuts{Count: late.Count, Begun: late.Begun}
 	if t.Count == 0 {
@@ -227,7 +247,7 @@ func timeOuts(late *coordinator.Late) operator.TimeOuts {
 	return t
 }
 
-// manyTimeOuts warns if there are many.
+// manyTimeOuts returns a warning if at least one in timeOutsShare transactions has timed out.
 func manyTimeOuts(t *operator.TimeOuts) []operator.Warning {
 	if t.Count == 0 || uint64(t.Count)*timeOutsShare < t.Begun {
 		return nil
@@ -240,13 +260,14 @@ func manyTimeOuts(t *operator.TimeOuts) []operator.Warning {
 	}}
 }
 
-// timeOutsShare is of how many transactions one may time out without a warning.
+// timeOutsShare sets the threshold for the warning about timeouts: one in this many transactions.
 const timeOutsShare = 100
 
-// mergePages makes one page of those of several nodes, each of which is in the order of ids.
+// mergePages merges the pages of several nodes into one page without duplicates. Each page must be sorted by id. The
+// result stops at the lowest cursor of any page, because that node may have more transactions beyond it.
 func mergePages(pages []operator.Page[operator.Transaction], limit int) operator.Page[operator.Transaction] {
 	all := []operator.Transaction{}
-	end := int64(0) // behind which a page has not said what there is
+	end := int64(0) // the lowest cursor, or 0 if all pages are complete
 	for _, p := range pages {
 		all = append(all, p.Items...)
 		if next, err := strconv.ParseInt(p.Next, 10, 64); err == nil && (end == 0 || next < end) {
@@ -268,6 +289,6 @@ func mergePages(pages []operator.Page[operator.Transaction], limit int) operator
 }
 
 func idOf(x string) int64 {
-	_, id, _ := xid.Parse(x) // it comes from a store
+	_, id, _ := xid.Parse(x) // XIDs from a store are valid
 	return id
 }

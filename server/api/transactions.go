@@ -21,17 +21,16 @@ import (
 
 const (
 	defaultLimit = 50
-	// examineNear and examineFar are how many transactions a page examines at most, where the
-	// store answers from memory and where it asks another server.
+	// examineNear and examineFar limit how many transactions are examined for one page. examineNear applies to an
+	// in-memory store, and examineFar to a store on another server.
 	examineNear = 20_000
 	examineFar  = 1_000
-	// A page also ends when it has taken pageTime, for which it looks at the clock once in
-	// clockEvery transactions.
+	// A scan also stops after pageTime. It reads the clock once every clockEvery transactions.
 	pageTime   = 30 * time.Millisecond
 	clockEvery = 250
 )
 
-// limit is how many items the page may have.
+// limit returns the requested page size, or defaultLimit.
 func (q *request) limit() (int, error) {
 	n := q.number("limit", defaultLimit)
 	if n > operator.MaxPage {
@@ -40,7 +39,7 @@ func (q *request) limit() (int, error) {
 	return n, nil
 }
 
-// scanLimit is how many transactions a page examines at most.
+// scanLimit returns the maximum number of transactions to examine for one page.
 func (s *Server) scanLimit() int {
 	if s.cfg.Store.ReadsAtOnce() {
 		return examineNear
@@ -48,10 +47,10 @@ func (s *Server) scanLimit() int {
 	return examineFar
 }
 
-// errCursor is the answer to a cursor that no page gave.
+// errCursor is returned for a cursor that did not come from a previous page.
 var errCursor = bad("take next of the page before, or leave the cursor out to begin anew", "the cursor is none of this list")
 
-// idCursor reads the cursor of a list in the order of transactions' ids.
+// idCursor parses the cursor of a list that is ordered by transaction id. The page starts after the returned id.
 func (q *request) idCursor() (after int64, err error) {
 	text := q.text("cursor")
 	if text == "" {
@@ -64,7 +63,7 @@ func (q *request) idCursor() (after int64, err error) {
 	return after, nil
 }
 
-// offset reads the cursor of a list that is there as a whole.
+// offset parses the cursor of a list that is loaded in full. Such a cursor is an index into the list.
 func (q *request) offset() (int, error) {
 	text := q.text("cursor")
 	if text == "" {
@@ -77,7 +76,7 @@ func (q *request) offset() (int, error) {
 	return from, nil
 }
 
-// pageOf is a part of a whole list.
+// pageOf returns up to limit items of all, starting at index from.
 func pageOf[T any](all []T, from, limit int) operator.Page[T] {
 	page := operator.Page[T]{Items: all[min(from, len(all)):]}
 	if len(page.Items) > limit {
@@ -86,12 +85,12 @@ func pageOf[T any](all []T, from, limit int) operator.Page[T] {
 	return page
 }
 
-// filter selects transactions.
+// filter holds the criteria that select transactions. Empty fields match everything, and x is a prefix of the XID.
 type filter struct {
 	statuses                              []protocol.GlobalStatus
 	application, group, name, resource, x string
 	key, search                           string
-	// before is when they must have begun, in milliseconds since 1970; 0 is any time.
+	// before is the latest begin time that matches, in Unix milliseconds. 0 matches any time.
 	before  int64
 	problem problemFilter
 }
@@ -146,17 +145,19 @@ func (f *filter) selects(s *storage.State) bool {
 		(f.resource == "" || slices.ContainsFunc(s.Branches, func(b storage.Branch) bool { return sameResource(f.resource, b.ResourceID) }))
 }
 
-// hasKey reports whether g has a business key. That of a saga may have been truncated.
+// hasKey reports whether key is g's business key. A saga's key may have been truncated when it was stored, so key is
+// truncated in the same way.
 func hasKey(g *storage.Global, key string) bool {
 	return g.BusinessKey() == protocol.Truncate(key, protocol.MaxBusinessKey)
 }
 
-// sameResource reports whether somebody who has seen a resource's id, perhaps without its credentials, means it.
+// sameResource reports whether asked refers to the resource id. The API shows resource ids with their credentials
+// hidden, so that form matches too.
 func sameResource(asked, id string) bool {
 	return asked == id || asked == protocol.HideCredentials(id)
 }
 
-// transactions answers with a page of the open transactions.
+// transactions returns a page of the open transactions.
 func (s *Server) transactions(ctx context.Context, q *request) (any, error) {
 	f, err := q.filter()
 	if err != nil {
@@ -174,7 +175,8 @@ func (s *Server) transactions(ctx context.Context, q *request) (any, error) {
 		return s.stuck(ctx, q, &f, after, limit)
 	}
 	page := operator.Page[operator.Transaction]{Items: []operator.Transaction{}}
-	if _, _, err := xid.Parse(f.x); err == nil && after == 0 { // mostly a whole one
+	if _, _, err := xid.Parse(f.x); err == nil && after == 0 {
+		// If the filter parses as an XID, it is usually complete, so try a direct lookup before a prefix search.
 		state, err := s.cfg.Store.Load(ctx, f.x)
 		if err != nil {
 			return nil, err
@@ -190,8 +192,8 @@ func (s *Server) transactions(ctx context.Context, q *request) (any, error) {
 	return page, err
 }
 
-// search fills a page with the transactions after an id that f selects. It leaves out the ids that
-// do not begin as the XID that f has.
+// search fills page with up to limit transactions that match f and have ids greater than after. If f has an XID prefix,
+// search skips the id ranges that cannot match it.
 func (s *Server) search(ctx context.Context, f *filter, after int64, limit int, page *operator.Page[operator.Transaction]) (err error) {
 	digits := digitsOf(f.x)
 	for {
@@ -202,7 +204,7 @@ func (s *Server) search(ctx context.Context, f *filter, after int64, limit int, 
 			}
 			after = first - 1
 		}
-		passed := int64(0) // an id behind those that begin so
+		passed := int64(0) // the first id found beyond the current matching range
 		page.Next, err = s.scan(ctx, after, func(state *storage.State) bool {
 			if !strings.HasPrefix(strconv.FormatInt(state.Global.ID, 10), digits) {
 				passed = state.Global.ID
@@ -220,8 +222,8 @@ func (s *Server) search(ctx context.Context, f *filter, after int64, limit int, 
 	}
 }
 
-// scan calls f with the transactions after an id, as many as a page may examine, until f
-// returns false. It returns the cursor of what follows.
+// scan calls f for each transaction with an id greater than after. It stops when f returns false, or when it reaches
+// scanLimit or pageTime. It returns the cursor for the next page, or "" if it reached the end.
 func (s *Server) scan(ctx context.Context, after int64, f func(*storage.State) bool) (next string, err error) {
 	began, left := time.Now(), s.scanLimit()
 	err = s.cfg.Store.Scan(ctx, after, func(state storage.State) bool {
@@ -236,12 +238,12 @@ func (s *Server) scan(ctx context.Context, after int64, f func(*storage.State) b
 		return true
 	})
 	if errors.Is(err, storage.ErrDamaged) {
-		err = nil // the others are in the list, and the log tells of it
+		err = nil // list the intact transactions; the log reports the damage
 	}
 	return next, err
 }
 
-// summary describes a transaction as lists show it.
+// summary converts a transaction to the form that lists show.
 func (s *Server) summary(state *storage.State) operator.Transaction {
 	g := &state.Global
 	t := operator.Transaction{
@@ -261,7 +263,8 @@ func (s *Server) summary(state *storage.State) operator.Transaction {
 	return t
 }
 
-// branchesOf yields the branches that operators see. Revocations and the events of calls are only stored as such.
+// branchesOf yields the branches that operators see. It skips revocations of receipts and call events, which are stored
+// as branches but represent no work.
 func branchesOf(state *storage.State) iter.Seq[*storage.Branch] {
 	return func(yield func(*storage.Branch) bool) {
 		for i := range state.Branches {
@@ -288,7 +291,7 @@ func phaseOf(state *storage.State) operator.Phase {
 	return operator.Open
 }
 
-// moment is a time in milliseconds since 1970; 0 is none.
+// moment converts Unix milliseconds to a time in UTC. It converts 0 to the zero time.
 func moment(millis int64) time.Time {
 	if millis == 0 {
 		return time.Time{}
@@ -296,7 +299,7 @@ func moment(millis int64) time.Time {
 	return time.UnixMilli(millis).UTC()
 }
 
-// reasonOf says in one text why a transaction has not ended.
+// reasonOf explains why a transaction has not finished, with one line for each failure.
 func reasonOf(state *storage.State) string {
 	var reasons []string
 	for _, p := range txn.Problems(state) {
@@ -305,8 +308,7 @@ func reasonOf(state *storage.State) string {
 	return strings.Join(reasons, "\n")
 }
 
-// redact hides the credentials in the ids of a transaction's resources wherever a text names
-// them.
+// redact hides the credentials in any of the transaction's resource ids that appear in text.
 func redact(text string, state *storage.State) string {
 	for i := range state.Branches {
 		if id := state.Branches[i].ResourceID; id != "" && text != "" {
@@ -319,12 +321,13 @@ func redact(text string, state *storage.State) string {
 // countRows counts the rows that a branch has locked.
 func countRows(b *storage.Branch) (n int) {
 	if b.Locked {
-		_ = storage.EachRow(b.LockKey, func(string, string) error { n++; return nil }) // what is there was checked
+		// The error can be ignored, because the lock key was validated before it was stored.
+		_ = storage.EachRow(b.LockKey, func(string, string) error { n++; return nil })
 	}
 	return n
 }
 
-// transaction answers with all that is known of one transaction.
+// transaction returns the full details of one transaction, open or finished.
 func (s *Server) transaction(ctx context.Context, q *request) (any, error) {
 	state, err := s.load(ctx, q)
 	if state.Finished() || err != nil && failureOf(err).body.Code == operator.CodeNotFound {
@@ -357,7 +360,7 @@ func (s *Server) transaction(ctx context.Context, q *request) (any, error) {
 	return d, nil
 }
 
-// load reads the transaction that a path names.
+// load reads the transaction q.xid from the store. It returns a "not found" error if the transaction does not exist.
 func (s *Server) load(ctx context.Context, q *request) (state storage.State, err error) {
 	if _, _, err := xid.Parse(q.xid); err != nil {
 		return state, bad("an XID has the form host:port:number, as in the services' logs", err.Error())
@@ -373,9 +376,10 @@ func (s *Server) load(ctx context.Context, q *request) (state storage.State, err
 	return state, nil
 }
 
-// maxLocksListed caps the rows that one branch is shown with.
+// maxLocksListed limits how many locked rows are listed for one branch.
 const maxLocksListed = 100
 
+// branch converts a branch to its API form. If the branch has an entry in problems, the result includes that error.
 func (s *Server) branch(state *storage.State, b *storage.Branch, problems []txn.Problem) operator.Branch {
 	shown := operator.Branch{
 		ID: b.ID, Type: b.Type.String(), Status: b.Status.String(), Resource: protocol.HideCredentials(b.ResourceID), Client: b.ClientID,
@@ -404,7 +408,7 @@ func (s *Server) branch(state *storage.State, b *storage.Branch, problems []txn.
 	return shown
 }
 
-// connected reports whether a client is connected that would get a phase-two request to the branch.
+// connected reports whether a client is connected that could receive the branch's phase-two request.
 func (s *Server) connected(state *storage.State, b *storage.Branch) bool {
 	return s.cfg.Peers.Serves(txn.Receiver(state, b))
 }

@@ -1,5 +1,9 @@
-// Package audit keeps the audit log, as notes in the store: operators' actions on transactions, and changes of
-// accounts. It defines the records' keys, their order and their expiry.
+// Package audit maintains the audit log, which records operators' actions on transactions and changes to accounts and
+// to the cluster.
+//
+// Each record is a note (a small key-value entry, see [storage.Note]) in the coordinator's store. This package defines
+// the records' keys, order and expiry. Use [List] to read the log and [Write] to add a record. [Note] encodes a record
+// for callers that store it themselves, such as the coordinator, which writes it atomically with the action.
 package audit
 
 import (
@@ -17,17 +21,17 @@ import (
 )
 
 const (
-	// Keep is how long a record stays, at least, unless there are more than maxRecords.
+	// Keep is the minimum time for which a record is retained, unless the log exceeds maxRecords.
 	Keep       = 30 * 24 * time.Hour
 	maxRecords = 10_000
 )
 
-// Store has the records.
+// Store provides read access to the notes that hold the records. Notes must return them sorted by key.
 type Store interface {
 	Notes(ctx context.Context, kind string) ([]storage.Note, error)
 }
 
-// List returns what people did, the latest first; xid, if not empty, selects one transaction.
+// List returns the audit records, newest first. If xid is not empty, it returns only the records of that transaction.
 func List(ctx context.Context, store Store, xid string) ([]operator.Record, error) {
 	notes, err := store.Notes(ctx, storage.NoteAudit)
 	if err != nil {
@@ -47,23 +51,25 @@ func List(ctx context.Context, store Store, xid string) ([]operator.Record, erro
 	return records, nil
 }
 
-// key orders the records by their times.
+// key returns the key of a record's note. It starts with a zero-padded timestamp, so that keys sort by time. about is
+// the transaction, account or node that the record concerns.
 func key(at time.Time, about, tell string) string {
 	return fmt.Sprintf("%013d %s@%s", at.UnixMilli(), about, tell)
 }
 
-// Note is a record in the store. What tells it apart from others of the same moment about the same
-// transaction or account is the second argument.
+// Note encodes a record as a note for the store. tell becomes part of the key. It must distinguish the record from
+// other records with the same timestamp and the same transaction, account or node.
 func Note(r operator.Record, tell string) storage.Note {
 	value, err := json.Marshal(r)
-	if err != nil { // it has nothing but texts, numbers and a time of this millennium
+	if err != nil { // cannot happen: r holds only strings, numbers and a valid time
 		panic(fmt.Sprintf("audit: encode a record: %v", err))
 	}
 	return storage.Note{Kind: storage.NoteAudit, Key: key(r.At, r.XID+r.Account+r.Node, tell), Value: storage.ASCII(string(value))}
 }
 
-// Insist writes notes, which may be written again, until that is done, has another reason to fail than that no node takes it now, or ctx
-// ends: another node of the cluster may be about to lead.
+// Insist calls write until it succeeds, pausing for every between attempts. It retries only if the store is unavailable
+// or the outcome is unknown, because the cluster may be about to elect a new leader. It returns any other error
+// immediately, and the last error when ctx is done. write must be idempotent.
 func Insist(ctx context.Context, every time.Duration, write func(context.Context) error) error {
 	for {
 		err := write(ctx)
@@ -76,16 +82,17 @@ func Insist(ctx context.Context, every time.Duration, write func(context.Context
 	}
 }
 
-// Writer is a Store that takes single notes: see storage.Movable.
+// Writer is a Store that can also write individual notes. See storage.Movable for SwapNote.
 type Writer interface {
 	Store
 	SwapNote(ctx context.Context, old string, n storage.Note) error
 }
 
-// maxOutdated caps the records that one Write removes.
+// maxOutdated limits how many records one Write deletes.
 const maxOutdated = 10
 
-// Write adds a record, which may be repeated, and removes some of those that are too old or too many.
+// Write adds a record to the audit log, and deletes a few outdated records. It is idempotent: writing the same r and
+// tell again adds no duplicate. See Note for the meaning of tell.
 func Write(ctx context.Context, store Writer, r operator.Record, tell string) error {
 	if err := store.SwapNote(ctx, "", Note(r, tell)); err != nil {
 		return err
@@ -102,7 +109,8 @@ func Write(ctx context.Context, store Writer, r operator.Record, tell string) er
 	return err
 }
 
-// Outdated returns up to limit notes that are too old or too many, the oldest first.
+// Outdated returns up to limit notes that should be deleted, oldest first. A note is outdated if it is older than Keep,
+// or if the log has reached maxRecords.
 func Outdated(ctx context.Context, store Store, now time.Time, limit int) ([]storage.Note, error) {
 	notes, err := store.Notes(ctx, storage.NoteAudit)
 	if err != nil {

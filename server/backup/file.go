@@ -16,28 +16,32 @@ import (
 	"github.com/qiao-tx/qiao/storage/memory"
 )
 
-// The form of a backup: magic, a line of JSON (Head), what memory.Snapshot writes, and the end: a
-// line with the SHA-256 of all before it.
+// A backup file has four parts, in this order:
+//   - the line magic, which includes the format version;
+//   - one line of JSON, the Head;
+//   - the store's content, as written by memory.Snapshot;
+//   - a final line with the SHA-256 checksum of everything before it, in hexadecimal.
 const (
 	magic     = "qiao backup 1\n"
 	anyMagic  = "qiao backup "
 	endBytes  = len("\n") + 2*sha256.Size + len("\n")
-	longestID = 4096 // of the line with the Head
+	longestID = 4096 // maximum length of the Head line, in bytes
 )
 
-// Head says what a backup is of.
+// Head holds the metadata of a backup.
 type Head struct {
-	// At is the moment whose state it has.
+	// At is the point in time whose state the backup contains.
 	At time.Time `json:"at"`
-	// Source names the store, and Version is that of the program that wrote the backup.
+	// Source names the store that was backed up. Version is the version of the program that wrote the backup.
 	Source  string `json:"source"`
 	Version string `json:"version"`
 }
 
-// ErrBad: the file is no backup that this program can restore. The text says why.
+// ErrBad means that the file is not a backup that this program can restore. The error that wraps it gives the reason.
 var ErrBad = errors.New("not a usable backup")
 
-// Write writes a backup. After an error what was written is none.
+// Write writes a backup with the given metadata and content to w. If it returns an error, the partial output is not a
+// valid backup.
 func Write(w io.Writer, head Head, content io.WriterTo) error {
 	line, err := json.Marshal(head)
 	if err != nil {
@@ -55,12 +59,12 @@ func Write(w io.Writer, head Head, content io.WriterTo) error {
 	return err
 }
 
-// Content is what a store in memory holds, for Write.
+// Content adapts an in-memory store so that it can be passed to Write.
 func Content(store *memory.Store) io.WriterTo { return content{store} }
 
 type content struct{ store *memory.Store }
 
-// WriteTo implements io.WriterTo. The number of bytes is of no interest.
+// WriteTo implements io.WriterTo. It always returns a byte count of 0, because Write does not use the count.
 func (c content) WriteTo(w io.Writer) (int64, error) {
 	snapshot, err := c.store.Snapshot()
 	if err != nil {
@@ -70,8 +74,8 @@ func (c content) WriteTo(w io.Writer) (int64, error) {
 	return 0, snapshot.Write(w)
 }
 
-// Check reads a whole backup and compares its checksum. progress, when not nil, is told how many
-// bytes of how many are read.
+// Check reads a whole backup, verifies its checksum and returns its metadata. If progress is not nil, it is called with
+// the number of bytes read so far and the size of the file.
 func Check(path string, progress func(done, total int64)) (Head, error) {
 	file, err := os.Open(path)
 	if err != nil {
@@ -82,7 +86,7 @@ func Check(path string, progress func(done, total int64)) (Head, error) {
 	return head, err
 }
 
-// Read returns what a backup holds.
+// Read verifies a backup like Check, and loads its content into a new in-memory store.
 func Read(path string, progress func(done, total int64)) (Head, *memory.Store, error) {
 	file, err := os.Open(path)
 	if err != nil {
@@ -100,7 +104,8 @@ func Read(path string, progress func(done, total int64)) (Head, *memory.Store, e
 	return head, store, nil
 }
 
-// check also returns the part of the file that has the content.
+// check verifies the format and the checksum of a backup. It returns the metadata and a reader for the content section
+// of the file.
 func check(file *os.File, progress func(done, total int64)) (head Head, content io.Reader, err error) {
 	bad := func(format string, args ...any) (Head, io.Reader, error) {
 		return head, nil, fmt.Errorf("%w: %s %s", ErrBad, file.Name(), fmt.Sprintf(format, args...))
@@ -115,7 +120,7 @@ func check(file *os.File, progress func(done, total int64)) (head Head, content 
 	end := info.Size() - int64(endBytes)
 	whole := io.NewSectionReader(file, 0, max(end, 0))
 	begins := bufio.NewReaderSize(whole, longestID)
-	start, _ := begins.ReadSlice('\n') // at most a buffer, as another kind of file may have no line break
+	start, _ := begins.ReadSlice('\n') // Read at most one buffer, because a file that is not a backup may have no line break.
 	first := string(start)
 	line, lineErr := begins.ReadSlice('\n')
 	switch {
@@ -129,7 +134,7 @@ func check(file *os.File, progress func(done, total int64)) (head Head, content 
 	headErr := json.Unmarshal(line, &head)
 	at := int64(len(first) + len(line))
 	sum := sha256.New()
-	_, _ = whole.Seek(0, io.SeekStart) // which cannot fail
+	_, _ = whole.Seek(0, io.SeekStart) // seeking to the start cannot fail
 	if _, err := io.Copy(sum, &counted{whole, info.Size(), progress}); err != nil {
 		return head, nil, fmt.Errorf("read %s: %w", file.Name(), err)
 	}
@@ -149,7 +154,7 @@ func check(file *os.File, progress func(done, total int64)) (head Head, content 
 	return head, io.NewSectionReader(file, at, end-at), nil
 }
 
-// counted reports how much was read of a file.
+// counted is a reader that calls a progress callback after each read.
 type counted struct {
 	*io.SectionReader
 	total    int64
@@ -159,7 +164,7 @@ type counted struct {
 func (c *counted) Read(p []byte) (int, error) {
 	n, err := c.SectionReader.Read(p)
 	if c.progress != nil {
-		at, _ := c.Seek(0, io.SeekCurrent) // which cannot fail
+		at, _ := c.Seek(0, io.SeekCurrent) // querying the position cannot fail
 		c.progress(at, c.total)
 	}
 	return n, err

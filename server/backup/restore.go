@@ -14,18 +14,20 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// Options say how to restore.
+// Options configures Restore.
 type Options struct {
-	// Now is the time.
+	// Now is the current time. New ids are derived from it, so it must not be earlier than the backup.
 	Now time.Time
-	// Progress, when not nil, tells how far the restoring is, and Logger gets the store's warnings.
+	// Progress, if not nil, tracks the progress of the restore. Logger receives the store's warnings.
 	Progress *move.Progress
 	Logger   *slog.Logger
 }
 
-// Restore makes a store of a backup in an empty directory. All transactions in it wait for an
-// operator (txn.Restored), and new ids are above every one that was given since the backup. After
-// an error or a crash the directory has no store, and Restore may be repeated.
+// Restore creates a store in the empty directory dir from a backup file.
+//
+// All unfinished transactions in the new store wait for an operator (see txn.Restored). New ids start above any id that
+// can have been issued since the backup. After an error or a crash the directory contains no usable store, and Restore
+// may be called again.
 func Restore(ctx context.Context, file, dir string, o Options) (head Head, content move.Content, err error) {
 	head, store, err := Read(file, nil)
 	if err != nil {
@@ -46,13 +48,16 @@ func Restore(ctx context.Context, file, dir string, o Options) (head Head, conte
 	return head, content, err
 }
 
-// afterwards is the content of a backup as the restored store has it.
+// afterwards is a view of a backup's content with the changes that a restore makes: transactions and their locks are
+// marked as restored, and the last id is raised. Restore copies this view into the new store.
 type afterwards struct {
 	*memory.Store
 	at     time.Time
 	lastID int64
 }
 
+// restored returns the restored view of a backup that was taken at the time at. It fails if the clock is evidently
+// wrong, because the new ids depend on it.
 func restored(ctx context.Context, store *memory.Store, at, now time.Time) (*afterwards, error) {
 	if now.Before(at) {
 		return nil, fmt.Errorf("the backup is of %s, and the clock of this machine says %s: correct it, as new ids begin at the time",

@@ -1,6 +1,9 @@
-// Package callback carries out phase two of the branches that are enlisted over HTTP, by the calling convention of
-// package rm/tcc/remote. Such a branch is an ordinary TCC or compensable branch whose application data has its URLs,
-// so any node can end it.
+// Package callback performs phase two (commit or rollback) of branches that were registered over HTTP. It calls the
+// branch's URLs with the calling convention of package rm/tcc/remote.
+//
+// An HTTP branch is stored as an ordinary TCC or compensable branch. Its URLs are part of its application data, so any
+// node can complete it. Start with [Client.Registration], which builds the branch, and [Client.Send], which makes the
+// call.
 package callback
 
 import (
@@ -18,19 +21,24 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// stored is the application data of a branch. A compensable branch has no Confirm.
+// stored is the application data of an HTTP branch, which is stored as JSON. A compensable branch has its compensation
+// URL in Cancel, and no Confirm.
 type stored struct {
 	Confirm string          `json:"confirm,omitempty"`
 	Cancel  string          `json:"cancel"`
 	Body    json.RawMessage `json:"body,omitempty"`
-	// HeaderNames are for operators, who see no key that begins with sys::.
+	// HeaderNames lists the names of Headers for operators. They cannot see Headers, because keys that begin with sys::
+	// are hidden from them.
 	HeaderNames []string          `json:"headers,omitempty"`
 	Headers     map[string]string `json:"sys::headers,omitempty"`
 }
 
-// withHeaders is the application data of a branch that has headers. It has the form of Seata's action context, whose
-// sys:: keys every release hides. A node that knows no headers finds no URL in it and retries, where a call without the
-// tenant might be answered as an empty rollback.
+// withHeaders wraps the application data of a branch that has custom headers. It has the form of Seata's action
+// context, for two reasons:
+//   - Every release hides the sys:: keys of an action context, so the header values are never displayed.
+//   - An older node that does not support headers finds no URL in it, and retries later. If that node made the call
+//     without a header such as the tenant, the participant might not find the branch's work and treat the call as an
+//     empty rollback.
 type withHeaders struct {
 	Context *stored `json:"actionContext"`
 }
@@ -44,12 +52,15 @@ func (s *stored) encode() (string, error) {
 	encoder := json.NewEncoder(&text)
 	encoder.SetEscapeHTML(false)
 	err := encoder.Encode(data)
-	if err == nil && !json.Valid([]byte(text.String())) { // it could be neither called, nor shown without its headers
+	if err == nil && !json.Valid([]byte(text.String())) {
+		// The decoder rejects JSON that is nested too deeply. The branch could then not be called, and its headers
+		// could not be hidden when it is displayed.
 		err = errors.New("body is nested too deeply")
 	}
 	return strings.TrimSpace(text.String()), err
 }
 
+// decode parses the application data of a branch, with or without the withHeaders wrapper.
 func decode(text string) (*stored, error) {
 	var either struct {
 		stored
@@ -61,7 +72,8 @@ func decode(text string) (*stored, error) {
 	return cmp.Or(either.Context, &either.stored), nil
 }
 
-// Registration checks a branch's URLs and headers, and returns the request that adds it to the transaction x.
+// Registration validates the URLs and headers of a new branch, and returns the request that registers the branch in the
+// transaction with the XID x.
 func (c *Client) Registration(x string, b *operator.NewBranch) (*protocol.BranchRegister, error) {
 	m := &protocol.BranchRegister{XID: x, Type: protocol.TypeTCC}
 	headers, err := checkHeaders(b.Headers)
@@ -85,8 +97,9 @@ func (c *Client) Registration(x string, b *operator.NewBranch) (*protocol.Branch
 			return nil, fmt.Errorf("%s: %w", field[0], err)
 		}
 	}
-	// The coordinator has a queue for each resource. With the host in it, a slow participant fills only its own.
-	u, _ := url.Parse(data.Cancel) // which was checked
+	// The coordinator queues phase-two requests per resource. The resource id includes the host, so that a slow
+	// participant cannot fill the queue of another participant.
+	u, _ := url.Parse(data.Cancel) // the URL was validated above
 	m.ResourceID = u.Scheme + "://" + u.Host + "#" + b.Action
 	m.ApplicationData, err = data.encode()
 	return m, err

@@ -19,25 +19,29 @@ import (
 )
 
 const (
-	// maxAnswer bounds what is read of an answer's header and of its body, maxReason what operators see, in bytes.
+	// maxAnswer limits how many bytes of a response's header, and of its body, are read. maxReason limits how many
+	// bytes of an error response are shown to operators.
 	maxAnswer = 64 << 10
 	maxReason = 400
-	// connectTimeout ends an attempt to connect, which net/http continues after its call has timed out.
+	// connectTimeout limits a connection attempt. It is needed because net/http keeps dialing after the request has
+	// timed out.
 	connectTimeout = 10 * time.Second
 )
 
-// Client calls participants. It is safe for concurrent use.
+// Client sends phase-two requests to participants, the services that have registered branches over HTTP. It is safe for
+// concurrent use.
 type Client struct {
 	allow   allowlist.List
 	secrets []string
-	// transport is used without an http.Client, so no redirect is followed. It uses no proxy.
+	// transport is used directly, without an http.Client, so that redirects are not followed. It uses no proxy.
 	transport *http.Transport
 
-	// Calls counts the calls that have ended, Failures those of them that did not succeed.
+	// Calls counts all finished calls, and Failures counts the failed calls.
 	Calls, Failures atomic.Uint64
 }
 
-// New returns a Client that calls the URLs of allow, and signs with each of the secrets. secure may be nil.
+// New returns a Client that calls only URLs that the allow-list permits, and signs each call with all of the secrets.
+// secure is the TLS configuration for https URLs, and may be nil.
 func New(allow allowlist.List, secrets []string, secure *tls.Config) *Client {
 	return &Client{allow: allow, secrets: secrets, transport: &http.Transport{
 		DialContext: (&net.Dialer{Timeout: connectTimeout}).DialContext, TLSHandshakeTimeout: connectTimeout,
@@ -46,10 +50,11 @@ func New(allow allowlist.List, secrets []string, secure *tls.Config) *Client {
 	}}
 }
 
-// Close closes the idle connections. Calls in flight end by their time-out.
+// Close closes the idle connections. Calls in flight continue until they finish or time out.
 func (c *Client) Close() { c.transport.CloseIdleConnections() }
 
-// Send is coordinator.Dispatcher's method for a branch that Registration has made.
+// Send delivers a BranchCommit or BranchRollback to a branch that was created by Registration. Like
+// coordinator.Dispatcher's Send, it does not block, and calls done once with the result.
 func (c *Client) Send(request protocol.Message, timeout time.Duration, done func(protocol.Message, error)) {
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), timeout)
@@ -65,7 +70,8 @@ func (c *Client) Send(request protocol.Message, timeout time.Duration, done func
 	}()
 }
 
-// operation is a value of the header Qiao-Op, with the statuses that its call can lead to.
+// operation describes a confirm or a cancel call. name is the value of the Qiao-Op header. The other fields are the
+// branch statuses to report after a success, a retryable failure and a permanent refusal.
 type operation struct {
 	name                 string
 	done, retry, refused protocol.BranchStatus
@@ -78,6 +84,7 @@ var (
 		protocol.BranchPhaseTwoRollbackFailedRetryable, protocol.BranchPhaseTwoRollbackFailedUnretryable}
 )
 
+// end calls the participant, and converts the result into the reply that a resource manager would send.
 func (c *Client) end(ctx context.Context, b *protocol.BranchOrder, op operation) protocol.BranchOutcome {
 	outcome := protocol.BranchOutcome{TxResult: protocol.OK(), XID: b.XID, BranchID: b.BranchID}
 	var err error
@@ -89,7 +96,8 @@ func (c *Client) end(ctx context.Context, b *protocol.BranchOrder, op operation)
 	return outcome
 }
 
-// call returns BranchUnknown if the participant may still be working on the call.
+// call makes the HTTP request and maps the response to a branch status. It returns BranchUnknown if the participant may
+// still be working on the request.
 func (c *Client) call(ctx context.Context, b *protocol.BranchOrder, op operation) (protocol.BranchStatus, error) {
 	data, err := decode(b.ApplicationData)
 	if err != nil {
@@ -101,11 +109,12 @@ func (c *Client) call(ctx context.Context, b *protocol.BranchOrder, op operation
 	}
 	response, err := c.transport.RoundTrip(r)
 	if err != nil {
-		// The error may quote a malformed answer.
+		// Mask the error too, because it may quote a malformed response.
 		return protocol.BranchUnknown, fmt.Errorf("no answer from %s%s: %s", r.URL.Host, r.URL.Path, mask(err.Error(), data.Headers))
 	}
 	defer response.Body.Close()
-	body, _ := io.ReadAll(io.LimitReader(response.Body, maxAnswer)) // the status counts, wherever the text ends
+	// Ignore read errors, because only the status code decides the outcome.
+	body, _ := io.ReadAll(io.LimitReader(response.Body, maxAnswer))
 	status := op.retry
 	switch code := response.StatusCode; {
 	case code/100 == 2:
@@ -114,22 +123,24 @@ func (c *Client) call(ctx context.Context, b *protocol.BranchOrder, op operation
 		body = []byte("redirects are not followed: serve the URL as it was enlisted")
 	case code == http.StatusConflict:
 		status = op.refused
-	case code > http.StatusNotImplemented: // from a proxy that has given up
+	case code > http.StatusNotImplemented: // 502 and above: a proxy has given up waiting
 		status = protocol.BranchUnknown
 	}
 	return status, fmt.Errorf("%s%s answered %d: %q", r.URL.Host, r.URL.Path, response.StatusCode, mask(string(body), data.Headers))
 }
 
+// request builds the signed HTTP request for an operation on a branch.
 func (c *Client) request(ctx context.Context, b *protocol.BranchOrder, data *stored, op operation) (*http.Request, error) {
 	target := data.Cancel
 	if op == confirmOp {
 		target = data.Confirm
 	}
-	if err := c.allow.Check(target); err != nil { // the list may have changed, or be another node's
+	if err := c.allow.Check(target); err != nil {
+		// The URL was allowed at registration, but the list has changed since, or differs between nodes.
 		return nil, fmt.Errorf("%w: add it to http.allow on every node", err)
 	}
 	if data.Body == nil {
-		data.Body = []byte("{}") // many frameworks refuse JSON that is empty
+		data.Body = []byte("{}") // many frameworks reject an empty JSON body
 	}
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, target, bytes.NewReader(data.Body))
 	if err != nil {
@@ -139,7 +150,9 @@ func (c *Client) request(ctx context.Context, b *protocol.BranchOrder, data *sto
 	r.Header = http.Header{
 		"Content-Type": {"application/json"}, "User-Agent": {"qiao"},
 		"Qiao-Xid": {b.XID}, "Qiao-Branch": {strconv.FormatInt(b.BranchID, 10)}, "Qiao-Op": {op.name}, "Qiao-Action": {action},
-		"Idempotency-Key": nil, // is not sent, but lets net/http retry at once if the participant has closed an idle connection
+		// A nil Idempotency-Key is not sent. It makes net/http retry immediately if the participant has closed an idle
+		// connection.
+		"Idempotency-Key": nil,
 	}
 	for name, value := range data.Headers {
 		r.Header.Set(name, value)

@@ -9,29 +9,30 @@ import (
 
 const (
 	maxHeaders     = 16
-	maxHeaderBytes = 4096 // of all names and values
+	maxHeaderBytes = 4096 // total size of all names and values
 )
 
 var (
 	headerName  = regexp.MustCompile(`^[\w-]{1,64}$`)
 	headerValue = regexp.MustCompile(`^[ -~]*$`)
-	// reserved matches the headers of Qiao, those of the transport, and those with which proxies and frameworks would
-	// take a call elsewhere than the allow-list permits.
+	// reserved matches the headers that a branch must not set: Qiao's headers, transport headers, and headers that
+	// could make a proxy or framework route the call to a target outside the allow-list.
 	reserved = regexp.MustCompile(`(?i)^(qiao-.*|tx-xid|tx-branch-type|idempotency-key|user-agent|` +
 		`host|content-.*|connection|keep-alive|te|trailer|transfer-encoding|accept-encoding|upgrade|http2-settings|expect|proxy(-.*)?|` +
 		`via|forwarded|x-forwarded-.*|x-real-ip|x-(original|rewrite)-ur[il]|x-http-method.*|x-method-override|x-envoy-.*)$`)
 	word = regexp.MustCompile(`[[:alnum:]]+`)
 )
 
-// checkHeaders returns a branch's headers with canonical names. Its errors quote no value.
+// checkHeaders validates a branch's custom headers and returns them with canonical names. Its errors never quote a
+// value, which may be a secret.
 func checkHeaders(given map[string]string) (map[string]string, error) {
 	headers, size := make(map[string]string, len(given)), 0
 	for name, value := range given {
 		name = http.CanonicalHeaderKey(name)
 		switch _, repeated := headers[name]; {
-		case !headerName.MatchString(name): // not quoted, because it may be a whole line with its value
+		case !headerName.MatchString(name): // Do not quote the name: it may be a whole header line, including the value.
 			return nil, fmt.Errorf("a name of %d bytes is invalid: use 1 to 64 letters, digits and - _", len(name))
-		case reserved.MatchString(strings.ReplaceAll(name, "_", "-")): // which CGI and WSGI do not distinguish
+		case reserved.MatchString(strings.ReplaceAll(name, "_", "-")): // CGI and WSGI treat _ and - alike
 			return nil, fmt.Errorf("%s belongs to Qiao, the transport or proxies: leave it out", name)
 		case repeated:
 			return nil, fmt.Errorf("%s is there twice: join its values with a comma", name)
@@ -47,10 +48,13 @@ func checkHeaders(given map[string]string) (map[string]string, error) {
 	return headers, nil
 }
 
-// mask returns the beginning of a participant's text, with asterisks wherever it repeats a header's value. It looks for
-// each word of a value too, because error pages escape punctuation, and quote a token without its scheme.
+// mask prepares a participant's error text for operators. It replaces every occurrence of a header value with
+// asterisks, and truncates the text to maxReason bytes.
+//
+// It also masks each word of a value separately, because error pages escape punctuation, and may quote a token without
+// its scheme ("abc123" from "Bearer abc123").
 func mask(text string, headers map[string]string) string {
-	const shortWord = 3 // so few letters are inside many other words
+	const shortWord = 3 // Words up to this length are masked only as whole words, because they occur inside many other words.
 	text = text[:min(len(text), maxReason+maxHeaderBytes)]
 	var patterns []string
 	for _, value := range headers {

@@ -18,26 +18,30 @@ import (
 )
 
 const (
-	// announcing caps the announcements that the far end has not answered.
+	// announcing limits the number of unacknowledged announcements on a link.
 	announcing = 64
-	// announceTimeout is how long it has for one. A link that is slower is closed.
+	// announceTimeout is how long the remote node may take to acknowledge an announcement. After that, the link is
+	// closed.
 	announceTimeout = 10 * time.Second
-	// announceMax is how many resources one announcement names at most.
+	// announceMax is the maximum number of resources in one announcement.
 	announceMax = 500
-	// maxLocations caps each list of ext.Hello, so that an announcement's head map fits a frame.
+	// maxLocations limits the size in bytes of each list in ext.Hello, so that an announcement's head map fits into a
+	// frame.
 	maxLocations = 24 << 10
 )
 
-// announcer tells the far end of one link which resource managers are connected here, and takes its phase-two requests
-// to them.
+// announcer keeps the remote node of one link informed about the resource managers that are connected to this node. It
+// also relays the remote node's phase-two requests to these resource managers. Each connection of a link has a new
+// announcer.
 type announcer struct {
 	mesh *Mesh
 
 	mu sync.Mutex
-	// announced has what the far end knows, by the channels' numbers.
+	// announced maps the number of a channel (a client's connection) to the state that was last announced for it.
 	announced map[uint64]*announced
 }
 
+// announced is the state of a local resource manager as it was last sent to the remote node.
 type announced struct {
 	channel   *peers.Channel
 	who       protocol.Identity
@@ -47,7 +51,8 @@ type announced struct {
 	unnamed   bool
 }
 
-// announce tells the far end all and then each change, until the link or ctx ends.
+// announce sends all local resource managers to the remote node, and then every change, until the link closes or ctx is
+// canceled.
 func (a *announcer) announce(ctx context.Context, conn *rpc.Conn) error {
 	watch := a.mesh.cfg.Peers.Watch()
 	defer watch.Close()
@@ -76,8 +81,8 @@ func (a *announcer) announce(ctx context.Context, conn *rpc.Conn) error {
 	}
 }
 
-// answered closes a link on which an announcement is lost: the next one begins
-// anew.
+// answered handles the response to an announcement. If the announcement may have been lost, it closes the connection,
+// so that the next connection announces everything again.
 func (a *announcer) answered(conn *rpc.Conn, m protocol.Message, r rpc.Response, err error) {
 	if err != nil {
 		conn.Close(fmt.Errorf("an announcement was not answered: %w", err))
@@ -99,13 +104,15 @@ func (a *announcer) answered(conn *rpc.Conn, m protocol.Message, r rpc.Response,
 	}
 }
 
+// headOf returns the head map that identifies a resource manager in an announcement.
 func headOf(rm peers.LocalRM) map[string]string {
 	return ext.Channel{
 		Number: rm.Channel.Number(), Address: rm.Address, Unnamed: rm.Unnamed, Capabilities: rm.Channel.Capabilities() | ext.Listed,
 	}.Head()
 }
 
-// withLocations adds what the client has said of the databases that m registers.
+// withLocations adds to head the database and server identities that the client has reported for the resources in m. It
+// does nothing unless m is a RegisterRM.
 func withLocations(head map[string]string, rm peers.LocalRM, m protocol.Message) map[string]string {
 	registration, ok := m.(*protocol.RegisterRM)
 	if !ok || len(rm.Locations) == 0 {
@@ -126,8 +133,8 @@ func withLocations(head map[string]string, rm peers.LocalRM, m protocol.Message)
 	return head
 }
 
-// diff notes how a resource manager is now and returns what the far end has to be told of it. From then on the far
-// end's phase-two requests are for what was noted.
+// diff records the current state of a resource manager, and returns the messages that bring the remote node up to date.
+// From then on, relayPhaseTwo routes requests by the recorded state.
 func (a *announcer) diff(rm peers.LocalRM) []protocol.Message {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -161,7 +168,7 @@ func (a *announcer) diff(rm peers.LocalRM) []protocol.Message {
 	return news
 }
 
-// difference is what a has and b has not.
+// difference returns the elements of a that are not in b.
 func difference(a, b []string) []string {
 	known := make(map[string]struct{}, len(b))
 	for _, s := range b {
@@ -170,8 +177,8 @@ func difference(a, b []string) []string {
 	return slices.DeleteFunc(slices.Clone(a), func(s string) bool { _, ok := known[s]; return ok })
 }
 
-// relayPhaseTwo hands a phase-two request of the far end to the resource manager it names. It runs on the link's reader
-// and does not block.
+// relayPhaseTwo passes a phase-two request from the remote node to the local resource manager that its head map names,
+// and sends the response back. It runs on the link's reader goroutine and does not block.
 func (a *announcer) relayPhaseTwo(conn *rpc.Conn, r rpc.Request) {
 	undelivered := noOutcome(r.Message)
 	channel, err := ext.ParseChannel(r.Head)
@@ -185,11 +192,12 @@ func (a *announcer) relayPhaseTwo(conn *rpc.Conn, r rpc.Request) {
 	reply := func(m protocol.Message, head map[string]string) {
 		err := conn.Reply(r, m, head)
 		if err != nil && head == nil && !errors.Is(err, rpc.ErrClosed) {
-			// Such as an answer that cannot be written: no reason to end the link.
+			// For example, the client's response could not be encoded. Report the request as undelivered, and keep the
+			// link.
 			err = conn.Reply(r, undelivered, undeliveredHead(err))
 		}
 		if err != nil {
-			conn.Close(err) // so that the far end asks again instead of waiting
+			conn.Close(err) // so that the remote node retries instead of waiting
 		}
 	}
 	a.mu.Lock()
@@ -209,7 +217,7 @@ func (a *announcer) relayPhaseTwo(conn *rpc.Conn, r rpc.Request) {
 	})
 }
 
-// undeliveredHead is the head map of a phase-two request that got no response.
+// undeliveredHead returns the head map that reports why a phase-two request got no response.
 func undeliveredHead(err error) map[string]string {
 	const maxReason = 1024
 	why := err.Error()
@@ -219,7 +227,8 @@ func undeliveredHead(err error) map[string]string {
 	return ext.Undelivered{Reason: why}.Head()
 }
 
-// noOutcome is the body that goes with ext.Undelivered, or nil for what is no phase-two request.
+// noOutcome returns the placeholder response body that is sent with ext.Undelivered. It returns nil if order is not a
+// phase-two request.
 func noOutcome(order protocol.Message) protocol.Message {
 	none := func(o *protocol.BranchOrder) protocol.BranchOutcome {
 		return protocol.BranchOutcome{

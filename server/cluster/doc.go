@@ -1,20 +1,23 @@
-// Package cluster joins coordinators that share a store.
+// Package cluster connects the coordinator nodes that share a store.
 //
-// A [Mesh] keeps a link to each other node, and accepts theirs. Over a link a node acts for its own clients: it
-// announces their resource managers, relays phase-two requests to them, and forwards their requests. Membership and
-// leadership are decided elsewhere.
+// A client may be connected to one node while another node decides its transaction. Each node therefore has a [Mesh],
+// which opens a link to every other node and accepts their links. A node uses its links on behalf of its clients: it
+// announces their resource managers, receives phase-two requests for them, and forwards their requests. This package
+// does not decide membership or leadership. Start reading at mesh.go; link.go and announce.go implement the dialing
+// side of a link, and inbound.go the accepting side.
 //
-// A link is an ordinary connection of Seata's protocol to the other node's port,
-// and the node at its near end is a client there that speaks for its own clients.
-// Whom a message is about, its head map says:
+// A link is an ordinary Seata protocol connection to the other node's port, on which the dialing node acts as a client.
+// The head map (the key-value header of a frame) identifies the real client that a message is about. The keys below are
+// constants of package protocol:
 //
-//	RegisterTM             to the far end   opens the link: HeadNode, HeadMeant, HeadMember
-//	RegisterRM             to the far end   a resource manager, or news of resources: HeadChannel, HeadAddress, HeadDatabases
-//	UnregisterRM           to the far end   resources go, or without any the resource manager: HeadChannel
-//	BranchCommit, -Rollback  to the near end  a phase-two request: HeadChannel
-//	its answer             to the far end   HeadUndelivered, when it is none
-//	any request            to the far end   of a client: HeadClient, HeadGroup
+//	Message                  Sent by   Purpose and keys
+//	RegisterTM               dialer    opens the link: HeadNode, HeadMeant, HeadMember
+//	RegisterRM               dialer    announces a resource manager or more resources: HeadChannel, HeadAddress, HeadDatabases
+//	UnregisterRM             dialer    removes resources, or the resource manager if it lists none: HeadChannel
+//	BranchCommit, -Rollback  acceptor  a phase-two request for one of the dialer's clients: HeadChannel
+//	the response to it       dialer    has HeadUndelivered if the client did not respond
+//	any other request        dialer    forwarded for a client: HeadClient, HeadGroup
 //
-// A node announces only clients that are connected to it, and what comes in over a
-// link is never sent on over another one: nothing goes in circles.
+// A node announces only clients that are directly connected to it, and never passes a message from one link on to
+// another link. So messages cannot loop.
 package cluster

@@ -11,11 +11,12 @@ import (
 	"github.com/qiao-tx/qiao/server/coordinator"
 )
 
-// Forward has another node carry out a request of a client that is connected here,
-// as if the client were connected there. done is called once, from any goroutine,
-// with the answer and its head map; it must not block, nor does Forward. The answer
-// is in the words of the newest version: putting it into the client's is for
-// whoever holds the client. After an error, Unsent tells what may be done.
+// Forward sends a local client's request to another node, which handles it as if the client were connected there.
+// Forward does not block.
+//
+// done is called once, from any goroutine, with the response and its head map, and must not block. The response is in
+// the form of the newest protocol version; the code that owns the client's connection must convert it to the client's
+// version. After an error, use Unsent to find out whether the request can be retried safely.
 func (m *Mesh) Forward(node string, from coordinator.Caller, request protocol.Message, head map[string]string,
 	done func(answer protocol.Message, head map[string]string, err error),
 ) {
@@ -32,7 +33,7 @@ func (m *Mesh) Forward(node string, from coordinator.Caller, request protocol.Me
 		return
 	}
 	m.stats.forwarded.Add(1)
-	all := make(ext.Head, len(head)+4) // made here, so that it stays on the stack
+	all := make(ext.Head, len(head)+4) // allocated here so that it stays on the stack
 	maps.Copy(all, head)
 	ext.Forwarded{ClientID: from.ClientID, Group: from.Group, Extended: from.Qiao, OwnOnly: from.OwnOnly}.Set(all)
 	conn.Ask(request, all, m.cfg.ForwardTimeout, func(r rpc.Response, err error) {
@@ -43,15 +44,15 @@ func (m *Mesh) Forward(node string, from coordinator.Caller, request protocol.Me
 	})
 }
 
-// Unsent tells of an error of Forward that the request certainly did not leave, so
-// that any request may be given to another node. Otherwise the node may have carried
-// it out.
+// Unsent reports whether an error from Forward means that the request was certainly not sent. In that case any request
+// can safely be sent to another node. Otherwise the remote node may have executed it.
 func Unsent(err error) bool {
 	return errors.Is(err, ErrNotLinked) || rpc.SafeToRetry(err)
 }
 
-// ForwardToArbiter is Forward to the reachable node with the lowest address, on which nodes agree without an election.
-// It returns false if that is this node. It is a coordinator.Config.Arbiter.
+// ForwardToArbiter forwards a request to the arbiter, the node that keeps the row reservations of all nodes. The
+// arbiter is the reachable node with the lowest address, so the nodes agree on it without an election. If this node is
+// the arbiter, ForwardToArbiter sends nothing and returns false. It is used as coordinator.Config.Arbiter.
 func (m *Mesh) ForwardToArbiter(from coordinator.Caller, request protocol.Message, head map[string]string,
 	done func(answer protocol.Message, head map[string]string, err error),
 ) bool {

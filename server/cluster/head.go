@@ -8,14 +8,14 @@ import (
 	"github.com/qiao-tx/qiao/server/peers"
 )
 
-// maxCallers caps the clients of one link that are remembered.
+// maxCallers limits the number of clients in a link's callers cache.
 const maxCallers = 4096
 
-// callers reads whom forwarded requests are from. It remembers who was read, so that all that is
-// kept of a client, such as its id in each of its branches, is one text.
+// callers caches the clients whose requests arrive over one link. All requests of a client then share the same strings,
+// which saves memory because each stored branch keeps its client's id.
 type callers map[ext.Forwarded]coordinator.Caller
 
-// of reads the caller of a forwarded request.
+// of returns the client that the head map of a forwarded request names.
 func (c callers) of(head map[string]string) coordinator.Caller {
 	key := ext.ParseForwarded(head)
 	if caller, ok := c[key]; ok {

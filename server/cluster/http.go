@@ -1,7 +1,9 @@
 package cluster
 
-// WithoutHTTP returns a listed node that has said that it does not serve transactions over HTTP, and one that has not
-// been reached since this node started. Each is empty if there is none.
+// WithoutHTTP looks for nodes that may not support transactions over HTTP. refusing is the address of a listed node
+// that has reported that it lacks the support. unreached is the address of a listed node that has not been reached
+// since this node started. Each result is empty if no node matches. Until Run has read the node list, unreached is this
+// node's address.
 func (m *Mesh) WithoutHTTP() (refusing, unreached string) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()

@@ -13,36 +13,39 @@ import (
 	"github.com/qiao-tx/qiao/server/peers"
 )
 
-// maxRemote caps the resource managers that one node may announce.
+// maxRemote limits the number of resource managers that one node may announce.
 const maxRemote = 100_000
 
-// errReplaced closes a link whose node has opened another one.
+// errReplaced is the reason for closing a link when the same node opens a new link.
 var errReplaced = errors.New("the node has opened a new link")
 
-// Guest is the far end, at this node, of another node's link.
+// Guest is the accepting side of a link that another node has opened to this node. It handles that node's forwarded
+// requests, and adds the resource managers that it announces to the peers.Registry, so that the local coordinator can
+// send them phase-two requests.
 type Guest struct {
 	mesh *Mesh
 	conn *rpc.Conn
 	node string
 	can  ext.Capabilities
-	// callers is the connection's reader's.
+	// callers is used only by the connection's reader goroutine, so it needs no lock.
 	callers callers
 
 	mu sync.Mutex
-	// channels are the resource managers announced, by their numbers there; nil once
-	// the link has ended.
+	// channels holds the announced resource managers, keyed by their channel numbers at the other node. It is nil after
+	// Close.
 	channels map[uint64]*peers.Channel
 }
 
-// IsNode reports whether a registration opens a link.
+// IsNode reports whether the head map of a registration comes from a node that opens a link, rather than from a client.
 func IsNode(head map[string]string) bool {
 	_, ok := ext.ParseLink(head)
 	return ok
 }
 
-// Accept takes over a connection whose first message opens a link, and answers that.
-// A nil Guest is a refusal: the other node goes. Otherwise all further messages are
-// for Guest.Handle, and when the connection has ended, Guest.Close must be called.
+// Accept takes over a connection whose first message, r, opens a link, and replies to that message.
+//
+// It returns nil if it refuses the link; the other node then disconnects. Otherwise the caller must pass all further
+// messages to Guest.Handle, and call Guest.Close when the connection has ended.
 func (m *Mesh) Accept(conn *rpc.Conn, r rpc.Request) *Guest {
 	hello, _ := ext.ParseLink(r.Head)
 	from := hello.Node
@@ -51,7 +54,9 @@ func (m *Mesh) Accept(conn *rpc.Conn, r rpc.Request) *Guest {
 		return nil
 	}
 	g := &Guest{mesh: m, conn: conn, node: from, can: hello.Capabilities, callers: make(callers), channels: make(map[uint64]*peers.Channel)}
-	if g.can.Has(ext.CanKeepAlive) { // phase two must not go to the clients of a silent node, which have moved
+	if g.can.Has(ext.CanKeepAlive) {
+		// Close the link if the node falls silent. Its clients will have moved to other nodes, so phase-two requests
+		// must no longer be routed through it.
 		conn.LimitReadIdle(linkIdle)
 	}
 	m.mu.Lock()
@@ -60,7 +65,7 @@ func (m *Mesh) Accept(conn *rpc.Conn, r rpc.Request) *Guest {
 	l := m.links[from]
 	m.mu.Unlock()
 	if old != nil {
-		// What was asked of it fails before the new link announces who may be asked.
+		// Fail the requests in flight on the old link before the new link announces its resource managers.
 		old.conn.Close(errReplaced)
 		old.conn.Wait()
 		old.Close()
@@ -76,7 +81,8 @@ func (m *Mesh) Accept(conn *rpc.Conn, r rpc.Request) *Guest {
 	return g
 }
 
-// refuses says why a link cannot be, or nil.
+// refuses returns the reason to refuse a link, or nil. from is the dialer's address. meant and member are the address
+// and the cluster node name that the dialer expects to reach.
 func (m *Mesh) refuses(from, meant, member string) error {
 	switch {
 	case from == m.cfg.Address:
@@ -91,7 +97,7 @@ func (m *Mesh) refuses(from, meant, member string) error {
 	return nil
 }
 
-// Refuse answers a message that opens a link with the reason why it cannot be.
+// Refuse replies to a request to open a link with a failure that gives the reason.
 func Refuse(conn *rpc.Conn, r rpc.Request, why error) {
 	err := conn.Reply(r, &protocol.RegisterTMResult{
 		Result: protocol.Result{Code: protocol.ResultFailed, Message: why.Error()}, Version: protocol.SeataVersion,
@@ -101,7 +107,7 @@ func Refuse(conn *rpc.Conn, r rpc.Request, why error) {
 	}
 }
 
-// Close forgets the node's resource managers. It may be called again.
+// Close unregisters the resource managers that the other node has announced. It is idempotent.
 func (g *Guest) Close() {
 	g.mesh.mu.Lock()
 	if g.mesh.guests[g.node] == g {
@@ -117,8 +123,7 @@ func (g *Guest) Close() {
 	}
 }
 
-// Handle takes one message of the other node. It runs on the connection's reader
-// and does not block.
+// Handle processes one message from the other node. It runs on the connection's reader goroutine and does not block.
 func (g *Guest) Handle(r rpc.Request) {
 	switch m := r.Message.(type) {
 	case *protocol.RegisterRM:
@@ -135,14 +140,15 @@ func (g *Guest) Handle(r rpc.Request) {
 	}
 }
 
-// reply sends an answer. A node that cannot be answered is disconnected, so that it
-// asks again instead of waiting.
+// reply sends a response. If that fails, it closes the link, so that the other node retries instead of waiting.
 func (g *Guest) reply(r rpc.Request, m protocol.Message, head map[string]string) {
 	if err := g.conn.Reply(r, m, head); err != nil {
 		g.conn.Close(err)
 	}
 }
 
+// register handles the announcement of a resource manager, or of additional resources. It then lets the coordinator
+// retry the transactions that wait for these resources.
 func (g *Guest) register(r rpc.Request, m *protocol.RegisterRM) {
 	announced, err := ext.ParseChannel(r.Head)
 	var c *peers.Channel
@@ -176,7 +182,7 @@ func (g *Guest) register(r rpc.Request, m *protocol.RegisterRM) {
 	}
 }
 
-// channel finds the channel with the number, or makes it. It is nil after Close.
+// channel returns the channel with the given number, and creates it if necessary. It returns nil after Close.
 func (g *Guest) channel(number uint64, address netip.AddrPort) (*peers.Channel, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -194,6 +200,7 @@ func (g *Guest) channel(number uint64, address netip.AddrPort) (*peers.Channel, 
 	return c, nil
 }
 
+// unregister removes the resources that m lists. If m lists none, it removes the whole resource manager.
 func (g *Guest) unregister(r rpc.Request, m *protocol.UnregisterRM) {
 	announced, err := ext.ParseChannel(r.Head)
 	if err != nil {
@@ -218,7 +225,7 @@ func (g *Guest) unregister(r rpc.Request, m *protocol.UnregisterRM) {
 	}, nil)
 }
 
-// remoteRoute is how phase-two requests get to a resource manager of another node.
+// remoteRoute carries phase-two requests over a link to a resource manager that is connected to another node.
 type remoteRoute struct {
 	guest *Guest
 	head  map[string]string

@@ -8,18 +8,21 @@ import (
 	"github.com/qiao-tx/qiao/server/coordinator"
 )
 
-// suspectAfter is the silence of a link after which it may be losing keep-alives. It is well below ext.GoneAfter.
+// suspectAfter is how long a link may be silent before this node assumes that it is missing keep-alives. It is well
+// below ext.GoneAfter, after which missing keep-alives cause a rollback.
 const suspectAfter = 2500 * time.Millisecond
 
-// RelayKeepAlive passes a client's keep-alive on to all other nodes: on a shared store, any of them may have the lease.
+// RelayKeepAlive forwards a client's keep-alive to all other nodes. Keep-alives renew the lease that shows that a
+// transaction's initiator is still running, and on a shared store any node may hold that lease.
 func (m *Mesh) RelayKeepAlive(from coordinator.Caller, e ext.KeepAlive) {
-	for _, node := range m.cfg.Nodes() { // there is no link to this one
+	for _, node := range m.cfg.Nodes() { // Forward skips this node, which has no link to itself.
 		m.Forward(node.Address, from, &protocol.GlobalLockQuery{}, e.Head(), func(protocol.Message, ext.Head, error) {})
 	}
 }
 
-// MissesKeepAlives reports whether a listed node may have clients of which this one does not hear, because it is of an
-// earlier release or its link is down.
+// MissesKeepAlives reports whether this node may be missing keep-alives from the clients of another listed node. That
+// is the case if the other node's link is down or silent, or if it runs an older release that does not relay
+// keep-alives.
 func (m *Mesh) MissesKeepAlives() bool {
 	nodes := m.cfg.Nodes()
 	m.mu.RLock()

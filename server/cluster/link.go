@@ -16,35 +16,36 @@ import (
 )
 
 const (
-	// dialTimeout bounds the opening of a link, with the introduction.
+	// dialTimeout limits the time to open a link, including the handshake.
 	dialTimeout = 5 * time.Second
-	// retryMin is the first pause between attempts; each further one is twice as long.
+	// retryMin is the initial backoff between connection attempts. It doubles with each attempt, up to Config.RetryMax.
 	retryMin = 50 * time.Millisecond
-	// heartbeat is when a silent link is written to, so that the far end, which may
-	// close a connection that is silent for some seconds, does not; linkIdle is when
-	// its near end gives up a far end that answers none.
+	// heartbeat is the idle time after which the dialer sends a heartbeat. The remote node may close a connection that
+	// is silent for a few seconds. linkIdle is how long either side waits for incoming data before it closes the link.
 	heartbeat = time.Second
 	linkIdle  = 5 * time.Second
 )
 
-// link is this node's way to another one.
+// link is this node's outgoing connection to another node. It reconnects automatically for as long as the node is
+// listed.
 type link struct {
 	mesh    *Mesh
 	address string
-	name    string // in a cluster
+	name    string // the node's name in a Raft cluster, otherwise empty
 	end     context.CancelFunc
-	// retry has a value when the node was heard of: a pause may end.
+	// retry is signaled when the remote node connects to this node, to end the backoff early.
 	retry chan struct{}
 	// conn is nil while the node cannot be reached.
 	conn atomic.Pointer[rpc.Conn]
-	// servesHTTP is what the node said last; nil before it was reached.
+	// servesHTTP records whether the node supported transactions over HTTP in the latest handshake. It is nil before
+	// the first handshake.
 	servesHTTP atomic.Pointer[bool]
 }
 
-// run keeps the link until ctx ends.
+// run keeps the link connected until ctx is canceled, and reconnects with exponential backoff.
 func (l *link) run(ctx context.Context) {
 	logger := l.mesh.cfg.Logger.With("node", l.address)
-	told := false // that the node cannot be reached
+	told := false // whether the current outage has been logged
 	for attempt := 0; ; attempt++ {
 		up := time.Time{}
 		err := l.serve(ctx, func() {
@@ -83,7 +84,8 @@ func (l *link) wakeUp() {
 	}
 }
 
-// serve opens the link, calls up, and returns why it ended.
+// serve runs one connection. It dials, performs the handshake, calls up, and then sends announcements until the
+// connection ends. It returns the reason why the connection ended.
 func (l *link) serve(ctx context.Context, up func()) error {
 	dialing, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
@@ -92,7 +94,7 @@ func (l *link) serve(ctx context.Context, up func()) error {
 		return err
 	}
 	a := &announcer{mesh: l.mesh, announced: make(map[uint64]*announced)}
-	// In frames of version 2 a refusal has room for its reason.
+	// Use version 2 frames, in which a refusal can include its reason.
 	conn := rpc.New(nc, rpc.Options{Handler: a.relayPhaseTwo, WriteIdle: heartbeat, ReadIdle: linkIdle, Version: frame.V2})
 	defer conn.Wait()
 	defer conn.Close(nil)
@@ -109,7 +111,7 @@ func (l *link) serve(ctx context.Context, up func()) error {
 	return err
 }
 
-// handshake tells the far end whose link it is, and makes sure of who it is.
+// handshake identifies this node to the remote side, and verifies that the remote side is the expected node.
 func (l *link) handshake(ctx context.Context, conn *rpc.Conn) error {
 	hello := &protocol.RegisterTM{Identity: protocol.Identity{
 		Version: protocol.SeataVersion, ApplicationID: "qiao", Group: "qiao",

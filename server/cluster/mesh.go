@@ -15,53 +15,53 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Requests is what decides here: the coordinator.
+// Requests is the interface through which a Mesh calls the local coordinator.
 type Requests interface {
-	// Handle carries out a request that another node forwards. It must not forward
-	// it again.
+	// Handle executes a request that another node has forwarded. It must not forward the request again.
 	Handle(from coordinator.Caller, m protocol.Message, head map[string]string, reply coordinator.Replier) bool
-	// ResourceUp tells that a resource manager of another node has the resource.
+	// ResourceUp reports that a resource manager for the resource is reachable through another node.
 	ResourceUp(resourceID string)
-	// ApplicationUp tells that another node has a client of the application that does not
-	// name its resources.
+	// ApplicationUp reports that a client of the application is reachable through another node, and that this client
+	// does not name its resources.
 	ApplicationUp(applicationID string)
 }
 
-// Config is what a Mesh works with. Fields without a default are required.
+// Config configures a Mesh. Fields without a default are required.
 type Config struct {
-	// Address is where the other nodes reach this one, as they list it.
+	// Address is the address of this node, exactly as it appears in the other nodes' lists.
 	Address string
-	// Name is this node's in a cluster; empty elsewhere.
+	// Name is this node's name in a Raft cluster. It is empty with other stores.
 	Name string
-	// ServesHTTP: this node serves transactions over HTTP.
+	// ServesHTTP is true if this node serves transactions over HTTP.
 	ServesHTTP bool
-	// Nodes lists the nodes there are now, this one among them or not. It is asked
-	// several times a second and must not wait.
+	// Nodes returns the current nodes, with or without this node. It is called several times a second and must not
+	// block.
 	Nodes    func() []storage.Node
 	Peers    *peers.Registry
 	Requests Requests
 	Logger   *slog.Logger
-	// Dial connects to another node; nil is over TCP without TLS.
+	// Dial connects to another node. The default is TCP without TLS.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	// AnswerTimeout is how long a resource manager has for a phase-two request of another node (15 s), ForwardTimeout
-	// how long another node has for a request (30 s).
+	// AnswerTimeout is the timeout for a local resource manager's response to a relayed phase-two request (default 15
+	// s). ForwardTimeout is the timeout for another node's response to a forwarded request (default 30 s).
 	AnswerTimeout, ForwardTimeout time.Duration
-	// PollEvery is how often Nodes is asked (200 ms).
+	// PollEvery is the interval between calls of Nodes (default 200 ms).
 	PollEvery time.Duration
-	// RetryMax is the longest pause between attempts to reach a node (2 s).
+	// RetryMax is the maximum backoff between attempts to connect to a node (default 2 s).
 	RetryMax time.Duration
 }
 
-// Mesh is a node's links to the others, and theirs to it.
+// Mesh manages the connections between this node and all other nodes. Two nodes have two connections, one in each
+// direction: a link is outgoing, and a Guest is incoming.
 type Mesh struct {
 	cfg   Config
 	stats counters
 
 	mu    sync.RWMutex
 	links map[string]*link
-	// followed: links has been filled.
+	// followed is true once links has been filled from the node list.
 	followed bool
-	// guests are the links of other nodes to this one.
+	// guests holds the incoming links, keyed by the other node's address.
 	guests map[string]*Guest
 }
 
@@ -69,19 +69,20 @@ type counters struct {
 	relayed, carried, forwarded, taken atomic.Uint64
 }
 
-// Stats counts what a Mesh has done since it began.
+// Stats holds the current link counts of a Mesh, and its message counts since it was created.
 type Stats struct {
-	// Nodes are the other nodes listed now, Links those of them that this one has a
-	// link to, Guests those that have one to this.
+	// Nodes is the number of other nodes that are currently listed. Links is the number of connected outgoing links,
+	// and Guests the number of incoming links.
 	Nodes, Links, Guests int
-	// Relayed are phase-two requests of this node that left through another, Carried those of other nodes given to a
-	// client here.
+	// Relayed counts this node's phase-two requests that were sent through another node. Carried counts other nodes'
+	// phase-two requests that were passed to a local client.
 	Relayed, Carried uint64
-	// Forwarded are requests sent to another node, Taken those that others sent.
+	// Forwarded counts the requests that were forwarded to other nodes, and Taken the requests that were received from
+	// them.
 	Forwarded, Taken uint64
 }
 
-// New prepares a Mesh; Run sets it going.
+// New returns a Mesh. It opens no links until Run is called.
 func New(cfg Config) *Mesh {
 	if cfg.Dial == nil {
 		cfg.Dial = new(net.Dialer).DialContext
@@ -101,8 +102,8 @@ func New(cfg Config) *Mesh {
 	return &Mesh{cfg: cfg, links: make(map[string]*link), guests: make(map[string]*Guest)}
 }
 
-// Run keeps a link to each other node that is listed, until ctx ends. The links are
-// gone when it returns; links from other nodes end with their connections.
+// Run maintains a link to every other listed node until ctx is canceled. All outgoing links are closed when it returns.
+// Incoming links are not affected; they end when their connections close.
 func (m *Mesh) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -120,7 +121,7 @@ func (m *Mesh) Run(ctx context.Context) {
 	}
 }
 
-// follow makes the links those of the nodes that are listed now.
+// follow reads the node list, opens links to new nodes, and closes the links to nodes that were removed or renamed.
 func (m *Mesh) follow(ctx context.Context, running *sync.WaitGroup) {
 	listed := make(map[string]storage.Node)
 	for _, node := range m.cfg.Nodes() {
@@ -151,7 +152,7 @@ func (m *Mesh) follow(ctx context.Context, running *sync.WaitGroup) {
 	}
 }
 
-// Stats returns the counts as of now.
+// Stats returns the current counts.
 func (m *Mesh) Stats() Stats {
 	n := &m.stats
 	s := Stats{
@@ -168,6 +169,6 @@ func (m *Mesh) Stats() Stats {
 	return s
 }
 
-// ErrNotLinked: there is no link to the node now, and nothing was sent. The request
-// may be given to another node, or to this one later.
+// ErrNotLinked means that the link to the node is down, and that nothing was sent. The request can be sent to another
+// node, or to the same node later.
 var ErrNotLinked = errors.New("no link to that node")

@@ -10,19 +10,19 @@ import (
 	"time"
 )
 
-// Accounts are about the people who use API and console.
+// Accounts holds the settings for user accounts of the API and the console.
 type Accounts struct {
-	// FirstTokenFile is where the token that makes the first account is left; empty is a file
-	// in the directory of Data. Recover leaves one although there are accounts.
+	// FirstTokenFile is the file to which the server writes the token for creating the first account. The default is a
+	// file in the data directory. If Recover is set, the server writes a token even if accounts already exist.
 	FirstTokenFile string
 	Recover        bool
-	// SessionIdle ends a session in which nobody has done anything for so long, SessionLongest any.
+	// SessionIdle is the idle timeout of a login session, and SessionLongest is its maximum lifetime.
 	SessionIdle, SessionLongest time.Duration
-	// Protect lists, with commas between, the paths of Monitoring that need an access token, too.
+	// Protect is a comma-separated list of the paths in Monitoring that require an access token.
 	Protect string
 }
 
-// Monitoring are the paths that answer everybody unless they are protected.
+// Monitoring lists the HTTP paths that need no authentication, unless they are in Accounts.Protect.
 var Monitoring = []string{"/health", "/ready", "/version", "/metrics", "/metadata"}
 
 func defaultAccounts() Accounts {
@@ -39,10 +39,10 @@ func (a *Accounts) settings() []Setting {
 	}
 }
 
-// Protected reads Protect.
+// Protected returns the paths in Protect.
 func (a *Accounts) Protected() []string { return listed(a.Protect) }
 
-// FirstToken is the file for the token that makes the first account.
+// FirstToken returns the path of the file for the token that creates the first account.
 func (c *Config) FirstToken() string {
 	return cmp.Or(c.Accounts.FirstTokenFile, filepath.Join(c.Data, "first-account-token"))
 }

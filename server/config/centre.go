@@ -10,13 +10,14 @@ import (
 	"github.com/qiao-tx/qiao/client/centre"
 )
 
-// Centre is the configuration centre that the server has settings from.
+// Centre holds the settings for connecting to a configuration centre, a service such as Nacos or etcd from which the
+// server reads further settings.
 type Centre struct {
-	// Address is SYSTEM://host:port,host:port/DOCUMENT; empty is none.
+	// Address has the form SYSTEM://host:port,host:port/DOCUMENT. It is empty if no centre is used.
 	Address string
-	// Username and the content of PasswordFile are for a centre with authentication.
+	// Username and the password in PasswordFile are used if the centre requires authentication.
 	Username, PasswordFile string
-	// Secure encrypts the connections to it.
+	// Secure configures TLS for the connections to the centre.
 	Secure
 }
 
@@ -28,20 +29,21 @@ func (c *Centre) settings() []Setting {
 	}, c.Secure.settings("config", "the configuration centre")...)
 }
 
-// Place is where a configuration centre is.
+// Place is the parsed address of a configuration centre.
 type Place struct {
 	// System is zookeeper, etcd, nacos, consul, apollo or file.
 	System string
-	// Hosts are its servers, and Document is the name of the settings there; for a file that is the path.
+	// Hosts lists the centre's servers, separated by commas. Document is the name under which the settings are stored
+	// there, or the path if System is file.
 	Hosts, Document string
-	// In has what else the system wants to know about the place of the document.
+	// In holds the query parameters that help to locate the document, such as the namespace and group in Nacos.
 	In map[string]string
 }
 
-// placeParameters are the names that Place.In may have.
+// placeParameters lists the keys that each system accepts in Place.In.
 var placeParameters = map[string][]string{"nacos": {"namespace", "group"}, "apollo": {"appId", "cluster"}}
 
-// Place takes Address apart.
+// Place parses and validates Address.
 func (c *Centre) Place() (Place, error) {
 	system, rest, ok := strings.Cut(c.Address, "://")
 	hosts, document, _ := strings.Cut(rest, "/")
@@ -78,7 +80,8 @@ func (c *Centre) Place() (Place, error) {
 	return p, nil
 }
 
-// userless are the systems that let programs in by a secret alone, and what that is called.
+// userless lists the systems that authenticate with a secret but no user name. The values are parts of an error message
+// that name the secret.
 var userless = map[string]string{"consul": "Consul: give its ACL token", "apollo": "Apollo: give the secret of its access key"}
 
 func (c *Centre) validate() error {
@@ -102,13 +105,14 @@ func (c *Centre) validate() error {
 	return c.Secure.validate("config")
 }
 
-// When a change in the configuration centre takes effect.
+// These values describe when a change in the configuration centre takes effect.
 const (
 	AtOnce      = "at once"
 	AtNextStart = "at the next start"
 )
 
-// centreSettings are the settings that a centre may have. All others belong to one server, or say where secrets are.
+// centreSettings lists the settings that may come from a configuration centre. All other settings are specific to one
+// server, or give the location of secrets.
 var centreSettings = map[string]string{
 	"log.level":                AtOnce,
 	"max-connections":          AtOnce,
@@ -134,30 +138,30 @@ var centreSettings = map[string]string{
 	"undo.save-days":           AtNextStart,
 }
 
-// FromCentre says when a change of a setting in the configuration centre takes effect: AtOnce, AtNextStart, or ""
-// for a setting that a centre cannot have.
+// FromCentre returns when a change of the setting in the configuration centre takes effect: AtOnce or AtNextStart. It
+// returns "" if the setting cannot come from a centre.
 func FromCentre(key string) string { return centreSettings[key] }
 
-// Adopt is c with those settings of next that take effect at once.
+// Adopt returns a copy of c in which the settings that take effect AtOnce have their values from next.
 func (c Config) Adopt(next Config) Config {
 	to := Settings(&next)
 	for i, s := range Settings(&c) {
 		if FromCentre(s.Key) == AtOnce {
-			_ = s.Set(to[i].String()) // which Set takes back
+			_ = s.Set(to[i].String()) // Set always accepts the output of String
 		}
 	}
 	return c
 }
 
-// ownPrefix begins our own keys in a centre, where Seata's are, too.
+// ownPrefix distinguishes Qiao's keys from Seata's keys in a configuration centre.
 const ownPrefix = "qiao."
 
-// ForServer reports whether a key in a configuration centre may set something in a server.
+// ForServer reports whether a key in a configuration centre can affect a server's settings.
 func ForServer(key string) bool {
 	return strings.HasPrefix(centre.Plain(key), ownPrefix) || centre.Find(key).Server != ""
 }
 
-// KeysInCentre are the keys for which a configuration centre is asked that does not list its own.
+// KeysInCentre returns the keys to fetch from a configuration centre that cannot list its keys.
 func KeysInCentre(map[string]string) (keys []string) {
 	for _, key := range centre.Keys() {
 		if key.Server != "" {
@@ -170,7 +174,8 @@ func KeysInCentre(map[string]string) (keys []string) {
 	return keys
 }
 
-// applyCentre reads what a configuration centre has.
+// applyCentre applies the values from a configuration centre. place names the centre in messages. A key with Qiao's
+// prefix causes a warning if it is unknown or not allowed in a centre. Other unusable keys are silently ignored.
 func (l *Loaded) applyCentre(place string, values map[string]string, settings []Setting) error {
 	names := fileNames(settings)
 	var errs []error
@@ -187,7 +192,7 @@ func (l *Loaded) applyCentre(place string, values map[string]string, settings []
 			l.Warnings = append(l.Warnings, fmt.Sprintf("%s: %s is ignored: each server has it in its own file, its environment or a flag", place, key))
 		case known && FromCentre(target.setting) != "":
 			if err := target.value.Set(values[key]); err != nil {
-				errs = append(errs, fmt.Errorf("%s: %w", key, err)) // who reads the centre names it
+				errs = append(errs, fmt.Errorf("%s: %w", key, err)) // the caller adds the centre's name
 			}
 			l.origin[target.setting] = place + ": " + key
 		}

@@ -10,28 +10,26 @@ import (
 	"time"
 )
 
-// Cluster makes servers the nodes of one cluster, for StoreMode "raft". All of them
-// can have the same file.
+// Cluster holds the settings that join servers into a Raft cluster, for StoreMode "raft". All nodes can use the same
+// configuration file.
 type Cluster struct {
-	// Nodes are all nodes, as name=host:port with commas between; empty is a server
-	// alone.
+	// Nodes lists all nodes as comma-separated name=host:port. It is empty for a single server.
 	Nodes string
-	// Node is this server's name among them; empty is the one whose address is this
-	// machine's.
+	// Node is this server's name in Nodes. The default is the node whose address belongs to this machine.
 	Node string
-	// Name is the cluster's: nodes refuse those of another.
+	// Name is the name of the cluster. Nodes refuse peers with a different cluster name.
 	Name string
-	// ElectionTimeout is how long a node waits for word from the leader, at least,
-	// before it asks for votes.
+	// ElectionTimeout is the minimum time that a node waits without hearing from the leader before it starts an
+	// election.
 	ElectionTimeout time.Duration
-	// Recover is for a node that lost its disk together with too many others.
+	// Recover is set on a node that has lost its disk when the nodes with intact disks are no longer a majority.
 	Recover bool
 }
 
 // ClusterNode is one entry of Cluster.Nodes.
 type ClusterNode struct{ Name, Address string }
 
-// List reads Nodes. The store checks the names and the addresses further.
+// List parses Nodes. The store validates the names and addresses further.
 func (c *Cluster) List() ([]ClusterNode, error) {
 	if strings.TrimSpace(c.Nodes) == "" {
 		return nil, nil
@@ -47,7 +45,7 @@ func (c *Cluster) List() ([]ClusterNode, error) {
 	return all, nil
 }
 
-// validateCluster leaves the rest to the store.
+// validateCluster does the basic checks of the cluster settings. The store checks the rest.
 func (c *Config) validateCluster() error {
 	nodes, err := c.Cluster.List()
 	switch {
@@ -63,9 +61,9 @@ func (c *Config) validateCluster() error {
 	return nil
 }
 
-// ForNode returns the configuration of this node of the cluster, which listens on
-// its own address of the list unless another was configured, and is known by it. The
-// warning, if any, is about that address.
+// ForNode returns a copy of c that is adapted to this node of the cluster. The node advertises its address from
+// Cluster.Nodes. It also listens on that address, unless Listen differs from the default. warning is not empty if the
+// node has to listen on all interfaces instead.
 func (c Config) ForNode(network Network) (_ Config, warning string, err error) {
 	nodes, err := c.Cluster.List()
 	if err != nil {
@@ -82,19 +80,21 @@ func (c Config) ForNode(network Network) (_ Config, warning string, err error) {
 	return c, warning, c.validateListen()
 }
 
-// Network is what a machine knows of addresses.
+// Network provides the network lookups that ForNode needs.
 type Network struct {
-	// Cards tells the machine's own.
+	// Cards returns the addresses of this machine's network interfaces.
 	Cards func() ([]net.Addr, error)
-	// Lookup tells those of a host's name.
+	// Lookup resolves a host name.
 	Lookup func(host string) ([]netip.Addr, error)
 }
 
-// listen is where the node listens so that the others can connect to its address. A name
-// often means 127.0.1.1 on the machine that bears it (/etc/hosts of Debian), the address of
-// a service in front of it, or nothing yet (Kubernetes): then it listens everywhere.
+// listen returns the address on which the node must listen so that the other nodes can connect to n.Address.
+//
+// Usually that is n.Address itself, or the local address to which its host name resolves. But on the node's machine,
+// the name often resolves to 127.0.1.1 (Debian's /etc/hosts), to a service in front of the node, or to nothing yet
+// (Kubernetes). The node then listens on all interfaces, with a warning.
 func (n ClusterNode) listen(nodes []ClusterNode, network Network) (address, warning string) {
-	host, port, _ := net.SplitHostPort(n.Address) // List has checked it
+	host, port, _ := net.SplitHostPort(n.Address) // List has validated the address
 	_, notIP := netip.ParseAddr(host)
 	elsewhere := func(other ClusterNode) bool {
 		otherHost, _, _ := net.SplitHostPort(other.Address)
@@ -104,7 +104,7 @@ func (n ClusterNode) listen(nodes []ClusterNode, network Network) (address, warn
 		return n.Address, ""
 	}
 	found, err := network.Lookup(host)
-	cards, _ := network.Cards() // without them no address is here
+	cards, _ := network.Cards() // after an error, no address counts as local
 	for _, ip := range found {
 		if at := net.JoinHostPort(ip.Unmap().String(), port); !ip.Unmap().IsLoopback() && isHere(at, cards) {
 			return at, ""
@@ -118,7 +118,7 @@ func (n ClusterNode) listen(nodes []ClusterNode, network Network) (address, warn
 		"listening on all addresses; name one with listen", n.Name, host, means)
 }
 
-// self is the node that this server is.
+// self finds this server among the nodes, by c.Node if that is set, and otherwise by the machine's addresses.
 func (c *Cluster) self(nodes []ClusterNode, cards func() ([]net.Addr, error)) (ClusterNode, error) {
 	if c.Node != "" {
 		for _, n := range nodes {
@@ -144,8 +144,8 @@ func (c *Cluster) self(nodes []ClusterNode, cards func() ([]net.Addr, error)) (C
 	return here[0], nil
 }
 
-// isHere reports whether a host:port is of this machine, as far as the address says: what a name stands for is the
-// network's to tell, and may change.
+// isHere reports whether address is an ip:port on one of this machine's interfaces. It returns false for a host name,
+// because the resolution of a name depends on the network and may change.
 func isHere(address string, cards []net.Addr) bool {
 	at, err := netip.ParseAddrPort(address)
 	if err != nil {

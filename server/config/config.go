@@ -10,152 +10,148 @@ import (
 	"unicode"
 )
 
-// Config is the set-up of one server. Default gives the zero-effort values;
-// Load fills it and validates it.
+// Config holds all settings of one server. Default returns the default values, and Load fills and validates a Config.
 type Config struct {
-	// Listen is the host:port of the one port that serves the Seata protocol
-	// and HTTP. Port 0 takes a free one.
+	// Listen is the host:port that serves both the Seata protocol and HTTP. Port 0 picks a free port.
 	Listen string
-	// SecondPort is another port on the host of Listen that serves the same; 0 is none.
+	// SecondPort is an additional port on the same host that serves the same protocols, or 0 for none.
 	SecondPort int
-	// InsecureListen allows a Listen that is not loopback although nothing is
-	// encrypted and nobody is authenticated.
+	// InsecureListen allows a Listen address other than loopback even without encryption and authentication.
 	InsecureListen bool
 	// DistrustLoopback treats peers at loopback addresses as remote, because a proxy on this machine connects from there.
 	DistrustLoopback bool
-	// Advertise is the host or host:port in XIDs and towards clients. Empty:
-	// the listening host, or the first address of a network card when that is a
-	// wildcard. Without a port it takes the listening one.
+	// Advertise is the host or host:port that appears in XIDs and is given to clients. The default is the host of
+	// Listen, or the first address of a network interface if that host is a wildcard. The port defaults to the
+	// listening port.
 	Advertise string
-	// PortFile, when set, receives the address actually listened on once the
-	// server serves.
+	// PortFile, if set, is a file to which the server writes its actual listening address once it is serving.
 	PortFile string
 
 	// Data is the directory of the durable store and of the node's identity.
 	Data string
-	// DiskReserveMiB is the free space of the disk, in MiB, below which nothing
-	// new is begun; 0 is none.
+	// DiskReserveMiB is the free disk space, in MiB, below which new transactions and branches are refused. Zero
+	// disables the check.
 	DiskReserveMiB int
-	// StoreMode names the store: "raft" is the embedded log, "db" a database and "redis"
-	// a Redis that several servers can share.
+	// StoreMode selects the store: "raft" for the embedded log, "db" for a database, or "redis". Several servers can
+	// share a database or Redis.
 	StoreMode string
-	// DB says which database, for StoreMode "db".
+	// DB configures the database, for StoreMode "db".
 	DB DB
-	// Cluster says which servers keep the log together, for StoreMode "raft".
+	// Cluster lists the servers that replicate the log, for StoreMode "raft".
 	Cluster Cluster
-	// Redis says which Redis, for StoreMode "redis".
+	// Redis configures the Redis store, for StoreMode "redis".
 	Redis Redis
 
-	// Centre has further settings.
+	// Centre configures the configuration centre, from which further settings are read.
 	Centre Centre
 
-	// LogFormat is "text" or "json", LogLevel "debug", "info", "warn" or "error".
+	// LogFormat is "text" or "json". LogLevel is "debug", "info", "warn" or "error".
 	LogFormat, LogLevel string
 
-	// MaxConnections bounds the open connections; further ones are closed.
+	// MaxConnections limits the number of open connections. Further connections are closed.
 	MaxConnections int
-	// MaxRequests bounds the requests that are under way in the whole server;
-	// further ones fail at once.
+	// MaxRequests limits the number of concurrent requests in the whole server. Further requests fail immediately.
 	MaxRequests int
-	// MaxApplicationRequests bounds those of one application.
+	// MaxApplicationRequests limits the number of concurrent requests of one application.
 	MaxApplicationRequests int
-	// MaxBranches bounds the branches of a transaction.
+	// MaxBranches limits the number of branches of one transaction.
 	MaxBranches int
-	// OverloadLatency is how long new transactions may wait to begin before some are
-	// refused; 0 refuses none.
+	// OverloadLatency is how long begin requests may have to wait before the server sheds load by refusing some of
+	// them. Zero disables load shedding.
 	OverloadLatency time.Duration
 	// FirstBytesTimeout is how long a new connection may take to show which
 	// protocol it speaks.
 	FirstBytesTimeout time.Duration
-	// ReadIdleTimeout closes a Seata connection that was silent for so long;
-	// 0 never does.
+	// ReadIdleTimeout is how long a Seata connection may be silent before it is closed. Zero disables the timeout.
 	ReadIdleTimeout time.Duration
-	// DrainTimeout is how long a stopping server waits for what is under way.
+	// DrainTimeout is how long a stopping server waits for requests in progress.
 	DrainTimeout time.Duration
-	// BatchResponses lets clients from 1.5.0 and before 2.3.0 get each answer
-	// to a merged request when it is ready, in a BatchResult, instead of all in a MergeResult.
+	// BatchResponses applies to clients from version 1.5.0 and before 2.3.0. If it is set, each response to a merged
+	// request is sent in a BatchResult as soon as it is ready. Otherwise all responses are sent together in a
+	// MergeResult.
 	BatchResponses bool
 
-	// RegistryType is where the server lists itself for clients: "file", which is
-	// nowhere, "etcd3", "zk", "redis", "nacos", "consul", "eureka" or "seata". "raft" is like "file".
+	// RegistryType selects the service registry in which the server registers, so that clients can discover it:
+	// "etcd3", "zk", "redis", "nacos", "consul", "eureka" or "seata". With "file" or "raft", the server does not
+	// register.
 	RegistryType string
-	// RegistryWait is how long a starting server may take to be listed before it
-	// gives up; 0 serves at once and goes on trying.
+	// RegistryWait is how long a starting server tries to register before the start fails. With 0, the server starts
+	// serving immediately and keeps trying in the background.
 	RegistryWait time.Duration
-	// RegistryLeaveWait is how long a stopping server goes on as before after it has
-	// left the list, so that clients have noticed.
+	// RegistryLeaveWait is how long a stopping server keeps serving after it has left the registry, so that clients
+	// have time to notice.
 	RegistryLeaveWait time.Duration
-	// Namespace and NamingCluster are what transaction groups are mapped to on this server
-	// (Seata's naming server).
+	// Namespace and NamingCluster are the namespace and cluster to which this server maps transaction groups, in the
+	// terms of Seata's naming server.
 	Namespace, NamingCluster string
-	// Accounts are people's.
+	// Accounts configures user accounts, and SignOn configures single sign-on.
 	Accounts Accounts
 	SignOn   SignOn
 	// HTTP lets applications run transactions over HTTP.
 	HTTP HTTP
-	// TLS encrypts connections.
+	// TLS configures encryption for the server's port and for connections between nodes.
 	TLS TLS
-	// CredentialsFile lists the applications that may register, and what they are known by;
-	// empty admits whoever can connect.
+	// CredentialsFile lists the applications that may register, with their credentials. If it is empty, every client
+	// that can connect may register.
 	CredentialsFile string
-	// Etcd says where etcd is, for RegistryType "etcd3", ZooKeeper for "zk", and RedisRegistry for
-	// "redis".
+	// Etcd, ZooKeeper and RedisRegistry configure the registry for RegistryType "etcd3", "zk" and "redis".
 	Etcd          Etcd
 	ZooKeeper     ZooKeeper
 	RedisRegistry RedisRegistry
-	// Nacos says where Nacos is, for "nacos".
+	// Nacos configures the registry for RegistryType "nacos".
 	Nacos Nacos
-	// Consul says where Consul is, for "consul".
+	// Consul configures the registry for RegistryType "consul".
 	Consul Consul
-	// Eureka says where Eureka is, for "eureka".
+	// Eureka configures the registry for RegistryType "eureka".
 	Eureka Eureka
-	// NamingServer says where Seata's naming servers are, for "seata".
+	// NamingServer configures Seata's naming servers, for RegistryType "seata".
 	NamingServer NamingServer
 
-	// AnswerTimeout is how long a resource manager has for a phase-two request.
+	// AnswerTimeout is the timeout for a resource manager's response to a phase-two request.
 	AnswerTimeout time.Duration
-	// RetryAfter is the wait after the first failed round of phase two; it
-	// doubles with every further one up to RetryMax.
+	// RetryAfter is the backoff after the first failed round of phase two. It doubles after each further failure, up to
+	// RetryMax.
 	RetryAfter, RetryMax time.Duration
-	// Retention is how long a finished transaction answers with its outcome. 0 leaves it to the store: see Kept.
+	// Retention is how long the outcome of a finished transaction can be queried. Zero selects a default that depends
+	// on the store; see Kept.
 	Retention time.Duration
-	// History is what is kept of finished transactions for people.
+	// History configures the record of finished transactions that operators can search.
 	History History
-	// ParallelBranches has the branches of different resources of a transaction
-	// commit, and roll back, at once; those of one resource keep their order.
+	// ParallelBranches commits or rolls back a transaction's branches on different resources concurrently. Branches on
+	// the same resource keep their order.
 	ParallelBranches bool
-	// XANotFoundGrace is how long after its time-out an XA branch unknown to
-	// the database may still appear.
+	// XANotFoundGrace is how long after a transaction's timeout the server still waits for an XA branch that the
+	// database does not know.
 	XANotFoundGrace time.Duration
 	// XAFailureRollsBack turns a commit into a rollback if a client of Seata has reported an XA branch as failed.
 	XAFailureRollsBack bool
 
-	// UndoSaveDays is how old, in days, an undo log must be for the periodic
-	// clean-up on the clients' databases; UndoDeletePeriod is the period.
+	// UndoSaveDays is the age in days at which the periodic cleanup deletes undo records from the clients' databases.
+	// UndoDeletePeriod is the interval between cleanups.
 	UndoSaveDays     int
 	UndoDeletePeriod time.Duration
 }
 
-// DB is a store in a database.
+// DB holds the settings of a store in an SQL database.
 type DB struct {
 	// Type is "mysql", "mariadb" or "postgresql".
 	Type string
 	// URL is a JDBC URL without user and password: jdbc:mysql://host:port/database.
 	URL string
-	// User and the content of PasswordFile are the database's.
+	// User and the password in PasswordFile are the database credentials.
 	User, PasswordFile string
-	// Connections bounds those for reading; one more writes.
+	// Connections limits the number of connections for reads. Writes use one additional connection.
 	Connections int
-	// CreateTables has missing tables created at the start.
+	// CreateTables makes the server create missing tables at startup.
 	CreateTables bool
-	// Existing refuses a database without Seata's tables all the same. It is no setting: a store that is copied must be there.
+	// Existing makes opening fail if the database lacks Seata's tables, even if CreateTables is set. Users cannot
+	// configure it. It is set for the source of a copy, which must already exist.
 	Existing bool
-	// NodeLease is how long a server that is not heard of keeps its worker id and its
-	// share of the due work.
+	// NodeLease is how long an unresponsive server keeps its worker id and its share of the timeouts and retries.
 	NodeLease time.Duration
 }
 
-// Default returns the configuration of a server that is told nothing.
+// Default returns the default configuration.
 func Default() Config {
 	return Config{
 		Listen:         "127.0.0.1:8091",
@@ -202,7 +198,7 @@ func Default() Config {
 	}
 }
 
-// Validate answers every mistake that the values show by themselves, joined.
+// Validate checks the settings without accessing files or the network. It returns all errors that it finds, joined.
 func (c *Config) Validate() error {
 	var errs []error
 	bad := func(when bool, format string, args ...any) {
@@ -247,8 +243,11 @@ func (c *Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Kept is how long outcomes are kept. Clients ask for them within seconds, people within hours: the embedded log keeps one in
-// about 20 bytes of memory, a database in a row.
+// Kept returns how long the outcomes of finished transactions are kept: Retention if it is set, and otherwise a default
+// for the store.
+//
+// Clients ask for an outcome within seconds, but people may ask hours later. The embedded log can afford hours, because
+// an outcome takes only about 20 bytes of memory there. In a database it takes a row.
 func (c *Config) Kept() time.Duration {
 	switch {
 	case c.Retention != 0:
@@ -259,7 +258,7 @@ func (c *Config) Kept() time.Duration {
 	return 3 * time.Minute
 }
 
-// validateStore leaves the form of the URL to the store itself.
+// validateStore checks the store settings. The store itself checks the syntax of the URL.
 func (c *Config) validateStore() error {
 	switch db := c.DB; {
 	case strings.EqualFold(c.StoreMode, "redis"):
@@ -302,8 +301,8 @@ func isLoopback(host string) bool {
 	return err == nil && ip.Unmap().IsLoopback()
 }
 
-// validateGroups checks what transaction groups are mapped to, as it stands in rows
-// of Seata's vgroup_table.
+// validateGroups checks that Namespace and NamingCluster fit into a row of Seata's vgroup_table, which stores the
+// mapping of transaction groups.
 func (c *Config) validateGroups() error {
 	for key, value := range map[string]string{"registry.namingserver.namespace": c.Namespace, "registry.namingserver.cluster": c.NamingCluster} {
 		if value == "" || len(value) > 255 || strings.ContainsFunc(value, unicode.IsControl) {

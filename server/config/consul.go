@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// Consul is the registry of type consul.
+// Consul holds the settings for the registry type "consul".
 type Consul struct {
-	// ServerAddr is the HTTP API of an agent, as host:port.
+	// ServerAddr is the host:port of a Consul agent's HTTP API.
 	ServerAddr string
-	// Cluster is the name of the cluster of coordinators to be listed in, which is that of the service.
+	// Cluster is the name of the coordinator cluster to register in. It is the service name in Consul.
 	Cluster string
-	// ACLTokenFile holds the token for a Consul with access control.
+	// ACLTokenFile is the file with the ACL token, if Consul uses access control.
 	ACLTokenFile string
-	// CheckTTL is how long the server stays listed when it has died.
+	// CheckTTL is how long the server stays registered after it has died.
 	CheckTTL time.Duration
 	// Secure encrypts the connections to Consul.
 	Secure

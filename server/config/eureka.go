@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-// Eureka is the registry of type eureka.
+// Eureka holds the settings for the registry type "eureka".
 type Eureka struct {
-	// ServiceURL are the peers, as http://host:port/eureka, with commas between.
+	// ServiceURL lists the Eureka servers as comma-separated http://host:port/eureka.
 	ServiceURL string
-	// Application is the name of the cluster of coordinators to be listed in.
+	// Application is the name of the coordinator cluster to register in.
 	Application string
-	// Username and the content of PasswordFile are for HTTP basic authentication.
+	// Username and the password in PasswordFile are used for HTTP basic authentication.
 	Username, PasswordFile string
 	// LeaseTTL is the duration of the server's lease.
 	LeaseTTL time.Duration
@@ -32,7 +32,7 @@ func (e *Eureka) settings() []Setting {
 }
 
 func (e *Eureka) validate() error {
-	if strings.Contains(e.ServiceURL, "@") { // operators can read the settings
+	if strings.Contains(e.ServiceURL, "@") { // operators can read the settings, so they must not contain secrets
 		return errors.New("registry.eureka.service-url holds credentials; " +
 			"give them in registry.eureka.username and registry.eureka.password-file")
 	}

@@ -15,28 +15,27 @@ import (
 	"github.com/qiao-tx/qiao/internal/textfile"
 )
 
-// fileEntry is one scalar or list of the file with the path of keys that leads to it.
+// fileEntry is one scalar or list from the YAML file. key is its full dotted path, such as "store.db.url".
 type fileEntry struct {
 	key, value string
 	line       int
-	// items is not nil for a list.
+	// items holds the elements of a list. It is nil for a scalar.
 	items []string
 }
 
-// maxDepth bounds the nesting of a configuration file; ours has two levels,
-// Seata's five.
+// maxDepth limits the nesting of a configuration file. Qiao's files have two levels, and Seata's have five.
 const maxDepth = 16
 
-// maxErrors bounds the output, and the search for similar names, when the file is of another program.
+// maxErrors limits the output, and the time spent searching for similar names, if the file belongs to another program.
 const maxErrors = 100
 
-// applyFile reads the YAML text of the file at path.
+// applyFile applies the settings in the YAML text content. path names the file in messages.
 func (l *Loaded) applyFile(path string, content []byte, settings []Setting) error {
 	content, err := textfile.Decode(content)
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	// A blank that a web page has made unbreakable is a letter to YAML.
+	// Text that was copied from a web page may contain no-break spaces, which YAML does not treat as white space.
 	content = bytes.ReplaceAll(content, []byte("\u00a0"), []byte(" "))
 	if err := checkSize(content); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
@@ -79,8 +78,8 @@ func (l *Loaded) applyFile(path string, content []byte, settings []Setting) erro
 	return errors.Join(errs...)
 }
 
-// maxSettingBytes bounds a file without its comment lines. All settings together take a few KiB, and parsed YAML
-// takes a hundred times the memory of its text.
+// maxSettingBytes limits the size of a file, not counting comment lines. Parsed YAML takes a hundred times as much
+// memory as its text, and all settings together need only a few KiB.
 const maxSettingBytes = 1 << 20
 
 func checkSize(content []byte) error {
@@ -115,7 +114,7 @@ func parseFile(content []byte) ([]fileEntry, error) {
 	return flatten(nil, "", document.Content[0], 0)
 }
 
-// flatten appends the values under node, whose keys begin with prefix.
+// flatten appends the values under node to entries, and joins nested keys with dots. prefix is the key of node.
 func flatten(entries []fileEntry, prefix string, node *yaml.Node, depth int) ([]fileEntry, error) {
 	switch {
 	case depth > maxDepth:
@@ -146,13 +145,14 @@ func flatten(entries []fileEntry, prefix string, node *yaml.Node, depth int) ([]
 	return entries, nil
 }
 
-// fileTarget is what a name in the file means.
+// fileTarget is the setting to which a name in the file refers. name is Qiao's key or one of Seata's aliases, and
+// setting is always Qiao's key.
 type fileTarget struct {
 	name, setting string
 	value         Value
 }
 
-// fileNames maps the canonical form of every name a file may use.
+// fileNames returns every name that a file may use, keyed by its canonical form.
 func fileNames(settings []Setting) map[string]fileTarget {
 	names := make(map[string]fileTarget)
 	for _, s := range settings {
@@ -185,18 +185,18 @@ func envNames(settings []Setting) []string {
 	return names
 }
 
-// canonical makes log.format, logFormat and log-format one name, and drops the
-// root that Seata's application.yml puts before its keys.
+// canonical normalizes a key, so that log.format, logFormat and log-format are equal. It also removes the prefix
+// "seata.", under which Seata's application.yml has its keys.
 func canonical(key string) string {
 	key = strings.TrimPrefix(strings.ToLower(key), "seata.")
 	return strings.NewReplacer(".", "", "-", "", "_", "").Replace(key)
 }
 
-// nearest is the candidate with the fewest edits from name, if that is few
-// enough for a slip of the hand.
+// nearest returns the candidate that is most similar to name, for a "did you mean" hint. It returns false if no
+// candidate is close enough for name to be a typo.
 func nearest(name string, candidates []string) (string, bool) {
 	name = canonical(name)
-	for _, c := range candidates { // Seata's store.db.password is our store.db.password-file
+	for _, c := range candidates { // For example, suggest store.db.password-file for Seata's store.db.password.
 		if canonical(c) == name+"file" {
 			return c, true
 		}
@@ -210,7 +210,7 @@ func nearest(name string, candidates []string) (string, bool) {
 	return best, best != ""
 }
 
-// editDistance is the Levenshtein distance.
+// editDistance returns the Levenshtein distance between a and b.
 func editDistance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {
@@ -231,7 +231,7 @@ func editDistance(a, b string) int {
 	return row[len(b)]
 }
 
-// yamlScalar writes a value so that YAML reads the same text back.
+// yamlScalar formats a value so that a YAML parser reads the same text back.
 func yamlScalar(v Value) string {
 	if v.Type() == "string" {
 		return strconv.Quote(v.String())

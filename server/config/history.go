@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// History says how much is kept of finished transactions.
+// History holds the retention settings for the history of finished transactions.
 type History struct {
 	Enabled bool
-	// Keep is for committed transactions, KeepFailed for all others.
+	// Keep is how long committed transactions are kept. KeepFailed applies to all other transactions.
 	Keep, KeepFailed time.Duration
-	// MaxMiB bounds the size; 0 leaves it to the store.
+	// MaxMiB limits the size of the history. Zero selects a default that depends on the store.
 	MaxMiB int
 }
 
-// maxHistoryMiB keeps the list of all blocks small enough to be read at once.
+// maxHistoryMiB is the upper limit of MaxMiB. It keeps the list of all history blocks small enough to be read at once.
 const maxHistoryMiB = 4096
 
 func defaultHistory() History {

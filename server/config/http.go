@@ -8,15 +8,16 @@ import (
 	"github.com/qiao-tx/qiao/server/internal/allowlist"
 )
 
-// HTTP is the set-up of transactions over HTTP.
+// HTTP holds the settings for transactions over HTTP.
 type HTTP struct {
-	// Allow lists the prefixes of the URLs that branches may have, with commas between. Empty turns all of it off.
+	// Allow is a comma-separated list of the URL prefixes that branches may use. If it is empty, transactions over HTTP
+	// are disabled.
 	Allow string
-	// SecretFile has the secrets with which calls are signed, one in each line.
+	// SecretFile contains the secrets for signing calls to participants, one per line.
 	SecretFile string
-	// CAFile, CertFile and KeyFile are for calls to https URLs, as in Secure.
+	// CAFile, CertFile and KeyFile configure TLS for calls to https URLs. See Secure for their meaning.
 	CAFile, CertFile, KeyFile string
-	// KeyRetention is how long after its transaction's time-out the idempotency key of a begin is remembered.
+	// KeyRetention is how long the idempotency key of a begin request is kept after its transaction's timeout.
 	KeyRetention time.Duration
 }
 

@@ -10,7 +10,8 @@ import (
 
 type listValue struct{ textValue }
 
-// list takes items between commas, on lines of their own, or as a list of JSON or YAML. It keeps them between commas.
+// list returns a Value for a list setting. It accepts comma-separated items, one item per line, or a JSON or YAML list.
+// It stores the items in p as a comma-separated string.
 func list(p *string) Value { return listValue{textValue{p}} }
 
 func (v listValue) Set(s string) error {
@@ -26,7 +27,9 @@ func (v listValue) Set(s string) error {
 
 func (v listValue) setItems(items []string) error {
 	for i, item := range items {
-		if strings.Contains(item, ",") { // its parts might allow more than the whole
+		if strings.Contains(item, ",") {
+			// The item would later be split at the comma. In an allow-list, its parts might permit more than the whole
+			// item does.
 			return fmt.Errorf("item %d of the list has a comma, which separates items here; write each item by itself", i+1)
 		}
 	}
@@ -47,7 +50,7 @@ func listEntry(key string, node *yaml.Node) (fileEntry, error) {
 	return e, nil
 }
 
-// assign gives a setting the entry's value.
+// assign sets v to the entry's value. It fails if the entry is a list and v is not.
 func (e fileEntry) assign(v Value) error {
 	if e.items == nil {
 		return v.Set(e.value)

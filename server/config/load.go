@@ -12,30 +12,30 @@ import (
 	"github.com/qiao-tx/qiao/internal/bounded"
 )
 
-// Sources are the places where settings are looked for.
+// Sources holds the inputs from which Load reads settings.
 type Sources struct {
-	// Centre is what a configuration centre has, and CentreName where that is.
+	// Centre holds the keys and values from a configuration centre. CentreName names that centre in messages.
 	Centre     map[string]string
 	CentreName string
-	// File is the path of a YAML file. Empty: what QIAO_CONFIG names, or none.
+	// File is the path of a YAML file. If it is empty, the file in QIAO_CONFIG is used, if any.
 	File string
-	// Environ holds NAME=value, as os.Environ gives them.
+	// Environ holds NAME=value entries, as returned by os.Environ.
 	Environ []string
 	// Flags holds the flags that were given, by name.
 	Flags map[string]string
 }
 
-// Loaded is a valid configuration and where it came from.
+// Loaded is a validated configuration, together with the origin of each value.
 type Loaded struct {
 	Config
 	// File is the path of the file that was read, or empty.
 	File string
-	// Warnings are about what was ignored, one sentence each.
+	// Warnings describe settings that were ignored or reinterpreted, in one sentence each.
 	Warnings []string
-	// origin tells for each key that is not a default who set it.
+	// origin maps each explicitly set key to its source, such as a line of the file or a flag.
 	origin map[string]string
-	// assumed is a warning about the address to listen on, if that is still what the
-	// place assumedAt says.
+	// assumed is a warning about how Seata's server.port was interpreted, and assumedAt is the file:line of that key.
+	// Load issues the warning only if no later source has overridden the listen address.
 	assumed, assumedAt string
 	// consolePort is the value of server.port if that is one of Seata's console ports.
 	consolePort int
@@ -44,17 +44,18 @@ type Loaded struct {
 // FileEnv names the environment variable that holds the path of the file.
 const FileEnv = envPrefix + "CONFIG"
 
-// ServerEnv names the environment variable that tells the commands which server to ask. A
-// server has no use for it.
+// ServerEnv names the environment variable with the address of the server that the command-line tools connect to. The
+// server itself ignores it.
 const ServerEnv = envPrefix + "SERVER"
 
-// TokenEnv names the environment variable with the access token of the commands that ask a server.
+// TokenEnv names the environment variable with the access token that the command-line tools send to the server.
 const TokenEnv = envPrefix + "TOKEN"
 
-// Load fills a Config: defaults, then the configuration centre, then the file, then the
-// environment, then flags. A key that does not exist or a value that does not fit is an error that
-// names the place; unknown environment variables with our prefix are warnings,
-// because an orchestrator may set such for reasons of its own.
+// Load builds and validates a Config. It applies the defaults, the configuration centre, the file, the environment and
+// the flags, in that order.
+//
+// An invalid value, or an unknown key in the file, is an error that names its location. An unknown environment variable
+// with the prefix QIAO_ causes only a warning, because an orchestrator may set variables with that prefix.
 func Load(src Sources) (*Loaded, error) {
 	l := &Loaded{Config: Default(), origin: make(map[string]string)}
 	settings := Settings(&l.Config)
@@ -93,8 +94,8 @@ func Load(src Sources) (*Loaded, error) {
 	return l, nil
 }
 
-// warnOfUnused tells of settings for a store that is not used because nobody has chosen it: the server would keep its transactions
-// elsewhere without a word.
+// warnOfUnused warns if a store or a Redis mode is configured but was not selected, for example if store.db.user is set
+// without store.mode. Otherwise the server would silently keep its transactions somewhere else.
 func (l *Loaded) warnOfUnused(settings []Setting) {
 	unused := func(section, chosenBy, choice string) {
 		i := slices.IndexFunc(settings, func(s Setting) bool { return strings.HasPrefix(s.Key, section) && l.origin[s.Key] != "" })
@@ -111,6 +112,7 @@ func (l *Loaded) warnOfUnused(settings []Setting) {
 	}
 }
 
+// takeEnvironment applies the QIAO_ variables in env, and warns about unknown variables. It modifies env.
 func (l *Loaded) takeEnvironment(env map[string]string, settings []Setting) error {
 	var errs []error
 	for _, s := range settings {
@@ -127,7 +129,7 @@ func (l *Loaded) takeEnvironment(env map[string]string, settings []Setting) erro
 	delete(env, FileEnv)
 	delete(env, ServerEnv)
 	delete(env, TokenEnv)
-	for _, file := range []string{"ca", "cert", "key"} { // of the commands
+	for _, file := range []string{"ca", "cert", "key"} { // used only by the command-line tools
 		delete(env, Env("client-tls-"+file+"-file"))
 	}
 	for _, name := range sortedKeys(env) {
@@ -143,17 +145,18 @@ func (l *Loaded) takeEnvironment(env map[string]string, settings []Setting) erro
 	return errors.Join(errs...)
 }
 
-// portOfService is a part of the names of variables that describe a port of a service of Kubernetes.
+// portOfService matches the names of the variables with which Kubernetes describes a port of a service, such as
+// QIAO_PORT_8091_TCP_ADDR.
 var portOfService = regexp.MustCompile(`_PORT_\d+_(TCP|UDP|SCTP)`)
 
-// ofKubernetes reports whether Kubernetes has set a variable: every pod has some for each service, and one of ours is
-// named qiao.
+// ofKubernetes reports whether a variable looks as if Kubernetes has set it. Every pod gets variables for each service,
+// so a service named qiao produces variables with the prefix QIAO_.
 func ofKubernetes(name, value string) bool {
 	return strings.HasSuffix(name, "_SERVICE_HOST") || strings.Contains(name, "_SERVICE_PORT") || portOfService.MatchString(name) ||
 		strings.HasSuffix(name, "_PORT") && strings.Contains(value, "://")
 }
 
-// unquoted takes off the quotes that docker's --env-file leaves around a value.
+// unquoted removes the quotes that Docker's --env-file leaves around a value.
 func unquoted(value string) string {
 	value = strings.TrimSpace(value)
 	if n := len(value); n >= 2 && value[0] == value[n-1] && (value[0] == '"' || value[0] == '\'') {
@@ -177,8 +180,8 @@ func (l *Loaded) takeFlags(flags map[string]string, settings []Setting) error {
 	return errors.Join(errs...)
 }
 
-// Print writes the configuration as a file that Load reads back, with where
-// each value came from.
+// Print writes the configuration as a YAML file that Load can read. A comment above each setting gives its help text
+// and its origin.
 func (l *Loaded) Print(w io.Writer) error {
 	var b strings.Builder
 	for i, s := range Settings(&l.Config) {
@@ -199,5 +202,6 @@ func (l *Loaded) readFile(path string, settings []Setting) error {
 	return l.applyFile(path, content, settings)
 }
 
-// Origin reports who set a key: "default", or the place in a file, the environment variable or the flag.
+// Origin returns the source of a key's value: "default", or the location in a file or centre, the environment variable
+// or the flag.
 func (l *Loaded) Origin(key string) string { return cmp.Or(l.origin[key], "default") }

@@ -2,17 +2,17 @@ package config
 
 import "slices"
 
-// Nacos is the registry of type nacos.
+// Nacos holds the settings for the registry type "nacos".
 type Nacos struct {
-	// ServerAddr are the members, as host:port of the HTTP API, with commas between.
+	// ServerAddr lists the Nacos servers, separated by commas, each as the host:port of its HTTP API.
 	ServerAddr string
-	// Namespace, Group and Application are Nacos's names of the coordinators' service.
+	// Namespace, Group and Application identify the coordinators' service in Nacos.
 	Namespace, Group, Application string
-	// Cluster is the name of the cluster of coordinators to be listed in.
+	// Cluster is the name of the coordinator cluster to register in.
 	Cluster string
-	// Username and the content of PasswordFile are for a Nacos with authentication.
+	// Username and the password in PasswordFile are used if Nacos requires authentication.
 	Username, PasswordFile string
-	// ContextPath is where Nacos serves the login.
+	// ContextPath is the URL path under which Nacos serves its login endpoint.
 	ContextPath string
 	// Secure encrypts the connections to Nacos.
 	Secure

@@ -5,19 +5,20 @@ import (
 	"time"
 )
 
-// NamingServer is the registry of type seata: Seata's own naming server.
+// NamingServer holds the settings for the registry type "seata", which is Seata's naming server.
 type NamingServer struct {
-	// ServerAddr are the naming servers, as host:port, with commas between.
+	// ServerAddr lists the naming servers as comma-separated host:port.
 	ServerAddr string
-	// Username and the content of PasswordFile are for naming servers with authentication.
+	// Username and the password in PasswordFile are used if the naming servers require authentication.
 	Username, PasswordFile string
-	// Heartbeat is how often the server repeats there that it is there.
+	// Heartbeat is the interval between heartbeats to the naming servers.
 	Heartbeat time.Duration
-	// Secure encrypts the connections to them.
+	// Secure encrypts the connections to the naming servers.
 	Secure
 }
 
-// settings have the names of Seata 2.1 before the later ones.
+// namingServerSettings binds the keys of the naming server. The keys use Seata 2.1's prefix, registry.namingserver. The
+// prefix of later versions, registry.seata, is accepted as an alias.
 func (c *Config) namingServerSettings() []Setting {
 	n := &c.NamingServer
 	later := func(name string) []seataKey { return []seataKey{{name: "registry.seata." + name}} }

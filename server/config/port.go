@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// Ports of Seata's console, one for each server of a machine. Up to 2.4 its server.port
-// is the console's, and clients are served 1000 above; from 2.5 on it is the one port.
+// Up to Seata 2.4, server.port is the port of the console, and clients connect to that port plus 1000. The console
+// usually has port 7091, or one of the next ports if a machine runs several servers. From Seata 2.5 on, server.port is
+// the only port.
 const (
 	firstConsolePort, lastConsolePort = 7091, 7099
 	consoleOffset                     = 1000
@@ -17,8 +18,12 @@ const (
 
 const serverPort, secondPort = "server.port", "second-port"
 
-// settleServerPort reads server.port as the version of Seata would that the file is of.
-// What it assumes is said, unless a stronger setting makes it void.
+// settleServerPort interprets Seata's server.port, whose meaning depends on the Seata version for which the file was
+// written. It returns the adjusted entries.
+//
+// If the file has another key for the listen address, server.port is ignored. Otherwise a console port such as 7091
+// means that the server listens on 8091, and any other port is used as it is. The assumption is recorded in l.assumed,
+// and Load warns about it unless the environment or a flag overrides the address.
 func (l *Loaded) settleServerPort(path string, entries []fileEntry, names map[string]fileTarget) []fileEntry {
 	at := slices.IndexFunc(entries, func(e fileEntry) bool { return canonical(e.key) == canonical(serverPort) })
 	if at < 0 {
@@ -31,7 +36,7 @@ func (l *Loaded) settleServerPort(path string, entries []fileEntry, names map[st
 	})
 	port, err := strconv.Atoi(strings.TrimSpace(e.value))
 	switch {
-	case err != nil: // Set says so
+	case err != nil: // Set reports the invalid value later
 	case other >= 0:
 		l.Warnings = append(l.Warnings, fmt.Sprintf("%s: %s %d is ignored, as %s in line %d says where this server listens; "+
 			"it has no console, and serves HTTP on the same port", place, e.key, port, entries[other].key, entries[other].line))

@@ -10,37 +10,37 @@ import (
 	"time"
 )
 
-// Redis is a store in Redis.
+// Redis holds the settings of a store in Redis.
 type Redis struct {
 	// Mode is "single", "sentinel" or "cluster".
 	Mode string
-	// Host and Port are Redis's, for Mode "single".
+	// Host and Port are the address of Redis, for Mode "single".
 	Host string
 	Port int
-	// MasterName is what the sentinels call the primary; SentinelHosts are they, each
-	// host:port, with commas between. SentinelUser and the content of
-	// SentinelPasswordFile are for sentinels with authentication.
+	// MasterName is the sentinels' name for the primary. SentinelHosts lists the sentinels as comma-separated
+	// host:port. SentinelUser and the password in SentinelPasswordFile are used if the sentinels require
+	// authentication.
 	MasterName, SentinelHosts          string
 	SentinelUser, SentinelPasswordFile string
-	// ClusterNodes are some of the cluster's, each host:port, with commas between;
-	// HashTag is the part of every key there that decides on the shard.
+	// ClusterNodes lists seed nodes of a Redis Cluster as comma-separated host:port. HashTag is included in every key,
+	// so that all keys are in the same shard.
 	ClusterNodes, HashTag string
-	// Database is the number of the database, 0 in a cluster.
+	// Database is the database number. It must be 0 in a Redis Cluster.
 	Database int
-	// User and the content of PasswordFile are Redis's.
+	// User and the password in PasswordFile are the Redis credentials.
 	User, PasswordFile string
 	// Secure encrypts the connections to Redis and its sentinels.
 	Secure
-	// Connections is how many write at once.
+	// Connections is the number of connections for writes.
 	Connections int
-	// WaitReplicas is how many replicas must have a step before it is acknowledged,
-	// WaitTimeout how long they may take.
+	// WaitReplicas is the number of replicas that must have a write before it is acknowledged. WaitTimeout limits the
+	// wait for them.
 	WaitReplicas int
 	WaitTimeout  time.Duration
-	// WaitAllReplicas replaces WaitReplicas in Mode "sentinel": a step waits for every replica that the sentinels could promote.
+	// WaitAllReplicas replaces WaitReplicas in Mode "sentinel". Each write waits for every replica that the sentinels
+	// could promote.
 	WaitAllReplicas bool
-	// NodeLease is how long a server that is not heard of keeps its worker id and its
-	// share of the due work.
+	// NodeLease is how long an unresponsive server keeps its worker id and its share of the timeouts and retries.
 	NodeLease time.Duration
 }
 
@@ -81,7 +81,7 @@ func (r *Redis) settings() []Setting {
 	})
 }
 
-// waitReplicasValue takes a number or "all".
+// waitReplicasValue is a Value that accepts a number or "all".
 type waitReplicasValue struct{ r *Redis }
 
 func (v waitReplicasValue) Set(s string) error {
@@ -155,7 +155,7 @@ func (r *Redis) validate() error {
 	return r.Secure.validate("store.redis")
 }
 
-// Hosts splits addresses with commas between them.
+// Hosts splits a comma-separated list of addresses. It trims spaces and drops empty items.
 func Hosts(list string) []string {
 	var hosts []string
 	for host := range strings.SplitSeq(list, ",") {

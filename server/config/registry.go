@@ -8,44 +8,43 @@ import (
 	"time"
 )
 
-// Etcd is the registry of type etcd3.
+// Etcd holds the settings for the registry type "etcd3".
 type Etcd struct {
-	// ServerAddr are the members, as http://host:port or https://host:port, with
-	// commas between.
+	// ServerAddr lists the etcd members, separated by commas, each as http://host:port or https://host:port.
 	ServerAddr string
-	// Cluster is the name of the cluster of coordinators to be listed in.
+	// Cluster is the name of the coordinator cluster to register in.
 	Cluster string
-	// Username and the content of PasswordFile are for an etcd with authentication.
+	// Username and the password in PasswordFile are used if etcd requires authentication.
 	Username, PasswordFile string
-	// CAFile holds the authorities that etcd's certificate may be of, in PEM; empty
-	// is the system's. CertFile and KeyFile are the server's own.
+	// CAFile contains the CA certificates for verifying etcd, in PEM. The default is the system's CAs. CertFile and
+	// KeyFile are the client certificate and key that this server presents to etcd.
 	CAFile, CertFile, KeyFile string
-	// LeaseTTL is how long the server stays listed when it has died.
+	// LeaseTTL is how long the server stays registered after it has died.
 	LeaseTTL time.Duration
 }
 
-// ZooKeeper is the registry of type zk.
+// ZooKeeper holds the settings for the registry type "zk".
 type ZooKeeper struct {
-	// ServerAddr are the members, as host:port, with commas between.
+	// ServerAddr lists the ZooKeeper servers as comma-separated host:port.
 	ServerAddr string
-	// Cluster is the name of the cluster of coordinators to be listed in.
+	// Cluster is the name of the coordinator cluster to register in.
 	Cluster string
-	// Username and the content of PasswordFile are for ZooKeeper's scheme digest.
+	// Username and the password in PasswordFile are used for ZooKeeper's digest authentication.
 	Username, PasswordFile string
 	// Secure encrypts the connections to ZooKeeper.
 	Secure
-	// SessionTimeout is how long the server stays listed when it has died.
+	// SessionTimeout is how long the server stays registered after it has died.
 	SessionTimeout time.Duration
 }
 
-// RedisRegistry is the registry of type redis.
+// RedisRegistry holds the settings for the registry type "redis".
 type RedisRegistry struct {
-	// ServerAddr is Redis's host:port, Database the number of the database.
+	// ServerAddr is the host:port of Redis, and Database is the database number.
 	ServerAddr string
 	Database   int
-	// Cluster is the name of the cluster of coordinators to be listed in.
+	// Cluster is the name of the coordinator cluster to register in.
 	Cluster string
-	// Username and the content of PasswordFile are for a Redis with authentication.
+	// Username and the password in PasswordFile are used if Redis requires authentication.
 	Username, PasswordFile string
 	// Secure encrypts the connections to Redis.
 	Secure
@@ -81,17 +80,17 @@ func (c *Config) registrySettings() []Setting {
 	}, redis.Secure.settings("registry.redis", "Redis"))
 }
 
-// validateRegistry leaves the form of addresses to the registry itself.
+// validateRegistry checks the registry settings. The registry's client checks the syntax of the addresses.
 func (c *Config) validateRegistry() error {
 	if c.RegistryWait < 0 || c.RegistryLeaveWait < 0 {
 		return fmt.Errorf("registry.wait %v and registry.leave-wait %v: want 0 or more", c.RegistryWait, c.RegistryLeaveWait)
 	}
-	// Every server answers the clients of the raft registry.
+	// The types file and raft need no settings. Every server responds to clients that use Seata's raft registry.
 	known := strings.EqualFold(c.RegistryType, "file") || strings.EqualFold(c.RegistryType, "raft")
 	for _, r := range []struct{ kind, section, address, form, user, password string }{
 		{"etcd3", "etcd3", c.Etcd.ServerAddr, "http://host:port", c.Etcd.Username, c.Etcd.PasswordFile},
 		{"zk", "zk", c.ZooKeeper.ServerAddr, "host:port", c.ZooKeeper.Username, c.ZooKeeper.PasswordFile},
-		{"redis", "redis", c.RedisRegistry.ServerAddr, "host:port", "", ""}, // a password may come without a user
+		{"redis", "redis", c.RedisRegistry.ServerAddr, "host:port", "", ""}, // Redis allows a password without a user.
 		{"nacos", "nacos", c.Nacos.ServerAddr, "host:port", c.Nacos.Username, c.Nacos.PasswordFile},
 		{"consul", "consul", c.Consul.ServerAddr, "host:port", "", ""},
 		{"eureka", "eureka", c.Eureka.ServiceURL, "http://host:8761/eureka", c.Eureka.Username, c.Eureka.PasswordFile},

@@ -2,15 +2,15 @@ package config
 
 import "fmt"
 
-// Secure is how this server connects to one of another make with TLS.
+// Secure holds the TLS settings for this server's connections to an external service, such as Redis or a registry.
 type Secure struct {
 	TLS bool
-	// CAFile holds the authorities that the other server's certificate may be of, in PEM; empty is
-	// the system's. CertFile and KeyFile are this server's own.
+	// CAFile contains the CA certificates for verifying the service, in PEM. The default is the system's CAs. CertFile
+	// and KeyFile are the client certificate and key that this server presents.
 	CAFile, CertFile, KeyFile string
 }
 
-// settings binds the keys under a prefix; of names the other server.
+// settings binds the TLS keys under prefix. of is the name of the service in the help texts.
 func (s *Secure) settings(prefix, of string) []Setting {
 	return []Setting{
 		{prefix + ".tls", "connect to " + of + " with TLS", yesNo(&s.TLS), nil},

@@ -11,50 +11,51 @@ import (
 	"github.com/qiao-tx/qiao/internal/duration"
 )
 
-// Value is the text form of one field. It is what the pflag package wants of a
-// flag's value.
+// Value converts one field of a Config to and from text. It has the methods of pflag.Value, so that it can be used as a
+// flag.
 type Value interface {
-	// Set takes the text, or answers what is wrong with it.
+	// Set parses the text into the field, or returns an error if the text is invalid.
 	Set(text string) error
-	// String is a text that Set takes back.
+	// String formats the field's value as a text that Set accepts.
 	String() string
-	// Type names what the text must be.
+	// Type returns the name of the value's type, such as "int" or "duration".
 	Type() string
 }
 
 // Setting is one key of the configuration, bound to a field of a Config.
 type Setting struct {
-	// Key is the name in the file; in a flag its dots are hyphens.
+	// Key is the setting's name in the file, such as "log.level". Its flag is then --log-level, and its environment
+	// variable QIAO_LOG_LEVEL.
 	Key string
 	// Usage is one sentence for --help, the printed configuration and the
 	// documentation.
 	Usage string
 	Value
-	// seata holds the names of the same thing in Seata's own files.
+	// seata lists the names that Seata's configuration files use for this setting.
 	seata []seataKey
 }
 
-// seataKey is a name that Seata gives a setting. value, when set, takes texts
-// of Seata's form in place of the setting's own.
+// seataKey is Seata's name for a setting. If value is not nil, it parses the text instead of the setting's Value,
+// because Seata uses a different format or unit.
 type seataKey struct {
 	name  string
 	value Value
 }
 
-// Flag is the name of the setting's flag, without the hyphens before it.
+// Flag returns the name of the setting's flag, without the leading hyphens.
 func (s Setting) Flag() string { return strings.ReplaceAll(s.Key, ".", "-") }
 
-// Env is the name of the setting's environment variable.
+// Env returns the name of the setting's environment variable.
 func (s Setting) Env() string { return Env(s.Key) }
 
-// Env is the name of the environment variable of a setting or a flag.
+// Env returns the name of the environment variable for a setting's key or a flag's name.
 func Env(name string) string {
 	return envPrefix + strings.ToUpper(strings.NewReplacer(".", "_", "-", "_").Replace(name))
 }
 
 const envPrefix = "QIAO_"
 
-// Settings binds every key to the fields of c.
+// Settings returns all settings, each bound to its field of c.
 func Settings(c *Config) []Setting {
 	seata := func(name string) []seataKey { return []seataKey{{name: name}} }
 	return slices.Concat([]Setting{
@@ -122,7 +123,7 @@ func (v textValue) Type() string       { return "string" }
 
 type wordValue struct{ textValue }
 
-// word takes one of some words, in any letter case.
+// word returns a Value for a case-insensitive keyword, which it stores in lower case.
 func word(p *string) Value { return wordValue{textValue{p}} }
 
 func (v wordValue) Set(s string) error { return v.textValue.Set(strings.ToLower(s)) }
@@ -162,7 +163,8 @@ func (v intValue) Type() string   { return "int" }
 
 type durationValue struct{ p *time.Duration }
 
-// period takes "1m30s" and "30d", or a bare number of milliseconds as Seata writes it.
+// period returns a Value for a duration. It accepts texts such as "1m30s" and "30d", and also a plain number of
+// milliseconds, as Seata writes durations.
 func period(p *time.Duration) Value { return durationValue{p} }
 
 func (v durationValue) Set(s string) error {
@@ -187,7 +189,7 @@ func (v durationValue) Type() string   { return "duration" }
 
 type secondsValue struct{ p *time.Duration }
 
-// secondsOf takes a number of seconds.
+// secondsOf returns a Value for a duration that is written as a number of seconds.
 func secondsOf(p *time.Duration) Value { return secondsValue{p} }
 
 func (v secondsValue) Set(s string) error {
@@ -203,8 +205,8 @@ func (v secondsValue) Type() string   { return "int" }
 
 type heartbeatValue struct{ p *time.Duration }
 
-// heartbeatOf takes whether clients send heartbeats: without them, silence means
-// nothing.
+// heartbeatOf returns a Value that maps Seata's boolean transport.heartbeat to the read idle timeout. False disables
+// the timeout, because a healthy client without heartbeats may be silent for any time.
 func heartbeatOf(p *time.Duration) Value { return heartbeatValue{p} }
 
 func (v heartbeatValue) Set(s string) error {
@@ -222,7 +224,7 @@ func (v heartbeatValue) Type() string   { return "bool" }
 
 type portValue struct{ p *string }
 
-// portOf takes a port and leaves the host of the address as it is.
+// portOf returns a Value that replaces the port of the address in p, and keeps its host.
 func portOf(p *string) Value { return portValue{p} }
 
 func (v portValue) Set(s string) error {

@@ -9,19 +9,19 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// SignOn is the OpenID Connect provider with which people log in.
+// SignOn holds the settings for single sign-on with an OpenID Connect provider.
 type SignOn struct {
-	// Issuer is its address; empty is none.
+	// Issuer is the provider's issuer URL. If it is empty, single sign-on is disabled.
 	Issuer string
-	// ClientID and the content of ClientSecretFile are this server's at the provider.
+	// ClientID and the secret in ClientSecretFile identify this server to the provider.
 	ClientID, ClientSecretFile string
 	// URL is where browsers reach this server's console.
 	URL string
-	// Scopes are what the provider is asked for, with commas between.
+	// Scopes is a comma-separated list of the scopes to request from the provider.
 	Scopes string
-	// NameClaim has a person's name, RoleClaim what gives the roles.
+	// NameClaim is the claim that holds the user's name. RoleClaim is the claim that determines the user's role.
 	NameClaim, RoleClaim string
-	// Read, Operate and Administer are the values of RoleClaim, with commas between, that give each role.
+	// Read, Operate and Administer are comma-separated lists of the RoleClaim values that grant each role.
 	Read, Operate, Administer string
 }
 
@@ -41,7 +41,7 @@ func (s *SignOn) settings() []Setting {
 	}
 }
 
-// listed are the parts of a text with commas between.
+// listed splits a comma-separated text. It trims spaces and drops empty items.
 func listed(text string) (all []string) {
 	for part := range strings.SplitSeq(text, ",") {
 		if part = strings.TrimSpace(part); part != "" {
@@ -51,15 +51,15 @@ func listed(text string) (all []string) {
 	return all
 }
 
-// Roles are the values of RoleClaim by the role that they give.
+// Roles returns, for each role, the values of RoleClaim that grant it.
 func (s *SignOn) Roles() map[operator.Role][]string {
 	return map[operator.Role][]string{operator.Read: listed(s.Read), operator.Operate: listed(s.Operate), operator.Administer: listed(s.Administer)}
 }
 
-// ScopeList reads Scopes.
+// ScopeList returns Scopes as a slice.
 func (s *SignOn) ScopeList() []string { return listed(s.Scopes) }
 
-// Return is where the provider sends browsers back to.
+// Return returns the redirect URI, to which the provider sends the browser after a login.
 func (s *SignOn) Return() string { return strings.TrimSuffix(s.URL, "/") + "/api/v2/session/signed-on" }
 
 func (s *SignOn) validate() error {

@@ -7,24 +7,24 @@ import (
 	"strings"
 )
 
-// TLS encrypts the server's port, and its connections to other nodes.
+// TLS holds the encryption settings for the server's port and for its connections to other nodes.
 type TLS struct {
-	// CertFile and KeyFile are the server's certificate, in PEM; empty is a server without TLS.
+	// CertFile and KeyFile are the server's certificate and private key, in PEM. If they are empty, TLS is disabled.
 	CertFile, KeyFile string
-	// CAFile holds the authorities by which the certificates of clients and other nodes are
-	// checked; empty is the system's, for other nodes alone.
+	// CAFile contains the CA certificates for verifying clients and other nodes. If it is empty, other nodes are
+	// verified against the system's CAs, and client certificates cannot be used.
 	CAFile string
-	// ClientCertificates: a client that speaks TLS must present a certificate.
+	// ClientCertificates requires every TLS client to present a certificate.
 	ClientCertificates bool
-	// PlainFrom are networks, with commas between, whose clients may speak Seata's protocol
+	// PlainFrom is a comma-separated list of the addresses and networks from which clients may use Seata's protocol
 	// without TLS.
 	PlainFrom string
 }
 
-// On reports whether the server speaks TLS.
+// On reports whether TLS is enabled.
 func (t *TLS) On() bool { return t.CertFile != "" }
 
-// Plain reads PlainFrom.
+// Plain parses PlainFrom. A single address becomes a prefix that contains only that address.
 func (t *TLS) Plain() ([]netip.Prefix, error) {
 	var all []netip.Prefix
 	for part := range strings.SplitSeq(t.PlainFrom, ",") {
@@ -58,8 +58,8 @@ func (c *Config) validateTLS() error {
 	return errors.Join(err, c.validateCredentials())
 }
 
-// validateCredentials refuses a cluster in which a token would protect nothing: whoever does not
-// have one could pose as a node.
+// validateCredentials rejects a cluster that authenticates applications but not nodes. Tokens would protect nothing
+// there, because a program without a token could pose as a node.
 func (c *Config) validateCredentials() error {
 	if c.CredentialsFile != "" && c.Cluster.Nodes != "" && c.TLS.CAFile == "" {
 		return errors.New("credentials-file needs tls.ca-file in a cluster: otherwise a program without credentials could pose as a node")

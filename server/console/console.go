@@ -15,25 +15,25 @@ import (
 //go:embed web
 var web embed.FS
 
-// policy lets the pages load and ask nothing but this server, and lets no other page show them
-// in a frame. Browsers that know trusted types refuse every assignment of text as HTML.
+// policy is the Content-Security-Policy of the console. It lets the pages contact only this server, and forbids other
+// sites to show them in a frame. Browsers that support Trusted Types also reject every assignment of a string as HTML.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
-// file is one embedded file as it is served.
+// file is an embedded file with its Content-Type and ETag.
 type file struct {
 	content   []byte
 	mediaType string
 	tag       string
 }
 
-// Handler serves the console at / and /console, and its parts under /console/.
+// Handler returns a handler that serves the console's page at / and /console, and its assets under /console/.
 func Handler() http.Handler {
 	files := load()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		name := strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, "/console"), "/")
 		if r.URL.Path == "/console/" {
-			http.Redirect(w, r, "../console", http.StatusFound) // the page names its parts relative to /console
+			http.Redirect(w, r, "../console", http.StatusFound) // The page's asset URLs are relative to /console.
 			return
 		}
 		if name == "" {
@@ -49,15 +49,15 @@ func Handler() http.Handler {
 		header.Set("X-Content-Type-Options", "nosniff")
 		header.Set("X-Frame-Options", "DENY")
 		header.Set("Referrer-Policy", "no-referrer")
-		header.Set("Cache-Control", "no-cache") // asks each time, and gets an answer without a body
+		header.Set("Cache-Control", "no-cache") // Browsers revalidate each time, and get a 304 if the file is unchanged.
 		header.Set("ETag", f.tag)
 		header.Set("Content-Type", f.mediaType)
 		http.ServeContent(w, r, name, time.Time{}, bytes.NewReader(f.content))
 	})
 }
 
-// load reads the embedded files by their path below web. They are part of the program, so a
-// failure is a defect of the program.
+// load returns the embedded files, keyed by their path below web. The files are part of the program, so an error is a
+// bug and causes a panic.
 func load() map[string]file {
 	files := map[string]file{}
 	err := fs.WalkDir(web, "web", func(name string, entry fs.DirEntry, err error) error {
@@ -77,8 +77,8 @@ func load() map[string]file {
 	return files
 }
 
-// mediaType does not ask the machine, whose own table may call a script plain text: browsers
-// then refuse it.
+// mediaType returns the Content-Type for a file name. It does not use the operating system's MIME table, which may map
+// scripts to plain text. Browsers would then refuse to run them.
 func mediaType(name string) string {
 	switch path.Ext(name) {
 	case ".js":

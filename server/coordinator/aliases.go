@@ -8,10 +8,13 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// A database may have several resource ids, its aliases. A lock keeps the id of its branch, because Seata's coordinators
-// and earlier releases look for it there. So a request queues for its rows, and looks for their locks, under every id.
+// Clients may use different resource ids for the same database, for example if they connect through different host
+// names. These ids are aliases of each other. A lock is stored only under the resource id of its branch, because
+// Seata's coordinators and earlier releases look for it there. So a request queues for its rows, and checks for locks,
+// under every alias.
 //
-// An alias may also be a clone that cannot be told from the original. Its rows must then cost no more than a wait.
+// An alias may be wrong: a clone of a database can be indistinguishable from the original. A conflict under an alias
+// must therefore cause nothing worse than a wait.
 
 func (c *Coordinator) aliases(resource string) []string {
 	if c.cfg.Aliases == nil {
@@ -20,8 +23,9 @@ func (c *Coordinator) aliases(resource string) []string {
 	return c.cfg.Aliases(resource)
 }
 
-// noteTables lets a request's tables make its resource an alias of another. Only the Go SDK's lock keys count, because
-// those of other clients may lack the schema.
+// noteTables passes the tables of a lock key to Config.NoteTables, which may conclude that the resource is an alias of
+// another resource. Call it only for lock keys from the Go SDK, because other clients may omit the schema from table
+// names.
 func (c *Coordinator) noteTables(resource, lockKey string, writes bool) {
 	if c.cfg.NoteTables == nil {
 		return
@@ -31,15 +35,15 @@ func (c *Coordinator) noteTables(resource, lockKey string, writes bool) {
 	}
 }
 
-// noteBranch is noteTables for a branch of any client.
+// noteBranch calls noteTables for a branch if its application data shows that it comes from the Go SDK.
 func (c *Coordinator) noteBranch(resource, lockKey, applicationData string) {
 	if lockKey != "" && ext.Guarded(applicationData) {
 		c.noteTables(resource, lockKey, !ext.LocksOnly(applicationData))
 	}
 }
 
-// rememberDatabases reports where a stored transaction holds locks, since its services may not come back before others
-// ask for its rows.
+// rememberDatabases reports the databases in which a stored transaction holds locks. This restores the aliases after a
+// restart, when other clients may request the locked rows before the transaction's services have reconnected.
 func (c *Coordinator) rememberDatabases(s *storage.State) {
 	if c.cfg.RememberDatabase == nil {
 		return
@@ -52,7 +56,7 @@ func (c *Coordinator) rememberDatabases(s *storage.State) {
 	}
 }
 
-// rowKeys returns the request's rows under all ids of their database.
+// rowKeys returns the keys of the request's rows, under its resource id and under every alias.
 func (r *lockRequest) rowKeys() ([]storage.RowKey, error) {
 	rows, err := storage.RowKeys(r.resource, r.lockKey)
 	if err != nil {
@@ -72,10 +76,10 @@ func (r *lockRequest) appendAliasRows(rows []storage.RowKey) ([]storage.RowKey, 
 	return rows, nil
 }
 
-// checkAliases returns the conflict with a lock that is stored under another id.
+// checkAliases returns a conflict if one of the rows is locked under an alias of the resource.
 //
-// The check need not be atomic with the registration: a client holds the rows that it has changed in its database until
-// it is answered, so two registrations of one row do not overlap.
+// The check need not be atomic with the registration. A client keeps the changed rows locked in its database until it
+// gets the reply, so two registrations of the same row cannot overlap.
 func (r *registration) checkAliases(ctx context.Context) error {
 	rows, err := r.appendAliasRows(nil)
 	if err != nil {
@@ -84,8 +88,9 @@ func (r *registration) checkAliases(ctx context.Context) error {
 	return r.firstConflict(ctx, rows, nil)
 }
 
-// ownsBeside reports whether a lock is under an alias, and the request's transaction has the row to itself under its own
-// id. Nothing keeps the writers of two clones from registering at once, and each would then wait for the other.
+// ownsBeside reports whether held is a lock under an alias, on a row that the request's transaction has already locked
+// exclusively under its own resource id. The caller ignores that lock. Writers in two clones of a database can register
+// the same row at the same time, and would otherwise wait for each other.
 func (r *lockRequest) ownsBeside(ctx context.Context, held *storage.LockHeld) bool {
 	if !r.UnderAlias(held.Key) {
 		return false

@@ -14,7 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// SwapNote replaces a note of the store: see storage.Movable.
+// SwapNote replaces a note (a key-value record in the store) if its current value is old. See storage.Movable. It
+// returns storage.ErrUnfit if the store does not support notes.
 func (c *Coordinator) SwapNote(ctx context.Context, old string, n storage.Note) error {
 	store, keeps := c.cfg.Store.(interface {
 		SwapNote(ctx context.Context, old string, n storage.Note) error
@@ -25,7 +26,8 @@ func (c *Coordinator) SwapNote(ctx context.Context, old string, n storage.Note) 
 	return store.SwapNote(ctx, old, n)
 }
 
-// recordOf is the audit record of an action. It is a note of the Batch that carries the action out.
+// recordOf builds the audit record of an operator's action. The record is written as a note in the same Batch as the
+// action.
 func recordOf(x string, a *operator.Action, from string, d txn.Deed) storage.Note {
 	return audit.Note(operator.Record{
 		At: time.UnixMilli(d.At).UTC(), XID: x, Kind: a.Kind, Branch: a.Branch, Reason: a.Reason, Who: a.Who, From: from,
@@ -33,8 +35,8 @@ func recordOf(x string, a *operator.Action, from string, d txn.Deed) storage.Not
 	}, strconv.FormatUint(d.Revision, 10))
 }
 
-// Differences returns the changed rows that stop a rollback, or nil. Only AT reports them: the errors of other modes are
-// the application's own text.
+// Differences returns the rows that block a rollback because another writer has changed them, or nil. It considers only
+// AT branches, because the error text of other modes comes from the application.
 func Differences(s *storage.State) *operator.BranchDifferences {
 	for _, p := range txn.Problems(s) {
 		if b, d := s.Branch(p.Branch), rowdiff.Decode(p.Rows); b != nil && b.Type == protocol.TypeAT && d != nil {
@@ -44,10 +46,11 @@ func Differences(s *storage.State) *operator.BranchDifferences {
 	return nil
 }
 
-// maxOutdated caps the records that one action removes.
+// maxOutdated limits the number of old audit records that one action deletes.
 const maxOutdated = 100
 
-// outdatedRecords are the notes that remove records which are too old or too many.
+// outdatedRecords returns deletions (notes without a value) for the audit records that exceed the limits on age or
+// number.
 func (c *Coordinator) outdatedRecords(ctx context.Context) ([]storage.Note, error) {
 	store, ok := c.cfg.Store.(audit.Store)
 	if !ok {

@@ -9,16 +9,21 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// javaBytes matches a binary column of a key as Seata writes it from 2.6 on, with the separator before it.
+// javaBytes matches a binary key column as Seata 2.6 and later write it, such as "[1, -101]", including the separator
+// before it.
 var javaBytes = regexp.MustCompile(`[:,_]\[(-?\d{1,3}(, -?\d{1,3})*)?\]`)
 
-// withBinaryKeys returns the lock key that is taken for a caller's, and the length of a prefix that may be shared. That
-// is 0 if the key stays as it is.
+// withBinaryKeys rewrites a lock key with binary primary keys from a Seata client, so that it conflicts with the Go
+// SDK's lock on the same rows. It returns the key to lock, and the length of the prefix of that key that may be locked
+// in shared mode. The length is 0 if the key is unchanged.
 //
-// Seata writes a binary key as "[1, -101]", which stores split at the commas, and our SDK as "0x019b". Splitting in another
-// way would change the meaning of stored keys and make replicas diverge. So the row is locked under the SDK's name,
-// and its pieces in shared mode. They then do not conflict with those of other rows, but still with the exclusive pieces
-// that earlier releases lock, and that the SDK locks for a text key which looks the same.
+// Seata writes a binary key as "[1, -101]", and the Go SDK writes the same key as "0x019b". Stores split a lock key at
+// commas, so Seata's form falls into the pieces "[1" and " -101]". Changing the splitting would change the meaning of
+// stored keys, and make replicas diverge.
+//
+// Instead, the row is locked under the SDK's name, and its pieces are locked in shared mode. Shared pieces do not
+// conflict with equal pieces of other rows. They still conflict with exclusive pieces, which earlier releases lock, and
+// which the SDK locks for a text key that looks like an array.
 func withBinaryKeys(from Caller, lockKey string) (key string, shared int) {
 	if from.Qiao || !strings.Contains(lockKey, "[") {
 		return lockKey, 0
@@ -27,18 +32,20 @@ func withBinaryKeys(from Caller, lockKey string) (key string, shared int) {
 	if all == lockKey {
 		return lockKey, 0
 	}
-	// "[5]" may as well be text, and is one piece: it remains exclusive.
+	// A one-element array such as "[5]" may also be a text key, and is not split. So also lock the original spelling
+	// exclusively.
 	if some := arraysInHex(lockKey, 2); some != all {
 		all += ";" + some
 	}
 	pieces, err := distinctRows(lockKey)
 	if err != nil {
-		return lockKey, 0 // the store says what is wrong
+		return lockKey, 0 // the store will report the malformed key
 	}
 	return pieces + ";" + all, len(pieces)
 }
 
-// withoutLongestNames drops the longest of the names that withBinaryKeys has added to the original lock key.
+// withoutLongestNames rebuilds key without the longest of the row names that withBinaryKeys has added to the original
+// lock key. It is used when the store rejects a name as too long.
 func withoutLongestNames(key, original string) string {
 	own, longest := map[[2]string]bool{}, 0
 	var added [][2]string
@@ -58,7 +65,8 @@ func withoutLongestNames(key, original string) string {
 	return kept.String() + original
 }
 
-// arraysInHex respells the columns that are arrays of at least minBytes.
+// arraysInHex rewrites each byte array of at least minBytes elements in a lock key as hexadecimal, for example "[1,
+// -101]" as "0x019b".
 func arraysInHex(lockKey string, minBytes int) string {
 	var out []byte
 	done := 0
@@ -73,6 +81,7 @@ func arraysInHex(lockKey string, minBytes int) string {
 	return string(out) + lockKey[done:]
 }
 
+// parseBytes parses a list of Java's signed bytes, such as "1, -101".
 func parseBytes(list string) (value []byte, ok bool) {
 	for number := range strings.FieldsSeq(list) {
 		n, err := strconv.ParseInt(strings.TrimSuffix(number, ","), 10, 8)
@@ -84,7 +93,8 @@ func parseBytes(list string) (value []byte, ok bool) {
 	return value, true
 }
 
-// distinctRows drops the repetitions of a lock key, so that the pieces of many rows stay below maxSharedKey.
+// distinctRows removes duplicate rows from a lock key. Binary keys have many equal pieces, so this helps a key with
+// many rows to stay below maxSharedKey.
 func distinctRows(lockKey string) (string, error) {
 	var out strings.Builder
 	seen, last := map[[2]string]bool{}, ""

@@ -8,12 +8,12 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Blocker is a transaction because of whose row locks requests of others were refused lately.
+// Blocker is a transaction whose row locks have recently caused requests of other transactions to be refused.
 type Blocker struct {
 	XID string
-	// Refused counts these requests; there may have been more.
+	// Refused is a lower bound on the number of refused requests.
 	Refused int
-	// Last is when the latest was refused, in milliseconds since 1970, and Row what it asked for.
+	// Last is the time of the latest refusal, in Unix milliseconds. Row is the row that was requested then.
 	Last int64
 	Row  storage.RowKey
 }
@@ -21,23 +21,25 @@ type Blocker struct {
 const (
 	// blocksFor is how long a refusal is remembered, in milliseconds.
 	blocksFor = 60_000
-	// maxBlockers caps the transactions that are remembered.
+	// maxBlockers limits the number of blockers that are tracked.
 	maxBlockers = 100
 )
 
-// blockers are the transactions that others have met most often. They are remembered because a look at who waits
-// now mostly misses them: whoever waits for a row gives up after some seconds, and tries again later.
+// blockers tracks, by XID, the transactions whose locks have caused the most refusals. A snapshot of the current
+// waiters would usually miss these transactions, because a client gives up waiting for a row after a few seconds and
+// retries later.
 type blockers map[string]Blocker
 
-// refused is for a request that met a lock and does not wait for it any longer.
+// refused records that a request has stopped waiting for the lock held, and was refused.
 func (b blockers) refused(held *storage.LockHeld, now int64) {
 	one, known := b[held.Holder.XID]
 	if known || len(b) < maxBlockers {
 		b[held.Holder.XID] = Blocker{XID: held.Holder.XID, Refused: one.Refused + 1, Last: now, Row: held.Key}
 		return
 	}
-	// Busy rows have many holders, each for a moment. Whoever is met in more than one of maxBlockers refusals
-	// stays (Misra and Gries, Finding repeated elements, 1982).
+	// The table is full, so decrement every count instead of adding an entry. This evicts the many transactions that
+	// hold a busy row only briefly. A transaction that causes more than 1/maxBlockers of all refusals is never evicted
+	// (Misra and Gries, Finding repeated elements, 1982).
 	for x, one := range b {
 		one.Refused--
 		if one.Refused == 0 {
@@ -48,7 +50,8 @@ func (b blockers) refused(held *storage.LockHeld, now int64) {
 	}
 }
 
-// list has those first that others have met most often. Some may have ended since.
+// list drops expired entries, and returns the remaining blockers with the most refusals first. Some of these
+// transactions may have ended already.
 func (b blockers) list(now int64) []Blocker {
 	maps.DeleteFunc(b, func(_ string, one Blocker) bool { return now-one.Last > blocksFor })
 	return slices.SortedFunc(maps.Values(b), func(one, other Blocker) int {

@@ -6,7 +6,8 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// claim answers an ext.Claim.
+// claim handles an ext.Claim, which lets only one delivery of a message run within a global transaction. The claim is
+// stored like a branch registration. The reply is lockable if this delivery is the first.
 func (c *Coordinator) claim(from Caller, m *protocol.GlobalLockQuery, more ext.Claim, reply Replier) {
 	e := &txn.Register{
 		Claim: true, ID: c.ids.next(), Type: protocol.TypeXA, ResourceID: txn.ClaimPrefix + m.ResourceID, ClientID: from.ClientID,

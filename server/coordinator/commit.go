@@ -8,11 +8,14 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// commitRequest is a request to commit a transaction, until it is answered.
+// commitRequest holds the state of a GlobalCommit request until its reply is sent.
 type commitRequest struct {
-	c                   *Coordinator
+	c *Coordinator
+	// qiao and http say which kind of client has asked. receipt is true if the request included a receipt, the list of
+	// work that the initiator expects to commit.
 	qiao, http, receipt bool
-	// mismatch is set with the decision, which may be long before the reply.
+	// mismatch describes how the receipt differs from the registered branches. It is set at the decision, which may be
+	// long before the reply.
 	mismatch txn.Mismatch
 	reply    Replier
 }
@@ -28,8 +31,8 @@ func (c *Coordinator) commit(from Caller, m *protocol.GlobalCommit, more ext.Com
 func (q *commitRequest) onReply(r txn.Reply, err error) {
 	c := q.c
 	if err != nil || r.Refused != nil {
-		// Java's transaction manager takes the status for the answer and
-		// never looks at the result code: this one makes it report an error.
+		// Java's transaction manager reads only the status, and ignores the result code. StatusFinished makes it report
+		// an error.
 		q.reply(&protocol.GlobalCommitResult{TxResult: c.head(r, err, protocol.ExceptionFailedStore), Status: protocol.StatusFinished},
 			c.refusal(q.qiao, q.http, r, err))
 		return

@@ -19,78 +19,82 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Dispatcher carries phase-two requests to resource managers.
+// Dispatcher delivers phase-two requests to resource managers.
 type Dispatcher interface {
-	// Send sends a phase-two request to a channel of the resource, in Seata's order of fallback from the client that
-	// registered the branch. done is called once, from any goroutine, with the answer or with the error that there was
-	// none within timeout. Send does not block.
+	// Send sends a phase-two request to a client that serves the resource. It prefers the client that registered the
+	// branch, and falls back to other clients in the same order as Seata. done is called once, from any goroutine, with
+	// the response, or with an error if there was no response within timeout. Send does not block.
 	Send(resourceID, clientID string, reach txn.Reach, order protocol.Message,
 		timeout time.Duration, done func(protocol.Message, error))
 }
 
-// Recorder keeps finished transactions. Its methods must not block, nor keep the Batch.
+// Recorder is notified of finished transactions, so that it can keep a history. Its methods must not block, and must
+// not retain the Batch.
 type Recorder interface {
-	// Finished reports that b has ended the transaction that was in state before.
+	// Finished reports that b has ended a transaction. before is the state to which b was applied.
 	Finished(before *storage.State, b *storage.Batch)
-	// InDoubt reports that b may have ended its transaction: the store's answer was lost.
+	// InDoubt reports that b may or may not have ended its transaction, because the store's response was lost.
 	InDoubt(b *storage.Batch)
 }
 
-// Config is what a Coordinator works with. Zero fields take the defaults.
+// Config configures a Coordinator. Store, Dispatcher and Address are required. Other fields have defaults, which are
+// given in parentheses.
 type Config struct {
 	Store      storage.Store
 	Dispatcher Dispatcher
-	// Sole: nobody but this Coordinator changes what the store holds, so that a
-	// transaction stands as it was left here. With other nodes on the store each
-	// answer that changes nothing is preceded by a Load.
+	// Sole is true if no other coordinator writes to the store, so that a cached transaction state is always current.
+	// Otherwise the state is loaded again before every reply that involves no write.
 	Sole bool
-	// Leads: the store is that of one leadership. While it lasts nobody else decides, or sends phase-two requests. The
-	// failures of requests that are worth asking again, here or at another node, carry ext.Failure.Again.
+	// Leads is true if this Coordinator serves one term as the leader of a cluster. During that term, no other node
+	// decides transactions or sends phase-two requests. Failures that are worth retrying, here or at another node, then
+	// carry ext.Failure.Again.
 	Leads bool
-	// Arbiter, on a shared store, forwards a request to the node that keeps the reservations of all nodes. It returns
-	// false, and does nothing, if that is this one. It does not block.
+	// Arbiter, on a shared store, forwards a request to the arbiter, the node that keeps the row reservations of all
+	// nodes. If this node is the arbiter, it does nothing and returns false. It must not block.
 	Arbiter func(from Caller, m protocol.Message, head map[string]string, done func(protocol.Message, map[string]string, error)) bool
 	// MissesKeepAlives, on a shared store, reports whether clients may be at a node that does not relay their keep-alives.
 	MissesKeepAlives func() bool
-	// Recorder, if not nil, learns of the transactions that this Coordinator ends.
+	// Recorder, if not nil, is notified of the transactions that this Coordinator ends.
 	Recorder Recorder
-	// Hazards is the node's record of hazards. Without it they are only logged.
+	// Hazards collects the node's hazards, which are signs that a transaction may not be atomic. If it is nil, hazards
+	// are only logged.
 	Hazards *hazards.Recorder
 	// Aliases, if not nil, returns the other ids of a resource's database. Rows that are locked under them conflict, too.
 	Aliases func(resourceID string) []string
-	// RememberDatabase, if not nil, is told at the start where stored branches hold locks. See ext.DatabaseOf.
+	// RememberDatabase, if not nil, is called at startup for each stored branch that holds locks, with the database of
+	// that branch. See ext.DatabaseOf.
 	RememberDatabase func(resourceID, databaseID string)
-	// NoteTables, if not nil, is told of a Go service's lock key before Aliases is asked, and returns the hazards that it reveals.
+	// NoteTables, if not nil, is called with each lock key from the Go SDK, before Aliases. It returns any hazards that
+	// the key reveals.
 	NoteTables func(resourceID, lockKey string, writes bool) []ext.Hazard
-	// Address is host:port, the first part of the XIDs begun here.
+	// Address is the host:port at the start of every XID that this node creates.
 	Address string
-	// WorkerID, 0 to 1023, keeps the ids of nodes apart.
+	// WorkerID, from 0 to 1023, distinguishes this node's ids from the ids of other nodes.
 	WorkerID int
-	// Worker, when not nil, is asked for the worker id of each new id instead: it
-	// may change, on a store that coordinators share that do not ask before.
+	// Worker, if not nil, replaces WorkerID, and is called for each new id. A worker id can change on a shared store,
+	// because a Java coordinator takes its worker id without checking whether it is in use.
 	Worker  func() int
 	Machine txn.Machine
-	// Current, when not nil, has the machine by which is decided now, in place of Machine. It may get another
-	// while the Coordinator runs.
+	// Current, if not nil, replaces Machine. The caller may store a new Machine in it while the Coordinator runs, to
+	// change the settings.
 	Current *atomic.Pointer[txn.Machine]
 	Logger  *slog.Logger
-	// Clock is the time by which everything is decided (time.Now).
+	// Clock supplies the time for all decisions (time.Now).
 	Clock func() time.Time
-	// Spawn runs what may wait for the store, which only reads do, if anything
-	// (default: on goroutines that are used again). The simulator puts its own
-	// scheduler here.
+	// Spawn runs a function that may block, usually on a read from the store (a pool of reusable goroutines). The
+	// simulator supplies its scheduler here.
 	Spawn func(func())
-	// PollEvery is the period of the due-loop (100 ms).
+	// PollEvery is the interval at which the due-loop looks for timeouts and retries (100 ms).
 	PollEvery time.Duration
-	// AnswerTimeout is how long a resource manager has for a phase-two request (15 s).
+	// AnswerTimeout is the timeout for a resource manager's response to a phase-two request (15 s).
 	AnswerTimeout time.Duration
-	// CallerTimeout is how long a caller waits for the first round of phase
-	// two before it is told how things stand (25 s).
+	// CallerTimeout is how long a commit or rollback request waits for the first round of phase two. After that, the
+	// client gets the current status (25 s).
 	CallerTimeout time.Duration
-	// OrdersInFlight caps the phase-two requests that one client's resource has not answered (1024), OrdersQueued those
-	// that wait for one of these places (65 536); a request beyond is sent again later.
+	// OrdersInFlight limits the phase-two requests in flight to one resource of one client (1024). OrdersQueued limits
+	// the requests that wait behind them (65,536). Further requests fail, and are retried later.
 	OrdersInFlight, OrdersQueued int
-	// ReadMemory bounds the bytes in which the reads of open transactions are remembered (128 MiB).
+	// ReadMemory limits the memory, in bytes, for tracking the reads of open transactions (128 MiB).
 	ReadMemory int
 }
 
@@ -137,8 +141,8 @@ func setDefault[T ~int | ~int64](field *T, value T) {
 	}
 }
 
-// Coordinator decides the global transactions of one node. It is safe for
-// concurrent use.
+// Coordinator decides the global transactions of one node. Create it with New, call Start, and pass client requests to
+// Handle. It is safe for concurrent use.
 type Coordinator struct {
 	cfg    Config
 	ids    *ids
@@ -157,27 +161,27 @@ type Coordinator struct {
 	readLocks  readLocks
 	initiators initiators
 	failing    failingTransactions
-	// inquiries has an element for each round's inquiry that is under way.
+	// inquiries is a semaphore that limits concurrent inquiries about sagas. See checkWaiting.
 	inquiries chan struct{}
 
-	// near: the store is read without waiting.
+	// near is true if reads from the store never block, so that they need no separate goroutine.
 	near bool
-	// queue is the store if it is one, or nil.
+	// queue is the store if it writes Batches in order, as the embedded log does. Otherwise it is nil.
 	queue storage.Queue
 
-	unused sync.Pool // of *lane
+	unused sync.Pool // recycled *lane values
 
 	draining atomic.Bool
 	closing  chan struct{}
 	runners  *workerPool
-	// work counts running lanes, queries and the due-loop. None starts once
-	// stopped is set.
+	// work counts running lanes, queries and background loops. No new work starts once stopped is set. stopping guards
+	// stopped.
 	work     sync.WaitGroup
 	stopping sync.RWMutex
 	stopped  bool
 }
 
-// New prepares a Coordinator; Start sets it going.
+// New returns a Coordinator. It handles no timeouts or retries until Start is called.
 func New(ctx context.Context, cfg Config) (*Coordinator, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
@@ -213,8 +217,8 @@ func New(ctx context.Context, cfg Config) (*Coordinator, error) {
 	return c, nil
 }
 
-// Start resumes what a crash or a stop left unfinished and begins to watch the
-// time. It returns at once.
+// Start resumes the transactions that a crash or shutdown has left in phase two, and starts the background loops for
+// timeouts and retries. It does not wait for the resumed transactions.
 func (c *Coordinator) Start(ctx context.Context) error {
 	if err := c.Resume(ctx); err != nil {
 		return err
@@ -231,8 +235,8 @@ func (c *Coordinator) Start(ctx context.Context) error {
 	return nil
 }
 
-// Drain refuses new transactions and returns when no request is under way, or
-// with ctx's error. Undecided transactions stay; they go on after a restart.
+// Drain makes the Coordinator refuse new transactions, and waits until no request is in progress. It returns an error
+// if ctx ends first. Undecided transactions remain in the store, and can continue after a restart.
 func (c *Coordinator) Drain(ctx context.Context) error {
 	c.draining.Store(true)
 	tick := time.NewTicker(5 * time.Millisecond)
@@ -247,15 +251,15 @@ func (c *Coordinator) Drain(ctx context.Context) error {
 	return nil
 }
 
-// errStopped reports what comes too late.
+// errStopped is the error for a request that arrives after shutdown has begun. The request had no effect.
 var errStopped = errors.New("this coordinator has stopped; ask again: another node, or this one after its restart")
 
-// errDecided answers those who wait for phase two and cannot be told how it goes. Unlike errStopped it does not say that nothing was done.
+// errDecided is the error for a client that waits for phase two when this node cannot report the progress. Unlike
+// errStopped, it does not imply that the request had no effect.
 var errDecided = errors.New("the transaction is decided, but this node cannot report its progress now; ask again")
 
-// Close stops the due-loop and waits for the decisions under way; the store
-// must stay open until it has returned. Callers who wait for phase two, and
-// everything that comes later, get an error: nothing more is decided here.
+// Close stops the due-loop and waits for the decisions in progress. The store must stay open until Close returns.
+// Clients that are waiting for phase two get an error, and so does every later request that needs a decision.
 func (c *Coordinator) Close() {
 	c.draining.Store(true)
 	c.stopping.Lock()
@@ -267,7 +271,7 @@ func (c *Coordinator) Close() {
 	}
 	c.work.Wait()
 	if first {
-		c.runners.close() // not sooner: what had entered may only now get to them
+		c.runners.close() // Close the pool only after Wait, because work that has passed enter may still call spawn.
 	}
 	for i := range c.lanes {
 		c.lanes[i].abandonAll()
@@ -275,8 +279,8 @@ func (c *Coordinator) Close() {
 	c.locks.close()
 }
 
-// enter begins work that Close waits for, until work.Done. It returns false after
-// Close.
+// enter registers a unit of work that Close waits for. The caller must call c.work.Done when it has finished. After
+// Close, enter registers nothing and returns false.
 func (c *Coordinator) enter() bool {
 	c.stopping.RLock()
 	defer c.stopping.RUnlock()

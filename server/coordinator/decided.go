@@ -14,11 +14,16 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// decisionQuery is an ext.CheckDecided. It stays out of the queue: its caller wants no row, and must keep nobody from one.
+// decisionQuery handles an ext.CheckDecided request. A client sends it to find out whether a statement may have seen
+// uncommitted values of other global transactions in rows that the statement has not changed. The client repeats the
+// request until the holders of these rows are decided.
+//
+// The query never enters the lock queue, because the client does not want the rows and must not delay other writers.
 type decisionQuery struct {
 	lockRequest
+	// cursor is this node's id sequence number at the client's first request. It is 0 in the first request.
 	cursor int64
-	// forRead means that it is the first part of an ext.CheckRead.
+	// forRead is true if the query is the first part of an ext.CheckRead.
 	forRead bool
 }
 
@@ -34,7 +39,8 @@ func (c *Coordinator) newDecisionQuery(m *protocol.GlobalLockQuery, head ext.Hea
 func (c *Coordinator) checkDecided(from Caller, m *protocol.GlobalLockQuery, head map[string]string, reply Replier) {
 	q := c.newDecisionQuery(m, head)
 	answerHere := func() { c.query(func(ctx context.Context) { reply(q.answer(ctx)) }) }
-	// Only the arbiter knows who waits for the caller.
+	// Forward a waiting query to the arbiter. Only the arbiter knows which transactions wait for the client, and can
+	// detect a deadlock.
 	if q.waits() && c.sharesStore() && c.cfg.Arbiter != nil && !ext.IsForwarded(head) {
 		forwarded := c.cfg.Arbiter(from, m, head, func(answer protocol.Message, got map[string]string, err error) {
 			if err == nil && ext.OpCheckDecided.Confirmed(got) {
@@ -50,7 +56,7 @@ func (c *Coordinator) checkDecided(from Caller, m *protocol.GlobalLockQuery, hea
 	answerHere()
 }
 
-// waits reports whether the caller has met a holder before, and waits for it.
+// waits reports whether this is a repeated request, from a client that has already met a lock and waits for its holder.
 func (q *decisionQuery) waits() bool { return q.cursor != 0 }
 
 func (q *decisionQuery) answer(ctx context.Context) (protocol.Message, ext.Head) {
@@ -61,7 +67,8 @@ func (q *decisionQuery) answer(ctx context.Context) (protocol.Message, ext.Head)
 	return q.result(ctx, decided, held)
 }
 
-// check returns for how long the rows have been clean, and the lock of the first one that may have an undecided value.
+// check returns how long the rows have been free of dirty values (see dirtyRows). It also returns the lock on the first
+// row that may have an undecided value, or nil.
 func (q *decisionQuery) check(ctx context.Context) (ext.Decided, *storage.LockHeld, error) {
 	c := q.c
 	decided := ext.Decided{Cursor: c.ids.counter.Load()}
@@ -86,6 +93,7 @@ func (q *decisionQuery) check(ctx context.Context) (ext.Decided, *storage.LockHe
 	return decided, held, nil
 }
 
+// result builds the reply. It is lockable if held is nil, and otherwise describes the conflict.
 func (q *decisionQuery) result(ctx context.Context, decided ext.Decided, held *storage.LockHeld) (protocol.Message, ext.Head) {
 	result := lockable(held == nil)
 	head := decided.Head()
@@ -93,7 +101,7 @@ func (q *decisionQuery) result(ctx context.Context, decided ext.Decided, held *s
 		return result, head
 	}
 	maps.Copy(head, q.c.holderAndRow(true, held, q.reasonToYield(ctx, held)))
-	if q.forRead { // a query waits only for changes, so the advice about read locks does not apply
+	if q.forRead { // A read waits only for changed rows, so replace the message by one without the advice about read locks.
 		maps.Copy(head, ext.Conflict{Message: lockqueue.ConflictText(held)}.Head())
 	}
 	if txn.RollingBack(held.Holder.Status) {
@@ -102,8 +110,9 @@ func (q *decisionQuery) result(ctx context.Context, decided ext.Decided, held *s
 	return result, head
 }
 
-// unseenByRead returns a test for locks whose holders have made no change that the query could have seen: they have only
-// read the row, or have registered their change after the cursor, and so after the query.
+// unseenByRead returns a predicate for the locks that a read can ignore, because it cannot have seen a change by their
+// holder. Either the holder has only read the row, or it registered its change after the cursor, and therefore after
+// the read.
 func (q *decisionQuery) unseenByRead(ctx context.Context, cursor int64) func(*storage.LockHeld) bool {
 	visible := func(b *storage.Branch) bool {
 		return b != nil && b.ID&sequenceMask <= cursor && !ext.LocksOnly(b.ApplicationData)
@@ -119,7 +128,8 @@ func (q *decisionQuery) unseenByRead(ctx context.Context, cursor int64) func(*st
 			if err != nil || visible(s.Branch(held.Holder.BranchID)) {
 				return false
 			}
-			for i := range s.Branches { // the lock names only one of the branches that have the row
+			for i := range s.Branches {
+				// The lock names only one branch, but other branches of the holder may have changed the row.
 				if visible(&s.Branches[i]) {
 					changed = appendRows(changed, &s.Branches[i])
 				}
@@ -133,14 +143,15 @@ func (q *decisionQuery) unseenByRead(ctx context.Context, cursor int64) func(*st
 	}
 }
 
-// cameLater reports whether the caller's statement cannot depend on the holders of a row. Without the cursor, it would
-// wait for ever at a row that writers hand to each other. Of several sharers, the store names the earliest.
+// cameLater reports whether the lock's holder began after the client's first request, so that the client's statement
+// cannot depend on it. Without this rule, the client could wait forever for a row that passes from one writer to the
+// next. For a shared lock, the store returns the earliest holder, so checking that holder is enough.
 func (q *decisionQuery) cameLater(held *storage.LockHeld) bool {
 	return q.waits() && !q.c.sharesStore() && xid.ID(held.Holder.XID)&sequenceMask > q.cursor
 }
 
-// reasonToYield records the caller's wait. It returns a text if the wait cannot end, or if another transaction could fail
-// because of it.
+// reasonToYield records the client's wait for deadlock detection. It returns a non-empty reason if the client must stop
+// waiting, because the wait could never end or could make another transaction fail.
 func (q *decisionQuery) reasonToYield(ctx context.Context, held *storage.LockHeld) string {
 	if !q.waits() || q.XID == "" {
 		return ""

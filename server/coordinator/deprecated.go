@@ -6,7 +6,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Advice is what an operator can do with a transaction.
+// Advice lists the actions that an operator can take on a transaction.
 //
 // Deprecated: Use advice.Advice.
 type Advice = advice.Advice
@@ -18,7 +18,7 @@ func Advise(s *storage.State, now int64, connected func(*storage.Branch) bool, r
 	return advice.Advise(s, now, connected, report)
 }
 
-// Argument returns what phase two of a branch gets.
+// Argument returns the argument that is passed to a branch's phase two.
 //
 // Deprecated: Use advice.Argument.
 func Argument(b *storage.Branch) string { return advice.Argument(b) }

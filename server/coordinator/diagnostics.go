@@ -12,20 +12,20 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Trouble is this node's diagnostics: what keeps transactions from finishing.
+// Trouble holds this node's diagnostics about the obstacles that keep transactions from finishing.
 type Trouble struct {
-	// Parked are the transactions that wait for an operator, Retrying those that wait for a
-	// service, by their XIDs in order.
+	// Parked lists the transactions that wait for an operator, and Retrying the transactions that wait for a service.
+	// Both are sorted XIDs.
 	Parked, Retrying []string
-	// Away are the unreachable or failing resources that transactions wait for.
+	// Away lists the unreachable or failing resources that transactions are waiting for.
 	Away []operator.Away
-	// Waits are the transactions that wait for rows of others.
+	// Waits lists the transactions that are waiting for rows locked by other transactions.
 	Waits []operator.Wait
-	// Blockers are those for whose rows others have waited in vain.
+	// Blockers lists the transactions whose locks have recently caused requests to be refused.
 	Blockers []Blocker
-	// HotRows are the rows for which most requests had to wait lately.
+	// HotRows lists the rows with the most lock conflicts recently.
 	HotRows []operator.HotRow
-	// Late are those that took too long.
+	// Late summarizes the transactions that have recently timed out.
 	Late Late
 }
 
@@ -43,6 +43,7 @@ func (c *Coordinator) Trouble() Trouble {
 	return t
 }
 
+// list returns a summary of each resource that transactions wait for, and the sorted XIDs of all these transactions.
 func (w *waits) list() (away []operator.Away, xids []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -53,7 +54,8 @@ func (w *waits) list() (away []operator.Away, xids []string) {
 		shown, first := protocol.HideCredentials(resource), slices.Min(slices.Collect(maps.Keys(of.xids)))
 		application := (&storage.Branch{ClientID: of.xids[first].client, ResourceID: resource}).Service()
 		if application == "" && strings.Contains(resource, "#") {
-			// Any engine of application#group takes the phase-two requests of a saga.
+			// A saga's resource id is application#group, and any saga engine of that application accepts its phase-two
+			// requests.
 			application, _, _ = strings.Cut(resource, "#")
 		}
 		away = append(away, operator.Away{

@@ -13,25 +13,28 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// dirtyPerGeneration bounds the memory of dirtyRows to a few megabytes.
+// dirtyPerGeneration is the number of rows in one generation of dirtyRows. It limits the memory to a few megabytes.
 const dirtyPerGeneration = 1 << 15
 
-// dirtyRows remembers when rows were last released by a transaction that had shown a value of them which it did not
-// commit: by a rollback, or by a commit of several branches with the same row. A statement may have read such a value
-// just before, so a free row alone does not prove its answer.
+// dirtyRows records when each row was last released after it had a dirty value. A value is dirty if it was visible in
+// the database but never became the committed value: its transaction rolled back, or overwrote it in a later branch. A
+// statement may have read a dirty value just before the release. So finding the row unlocked does not prove that the
+// statement saw committed data.
 //
-// Rows are known by a hash that leaves the resource out, since a database can have several names. A collision only makes
-// a client read its row again.
+// Rows are identified by a hash of table and primary key. The hash omits the resource id, because a database can have
+// several ids. A collision only makes a client read its row again.
 type dirtyRows struct {
-	mu         sync.Mutex
+	mu sync.Mutex
+	// young and old are two generations of release times. When young is full, it replaces old.
 	young, old map[uint64]time.Time
-	// horizon is from when on it knows all, and youngSince when the young generation began.
+	// horizon is the time since which the record is complete. youngSince is when the young generation began.
 	horizon, youngSince time.Time
 }
 
 var dirtySeed = maphash.MakeSeed()
 
-// sharedBit is set in the hash of a row that a branch has only debited. Readers of counters accept such values.
+// sharedBit is set in the hash of a row that a branch has locked in shared mode, because it only debits a counter.
+// Readers of counters accept dirty values from these debits.
 const sharedBit = 1
 
 func rowHash(table, pk string) uint64 {
@@ -44,7 +47,8 @@ func (d *dirtyRows) init(now time.Time) {
 	d.youngSince = now
 }
 
-// noteRelease must precede a Batch that releases locks, so that whoever finds a row free also finds the note.
+// noteRelease records the dirty rows that the transition from was to next releases. Call it before the Batch is
+// submitted, so that a reader that finds a row unlocked also finds the record.
 func (d *dirtyRows) noteRelease(was, next *storage.State, clock func() time.Time) {
 	var rows []uint64
 	if commits := txn.Status(was) == protocol.StatusBegin && !txn.RollingBack(txn.Status(next)); commits {
@@ -71,11 +75,13 @@ func (d *dirtyRows) noteRelease(was, next *storage.State, clock func() time.Time
 	}
 }
 
+// appendRows appends the hashes of the rows that b has changed.
 func appendRows(rows []uint64, b *storage.Branch) []uint64 {
-	if ext.LocksOnly(b.ApplicationData) { // it has changed nothing
+	if ext.LocksOnly(b.ApplicationData) { // the branch has locked rows without changing them
 		return rows
 	}
-	_ = storage.EachRowAt(b.LockKey, func(table, pk string, offset int) error { // the store has accepted the key
+	_ = storage.EachRowAt(b.LockKey, func(table, pk string, offset int) error {
+		// The store has accepted the lock key, so parsing it cannot fail.
 		hash := rowHash(table, pk)
 		if _, shared := b.SharedAt(offset); shared {
 			hash |= sharedBit
@@ -86,12 +92,13 @@ func appendRows(rows []uint64, b *storage.Branch) []uint64 {
 	return rows
 }
 
-// releasedBranches yields the branches that have changed rows, and lose their locks.
+// releasedBranches yields the branches that have changed rows, and that lose their locks in the transition from was to
+// next.
 func releasedBranches(was, next *storage.State) iter.Seq[*storage.Branch] {
 	return func(yield func(*storage.Branch) bool) {
 		for i := range was.Branches {
 			b := &was.Branches[i]
-			// A rollback begins at the end, so the other branches keep their positions.
+			// A rollback removes branches from the end, so the remaining branches keep their indexes.
 			keeps := i < len(next.Branches) && next.Branches[i].ID == b.ID && next.Branches[i].Locked
 			if b.Locked && !keeps && !ext.LocksOnly(b.ApplicationData) && !yield(b) {
 				return
@@ -100,7 +107,8 @@ func releasedBranches(was, next *storage.State) iter.Seq[*storage.Branch] {
 	}
 }
 
-// rewrittenRows returns the rows that more than one branch has locked.
+// rewrittenRows returns the hashes of the rows that more than one branch has changed. Their intermediate values are
+// dirty even if the transaction commits.
 func rewrittenRows(s *storage.State) (rewritten []uint64) {
 	var buffer [32]uint64
 	rows := buffer[:0]
@@ -112,13 +120,15 @@ func rewrittenRows(s *storage.State) (rewritten []uint64) {
 	slices.Sort(rows)
 	for i := 1; i < len(rows); i++ {
 		if rows[i]|sharedBit == rows[i-1]|sharedBit {
-			rewritten = append(rewritten, rows[i-1]) // the exclusive one, if there is one
+			rewritten = append(rewritten, rows[i-1]) // the exclusive hash sorts first, so it is preferred
 		}
 	}
 	return rewritten
 }
 
-// cleanFor returns ext.Decided.CleanFor, which is positive. Debits do not count for the rows in counters.
+// cleanFor returns the time since any of the rows was last released with a dirty value, or since the horizon if that is
+// later. The result is always positive, and is sent as ext.Decided.CleanFor. Dirty debits are ignored for the rows in
+// counters.
 func (d *dirtyRows) cleanFor(rows []storage.RowKey, counters map[storage.RowKey]bool, clock func() time.Time) time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()

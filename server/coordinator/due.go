@@ -15,30 +15,31 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// maxTicking caps the Ticks that are under way at once.
+// maxTicking limits the number of Tick events in progress.
 const maxTicking = 1024
 
-// dueLoop is the one scheduler of transaction work: it serves time-outs,
-// retries, what a crash left, and what waits for a resource manager to return.
+// dueLoop holds the state of the only scheduler of transaction work. It periodically sends a Tick event to each
+// transaction that is due, and the state machine then decides the next step. This one mechanism handles timeouts,
+// retries, crash recovery, and transactions whose resource manager has reconnected.
 type dueLoop struct {
 	mu sync.Mutex
-	// ticking are transactions whose Tick is not decided yet.
+	// ticking is the set of XIDs with a Tick in progress.
 	ticking map[string]struct{}
-	// forced are transactions to look at although their time has not come.
+	// forced lists the XIDs that get a Tick at the next Poll even if they are not due.
 	forced []string
-	// troubled is when the store last failed; silent is how many failures the log has not
-	// been told since its last line about them.
+	// troubled is the time of the store's last failure. silent counts the failures that alarm has suppressed since the
+	// last log message.
 	troubled time.Time
 	silent   int
 	alarm    Alarm
-	// looked is the time of the last Poll, in milliseconds.
+	// looked is the time of the last Poll, in Unix milliseconds.
 	looked atomic.Int64
 }
 
 // logStoreFailure logs a failure of the store, with a rate limit.
 func (c *Coordinator) logStoreFailure(message string, err error, more ...any) {
 	if c.cfg.Leads && (errors.Is(err, storage.ErrUnavailable) || errors.Is(err, storage.ErrLeadLost)) {
-		return // the end of a leadership, of which the store tells
+		return // This node has lost the leadership, which the store reports itself.
 	}
 	d, now := &c.due, c.cfg.Clock()
 	d.mu.Lock()
@@ -76,12 +77,12 @@ func (d *dueLoop) init() {
 	d.ticking = make(map[string]struct{})
 }
 
-// ResourceUp tells that a channel for the resource was registered: what waits
-// for it is tried again at once.
+// ResourceUp reports that a resource manager has registered the resource. Transactions that wait for the resource are
+// retried at the next Poll, without their backoff.
 func (c *Coordinator) ResourceUp(resourceID string) { c.tryAgain(c.waits.up(resourceID)) }
 
-// ApplicationUp tells that a client of the application was registered that does not name
-// its resources: what waits for any of them is tried again at once.
+// ApplicationUp reports that a client of the application has registered without naming its resources. Transactions that
+// wait for any resource of the application are retried at the next Poll, without their backoff.
 func (c *Coordinator) ApplicationUp(applicationID string) {
 	c.tryAgain(c.waits.upOf(applicationID))
 }
@@ -93,10 +94,13 @@ func (c *Coordinator) tryAgain(xids []string) {
 	d.forced = append(d.forced, xids...)
 }
 
-// Resume has every transaction in phase two tried again: nobody else knows which requests a stopped node had sent. With
-// other nodes on the store that is what this one began in an earlier life: the requests of the others may be under way,
-// and what a dead one left comes with its due time. A leader has the store to itself: it resumes all, and does not wait
-// for times that another clock has set.
+// Resume schedules an immediate retry of the transactions in phase two, because it is unknown which requests a stopped
+// node had sent. It also finds the transactions that wait for an operator.
+//
+// A sole coordinator or a leader resumes all transactions in phase two. It does not wait for their due times, which
+// another node's clock may have set. On a shared store, a node resumes only the transactions that it began before its
+// restart, because other nodes may have requests in flight. The transactions of a dead node are picked up when they
+// become due.
 func (c *Coordinator) Resume(ctx context.Context) error {
 	d := &c.due
 	found := 0
@@ -112,7 +116,7 @@ func (c *Coordinator) Resume(ctx context.Context) error {
 		}
 		return true
 	})
-	if err != nil && !errors.Is(err, storage.ErrDamaged) { // of those the store tells
+	if err != nil && !errors.Is(err, storage.ErrDamaged) { // The store reports damaged transactions itself.
 		return fmt.Errorf("coordinator: find the transactions to resume: %w", err)
 	}
 	c.stats.found.Store(uint64(found))
@@ -135,15 +139,18 @@ func (c *Coordinator) runDueLoop() {
 	}
 }
 
-// setBackMillis is by how much the clock may be set back before what is to be tried again does not wait until it has caught up.
+// setBackMillis is the largest backward jump of the clock that Poll ignores. After a larger jump it calls Resume, so
+// that retries need not wait until the clock has caught up.
 const setBackMillis = 1000
 
-// Poll looks once at the time: it ticks what is due and tells callers who have
-// waited long enough how things stand. It does not wait for the Ticks.
+// Poll runs one iteration of the due-loop. It sends a Tick to each transaction that is due, expires lock waits, and
+// sends the current status to clients that have waited too long for phase two. It does not wait for the Ticks to
+// finish.
 func (c *Coordinator) Poll(ctx context.Context) error {
 	now := c.nowMillis()
 	c.answerOverdue(now)
-	c.locks.expire(now + c.cfg.PollEvery.Milliseconds()/2) // half of them a little early, not all late
+	// Add half a poll interval, so that deadlines are met on average instead of always being missed.
+	c.locks.expire(now + c.cfg.PollEvery.Milliseconds()/2)
 	c.rollBackAbandoned()
 	c.logConditions()
 	c.failing.sweep(now)
@@ -177,7 +184,8 @@ func (c *Coordinator) Poll(ctx context.Context) error {
 	return nil
 }
 
-// logConditions logs the lasting conditions.
+// logConditions updates and logs the lasting problems: unavailable resources, transactions that wait for an operator,
+// and timeouts.
 func (c *Coordinator) logConditions() {
 	now := c.cfg.Clock()
 	c.waits.logSummary(now, takenOverAfter(c.cfg.Current.Load()), c.cfg.Logger)
@@ -187,7 +195,7 @@ func (c *Coordinator) logConditions() {
 	c.late.logSummary(now, c.stats.begun.Load(), c.cfg.Logger)
 }
 
-// tick submits a Tick unless one is under way.
+// tick submits a Tick for the transaction x, unless a Tick is already in progress.
 func (c *Coordinator) tick(x string, forced bool) {
 	d := &c.due
 	d.mu.Lock()
@@ -207,8 +215,8 @@ func (c *Coordinator) tick(x string, forced bool) {
 	})
 }
 
-// expireWaiters makes the next Poll send the current status to callers that wait for the first round of phase two: the
-// store did not accept the round's results, and the retry comes late.
+// expireWaiters makes the next Poll send the current status to the clients that wait for the first round of phase two.
+// It is called when the round's results could not be stored, because the retry would keep the clients waiting too long.
 func (c *Coordinator) expireWaiters(x string) {
 	s := c.shard(x)
 	s.mu.Lock()
@@ -220,8 +228,8 @@ func (c *Coordinator) expireWaiters(x string) {
 	}
 }
 
-// answerOverdue tells callers whose first round takes too long how the
-// transaction stands: decided, and going on.
+// answerOverdue replies to the clients that have waited too long for the first round of phase two. They get the current
+// status, which shows that the transaction is decided and still in progress.
 func (c *Coordinator) answerOverdue(now int64) {
 	overdue := make(map[string][]waiter)
 	for i := range c.lanes {
@@ -242,14 +250,18 @@ func (c *Coordinator) answerOverdue(now int64) {
 		}
 		s.mu.Unlock()
 	}
-	// The order of maps and shards is nobody's; server/sim needs one.
+	// Sort the XIDs, because server/sim needs a deterministic order.
 	for _, x := range slices.Sorted(maps.Keys(overdue)) {
-		c.query(func(ctx context.Context) { c.answerStatus(ctx, x, overdue[x]) }) // a store that answers late must not hold up the due-loop
+		// Use query, so that a slow store does not block the due-loop.
+		c.query(func(ctx context.Context) { c.answerStatus(ctx, x, overdue[x]) })
 	}
 }
 
-// answerStatus tells callers how a transaction stands, or, while the store does not answer, how it was decided: a Java client takes an
-// error for a commit that has failed, and its user would do the work again. Where there are leaders, the next one is asked.
+// answerStatus loads a transaction and sends its status to the waiters.
+//
+// If the store fails, it sends the status at the time of the decision instead of an error. A Java client would take an
+// error for a failed commit, and its user would repeat the work. A leader does return an error, because the request is
+// then retried at the next leader.
 func (c *Coordinator) answerStatus(ctx context.Context, x string, waiters []waiter) {
 	s, err := c.cfg.Store.Load(ctx, x)
 	for _, w := range waiters {
@@ -257,7 +269,8 @@ func (c *Coordinator) answerStatus(ctx context.Context, x string, waiters []wait
 		case err == nil:
 			w.from.onReply(txn.Reply{Status: txn.Status(&s)}, nil)
 		case c.cfg.Leads:
-			w.from.onReply(txn.Reply{}, fmt.Errorf("%w: %v", errDecided, err)) // only its text, as the error itself may say that nothing was done
+			// Do not wrap err, which may claim that the request had no effect.
+			w.from.onReply(txn.Reply{}, fmt.Errorf("%w: %v", errDecided, err))
 		default:
 			w.from.onReply(txn.Reply{Status: w.decided}, nil)
 		}

@@ -6,11 +6,12 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// maxNesting bounds the search for enclosing transactions, whose chain a client could make endless.
+// maxNesting limits the search for enclosing transactions, because a client could create an endless chain.
 const maxNesting = 8
 
-// isBlockedBy reports whether outer cannot be decided before inner ends, because inner has begun inside it. A store that
-// does not answer gives false, so the caller waits as for any other holder.
+// isBlockedBy reports whether the transaction inner was begun inside outer, directly or indirectly. In that case outer
+// is suspended, and cannot be decided before inner ends. If the store fails, isBlockedBy returns false, so that the
+// client waits as it would for any other lock holder.
 func (c *Coordinator) isBlockedBy(ctx context.Context, outer, inner string) bool {
 	for range maxNesting {
 		if inner == "" {

@@ -13,13 +13,15 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Inquirer is a Dispatcher that can ask clients what they are doing for a transaction.
+// Inquirer is an optional interface of a Dispatcher. It sends inquiries, which ask clients about their current work for
+// a transaction.
 type Inquirer interface {
-	// Inquire blocks, for a few seconds at most. Without any client the report is empty.
+	// Inquire sends an inquiry, and blocks for at most a few seconds. The report is empty if no client is connected.
 	Inquire(q ext.Inquiry, clientID string) ext.Report
 }
 
-// Examine finds out for advice.Advise whether a call for the transaction is in flight, and where a saga stands.
+// Examine gathers the live information that advice.Advise needs: whether a call for the transaction is still in flight,
+// and how far a saga has progressed.
 func (c *Coordinator) Examine(ctx context.Context, s *storage.State) ext.Report {
 	b := txn.Blocking(s)
 	switch {
@@ -34,13 +36,18 @@ func (c *Coordinator) Examine(ctx context.Context, s *storage.State) ext.Report 
 	return ext.Report{}
 }
 
-// examineParked follows the path of a phase-two request, so that none can slip between the checks. No new one starts
-// while the transaction is parked.
+// examineParked checks whether a phase-two request for the branch b may still be running, in a transaction that is
+// parked (waits for an operator).
+//
+// It checks the stages in the order in which a request passes through them: the coordinator, the client, and finally
+// the stored result. So a request cannot move between two checks unnoticed. No new request starts while the transaction
+// is parked.
 func (c *Coordinator) examineParked(ctx context.Context, s *storage.State, b *storage.Branch) (r ext.Report) {
 	if c.awaitsAnswers(s.XID) || c.othersMayAwaitAnswers(ctx, s) {
 		return ext.Report{Busy: true}
 	}
-	if b.Type != protocol.TypeAT && b.Type != protocol.TypeXA { // there the database lets only one end the branch
+	if b.Type != protocol.TypeAT && b.Type != protocol.TypeXA {
+		// AT and XA need no inquiry, because the database lets only one caller end the branch.
 		r = c.inquire(s, b)
 	}
 	if now, err := c.cfg.Store.Load(ctx, s.XID); err != nil || now.Revision != s.Revision {
@@ -58,21 +65,25 @@ func (c *Coordinator) inquire(s *storage.State, b *storage.Branch) ext.Report {
 	return clients.Inquire(ext.Inquiry{XID: s.XID, Resource: resource, Type: b.Type}, client)
 }
 
-// mayBeWaitingSaga reports whether the answer to a commit could be that of a saga that has been continued and now waits,
-// perhaps for months. The protocol has no status for that: an engine answers late, or as it does after a failure.
+// mayBeWaitingSaga reports whether the response to a commit request could come from a saga that has resumed and is now
+// waiting, perhaps for months. The protocol has no status for that state. A saga engine either responds too late, or
+// responds as it does after a failure.
 func mayBeWaitingSaga(o *txn.Order, s protocol.BranchStatus) bool {
 	return o.Type == protocol.TypeSaga && o.BranchID == protocol.WholeSaga &&
 		(s == protocol.BranchUnknown || s == protocol.BranchPhaseTwoCommitFailedRetryable)
 }
 
 const (
-	// maxInquiries caps the rounds' inquiries under way, because each reads a saga's log in every process.
+	// maxInquiries limits the concurrent inquiries of checkWaiting, because each inquiry reads the saga's log in every
+	// process of the application.
 	maxInquiries = 8
-	// inquiryQueueTime is how long a round waits for its turn to inquire. Then it counts as failed.
+	// inquiryQueueTime is how long checkWaiting waits for a free slot. After that, the phase-two request counts as
+	// failed.
 	inquiryQueueTime = 5 * time.Second
 )
 
-// checkWaiting asks a saga's application whether the saga only waits or gets on with its steps, and adds that to its answer.
+// checkWaiting asks a saga's application whether the saga is waiting or making progress, rather than failing. It
+// returns a with SagaWaits set accordingly.
 func (c *Coordinator) checkWaiting(clients Inquirer, o *txn.Order, a txn.Answer) txn.Answer {
 	select {
 	case c.inquiries <- struct{}{}:
@@ -85,7 +96,8 @@ func (c *Coordinator) checkWaiting(clients Inquirer, o *txn.Order, a txn.Answer)
 	return a
 }
 
-// countRound counts the rounds of a transaction whose answers its lane has not handled.
+// countRound adds delta to the number of the transaction's open rounds. A round is open from the time that it is sent
+// until the lane has handled its responses.
 func (c *Coordinator) countRound(x string, delta int) {
 	s := c.shard(x)
 	s.mu.Lock()
@@ -98,11 +110,11 @@ func (c *Coordinator) countRound(x string, delta int) {
 	}
 }
 
-// laneWait bounds awaitLane, since a lane may be waiting for the store.
+// laneWait is the timeout of awaitLane. It is needed because a lane may be waiting for a slow store.
 const laneWait = time.Second
 
-// awaitLane waits for the lane of a transaction to stop running. A lane replies before it stops, so a caller that
-// examines the transaction right after a reply would take the rest of that run for a call in flight.
+// awaitLane waits until the transaction's lane stops running. A lane sends its replies before it stops. Without this
+// wait, a client that examines the transaction right after a reply could see the running lane as a call in flight.
 func (c *Coordinator) awaitLane(ctx context.Context, x string) {
 	stopped := c.shard(x).whenStopped(x)
 	if stopped == nil {
@@ -115,6 +127,7 @@ func (c *Coordinator) awaitLane(ctx context.Context, x string) {
 	}
 }
 
+// awaitsAnswers reports whether the transaction has an open round or a running lane on this node.
 func (c *Coordinator) awaitsAnswers(x string) bool {
 	s := c.shard(x)
 	s.mu.Lock()
@@ -122,7 +135,9 @@ func (c *Coordinator) awaitsAnswers(x string) bool {
 	return s.rounds[x] > 0 || s.lanes[x] != nil && s.lanes[x].running
 }
 
-// othersMayAwaitAnswers reports whether another node of a shared store may be in a round that began before the stop.
+// othersMayAwaitAnswers reports whether another node on a shared store may still be waiting for responses to a round
+// that it sent before an operator stopped the retries. It assumes so if the stop is more recent than the timeout of a
+// round.
 func (c *Coordinator) othersMayAwaitAnswers(ctx context.Context, s *storage.State) bool {
 	shared, isShared := c.cfg.Store.(storage.Shared)
 	notes, hasNotes := c.cfg.Store.(audit.Store)

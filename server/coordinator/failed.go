@@ -6,15 +6,15 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// Failed is the answer to a request that is not carried out, with the reason, or nil
-// for a message that is no request. Where a Java transaction manager looks only at
-// the status, that is one it does not take for success.
+// Failed returns the failure response for a request that is not executed, with why as its message. It returns nil if m
+// is not a request. A Java transaction manager reads only the status of some responses, so these get a status that Java
+// does not treat as success.
 func Failed(m protocol.Message, why string) protocol.Message {
 	return failed(m, func(code protocol.ExceptionCode) protocol.TxResult { return protocol.Failure(code, why) })
 }
 
-// Elsewhere is Failed for a request that was certainly not carried out, and that another
-// node may carry out: Qiao's clients ask one.
+// Elsewhere is like Failed, for a request that was certainly not executed and that another node may accept. Qiao's
+// clients retry it at another node.
 func Elsewhere(m protocol.Message, why string) protocol.Message {
 	return failed(m, func(protocol.ExceptionCode) protocol.TxResult {
 		return protocol.Failure(protocol.ExceptionNotRaftLeader, why)
@@ -43,9 +43,8 @@ func failed(m protocol.Message, because func(protocol.ExceptionCode) protocol.Tx
 	return nil
 }
 
-// UnderWay is the answer to a commit or rollback whose transaction has the status, with its
-// head map: the decision is made, and phase two goes on. It is nil for another request or
-// status.
+// UnderWay returns the response and head map for a commit or rollback request whose transaction is decided and still in
+// phase two, with the status s. qiao is Caller.Qiao. It returns nil for any other request or status.
 func UnderWay(qiao bool, m protocol.Message, s protocol.GlobalStatus) (protocol.Message, map[string]string) {
 	if !txn.InPhaseTwo(s) {
 		return nil, nil
@@ -59,7 +58,7 @@ func UnderWay(qiao bool, m protocol.Message, s protocol.GlobalStatus) (protocol.
 	return nil, nil
 }
 
-// IsRequest reports whether a message is a request that a Coordinator carries out.
+// IsRequest reports whether m is a request that Coordinator.Handle accepts.
 func IsRequest(m protocol.Message) bool {
 	switch m.(type) {
 	case *protocol.GlobalBegin, *protocol.GlobalCommit, *protocol.GlobalRollback, *protocol.GlobalStatusRequest,
@@ -69,8 +68,9 @@ func IsRequest(m protocol.Message) bool {
 	return false
 }
 
-// Repeatable reports whether a request may be asked again when it is not known whether it was carried out: a begin that
-// was leaves a transaction that times out, and a registration is known by its request key.
+// Repeatable reports whether a request can safely be retried when its outcome is unknown. That is true for all requests
+// except a branch registration without a request key, by which a duplicate would be recognized. A repeated begin at
+// worst leaves an empty transaction, which times out.
 func Repeatable(m protocol.Message, head map[string]string) bool {
 	if _, registers := m.(*protocol.BranchRegister); registers {
 		return ext.ParseRegister(head).RequestKey != ""

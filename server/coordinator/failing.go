@@ -11,10 +11,11 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// failingTransactions are those whose phase two fails, and that this node has tried last. So the counts of a store's
-// nodes add up. They are learned from this node's Batches, which every retry has, and cost no read of the store.
+// failingTransactions tracks, for metrics, the transactions whose phase two is failing. A transaction counts only at
+// the node that last tried it, so the counts of all nodes on a store can be summed. Every retry writes a Batch, so the
+// set is maintained from this node's Batches, without reading the store.
 type failingTransactions struct {
-	// size lets a healthy transaction pass without the lock.
+	// size is len(xids). While it is 0, healthy transactions need not lock mu.
 	size atomic.Int64
 
 	mu    sync.Mutex
@@ -22,21 +23,23 @@ type failingTransactions struct {
 	swept int64
 }
 
-// failingTransaction has times in milliseconds since the Unix epoch.
+// failingTransaction is an entry of failingTransactions. Its times are in Unix milliseconds.
 type failingTransaction struct {
 	since int64
-	// until is when it counts as another node's, which may end it unnoticed.
+	// until is when the entry expires. By then another node is assumed to have taken over the transaction, and may end
+	// it without this node noticing.
 	until int64
 }
 
 const (
-	// takeoverMillis is how long after a transaction's due time some node of a shared store has tried it again.
+	// takeoverMillis is the time after a transaction's due time within which some node on a shared store is expected to
+	// retry it.
 	takeoverMillis = 2000
-	// sweepMillis is the interval at which those of other nodes are forgotten.
+	// sweepMillis is the interval at which expired entries are removed.
 	sweepMillis = 60_000
 )
 
-// trackFailure takes the state to which a Batch of this node has led.
+// trackFailure adds the transaction to c.failing, or removes it. s is its state after a Batch of this node.
 func (c *Coordinator) trackFailure(x string, s *storage.State) {
 	f, since := &c.failing, txn.FailingSince(s)
 	if since == 0 && f.size.Load() == 0 {
@@ -56,7 +59,7 @@ func (c *Coordinator) trackFailure(x string, s *storage.State) {
 	f.size.Store(int64(len(f.xids)))
 }
 
-// sweep bounds the memory of a node whose metrics nobody reads.
+// sweep removes expired entries, at most once per sweepMillis, to limit memory use.
 func (f *failingTransactions) sweep(now int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -68,7 +71,7 @@ func (f *failingTransactions) sweep(now int64) {
 	f.size.Store(int64(len(f.xids)))
 }
 
-// summary returns their number, and for how long the oldest has been failing.
+// summary returns the number of failing transactions, and for how long the oldest of them has been failing.
 func (f *failingTransactions) summary(now int64) (count int, age time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -11,14 +11,16 @@ import (
 
 const (
 	fastShards = 256
-	// maxFastRequests bounds the list of one transaction, which is searched for each of them.
+	// maxFastRequests limits the fast-path requests of one transaction, because each operation searches their list
+	// linearly.
 	maxFastRequests = 32
 )
 
-// fastPath keeps the reservations and registrations whose rows nobody else wants, so that they do not all pass the one
-// mutex of the queue. A request moves to the queue as soon as it meets a lock, or another request wants one of its rows.
+// fastPath holds the reservations and registrations whose rows no other request wants. It uses sharded maps, so that
+// uncontended requests do not all pass through the single mutex of the lock queue. A request is promoted to the queue
+// as soon as it meets a lock, or another request wants one of its rows.
 //
-// The lock order is lockWaits.mu, a transaction's shard, a row's shard.
+// The lock order is lockWaits.mu, then a transaction's shard, then a row's shard.
 type fastPath struct {
 	transactions [fastShards]fastShard[[]*lockRequest]
 	rows         [fastShards]fastShard[rowUse]
@@ -31,7 +33,7 @@ type fastShard[V any] struct {
 
 var fastSeed = maphash.MakeSeed()
 
-// lockShard returns the shard of a key, locked.
+// lockShard locks and returns the shard for a key. The caller must unlock it.
 func lockShard[V any](shards *[fastShards]fastShard[V], key string) *fastShard[V] {
 	s := &shards[maphash.String(fastSeed, key)%fastShards]
 	s.mu.Lock()
@@ -41,13 +43,14 @@ func lockShard[V any](shards *[fastShards]fastShard[V], key string) *fastShard[V
 	return s
 }
 
-// rowUse has a row's request on the fast path, and the number of those in the queue.
+// rowUse records the requests for one row. owner is the request that has the row on the fast path, if any. queued
+// counts the requests for the row in the lock queue. A new request can take the row only if both are zero.
 type rowUse struct {
 	owner  *lockRequest
 	queued int
 }
 
-// fastState is guarded by the shard of the request's transaction.
+// fastState is the state of a request on the fast path. It is guarded by the shard of the request's transaction.
 type fastState uint8
 
 const (
@@ -57,6 +60,7 @@ const (
 	fastRemoved
 )
 
+// updateRow atomically replaces a row's entry by the result of update, and returns the new entry.
 func (f *fastPath) updateRow(row storage.RowKey, update func(rowUse) rowUse) rowUse {
 	s := lockShard(&f.rows, string(row))
 	defer s.mu.Unlock()
@@ -69,19 +73,20 @@ func (f *fastPath) updateRow(row storage.RowKey, update func(rowUse) rowUse) row
 	return use
 }
 
-// countQueued changes the number of a row's queued requests, and returns its request on the fast path, if any.
+// countQueued adds n to the number of queued requests for a row. It returns the row's owner on the fast path, or nil.
 func (f *fastPath) countQueued(row storage.RowKey, n int) *lockRequest {
 	return f.updateRow(row, func(use rowUse) rowUse { return rowUse{use.owner, use.queued + n} }).owner
 }
 
-// dequeued follows a request's removal from the queue.
+// dequeued updates the row counts after a waiter has left the lock queue.
 func (f *fastPath) dequeued(w *lockqueue.Waiter) {
 	for _, row := range w.Rows {
 		f.countQueued(row, -1)
 	}
 }
 
-// add reports whether r has taken its rows. A registration may rely on the reservations of its transaction.
+// add tries to put r on the fast path, and reports whether it succeeded. Each row must be unused, with one exception: a
+// registration may include rows for which its transaction has a granted reservation.
 func (f *fastPath) add(r *lockRequest) bool {
 	s := lockShard(&f.transactions, r.XID)
 	defer s.mu.Unlock()
@@ -107,6 +112,7 @@ func (f *fastPath) add(r *lockRequest) bool {
 	return true
 }
 
+// disown gives up r's ownership of the rows. Rows with a different owner are unchanged.
 func (f *fastPath) disown(r *lockRequest, rows []storage.RowKey) {
 	for _, row := range rows {
 		f.updateRow(row, func(use rowUse) rowUse {
@@ -118,7 +124,8 @@ func (f *fastPath) disown(r *lockRequest, rows []storage.RowKey) {
 	}
 }
 
-// grant gives r its rows, unless it was released meanwhile. It reports false if r is in the queue.
+// grant marks r as granted until leaseEnd, unless r has been released in the meantime. It returns false if r is not on
+// the fast path, in which case the lock queue must grant it.
 func (f *fastPath) grant(r *lockRequest, leaseEnd int64) bool {
 	s := lockShard(&f.transactions, r.XID)
 	defer s.mu.Unlock()
@@ -129,14 +136,14 @@ func (f *fastPath) grant(r *lockRequest, leaseEnd int64) bool {
 	return r.fast != notFast
 }
 
-// remove ends the matching requests of a transaction, and reports whether there were any.
+// remove removes the matching requests of the transaction x, and reports whether there were any.
 func (f *fastPath) remove(x string, match func(*lockRequest) bool) bool {
 	s := lockShard(&f.transactions, x)
 	defer s.mu.Unlock()
 	return f.removeFrom(s, x, s.entries[x], match)
 }
 
-// removeAll ends the matching requests of all transactions.
+// removeAll removes the matching requests of all transactions.
 func (f *fastPath) removeAll(match func(*lockRequest) bool) {
 	for i := range f.transactions {
 		s := &f.transactions[i]
@@ -148,6 +155,7 @@ func (f *fastPath) removeAll(match func(*lockRequest) bool) {
 	}
 }
 
+// removeFrom implements remove. The caller must hold s.mu.
 func (f *fastPath) removeFrom(s *fastShard[[]*lockRequest], x string, requests []*lockRequest, match func(*lockRequest) bool) bool {
 	rest := slices.DeleteFunc(requests, func(r *lockRequest) bool {
 		if match(r) {
@@ -167,7 +175,8 @@ func (f *fastPath) removeFrom(s *fastShard[[]*lockRequest], x string, requests [
 	return true
 }
 
-// promote moves r to the queue if it is on the fast path, and returns the state that it had. The mutex is locked.
+// promote moves r from the fast path to the lock queue, and returns its previous state. It does nothing if r is not on
+// the fast path. The caller must hold l.mu.
 func (l *lockWaits) promote(r *lockRequest) fastState {
 	s := lockShard(&l.fast.transactions, r.XID)
 	was := r.fast
@@ -181,13 +190,14 @@ func (l *lockWaits) promote(r *lockRequest) fastState {
 	l.fast.removeFrom(s, r.XID, s.entries[r.XID], r.is)
 	r.fast = notFast
 	l.queue.Step(lockqueue.Adopt{Waiter: &r.Waiter, Granted: was == fastGranted})
-	l.some.Add(1) // before a release can miss it in the shard
+	l.some.Add(1) // Count r before unlocking the shard, so that a release that no longer finds it there looks in the queue.
 	s.mu.Unlock()
-	l.promoteOwners(r.Rows, 0) // the reservations that it relied on
+	l.promoteOwners(r.Rows, 0) // Also promote the reservations that r relied on.
 	return was
 }
 
-// promoteOwners moves the requests for some rows to the queue, which is about to get n more for them. The mutex is locked.
+// promoteOwners adds n to the number of queued requests for each row, and moves the rows' fast-path owners to the lock
+// queue. The caller must hold l.mu.
 func (l *lockWaits) promoteOwners(rows []storage.RowKey, n int) {
 	for _, row := range rows {
 		if owner := l.fast.countQueued(row, n); owner != nil {

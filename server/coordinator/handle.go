@@ -16,21 +16,22 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Caller describes the channel a request came in on.
+// Caller identifies the client that sent a request.
 type Caller struct {
 	// ClientID is "applicationId:ip:port".
 	ClientID      string
 	ApplicationID string
 	Group         string
-	// Qiao: the peer is one of ours and understands the head-map keys.
+	// Qiao is true if the client understands Qiao's protocol extensions. They travel in the head map, the key-value
+	// header of a frame.
 	Qiao bool
-	// OwnOnly: it may decide only transactions that its application has begun.
+	// OwnOnly is true if the client may commit or roll back only transactions that its application has begun.
 	OwnOnly bool
 }
 
 func (from *Caller) overHTTP() bool { return protocol.IsHTTPClient(from.ClientID) }
 
-// decides is the one application whose transactions the caller may decide, or empty for any.
+// decides returns the only application whose transactions the client may decide, or "" if it is not restricted.
 func (from *Caller) decides() string {
 	if from.OwnOnly {
 		return from.ApplicationID
@@ -38,8 +39,9 @@ func (from *Caller) decides() string {
 	return ""
 }
 
-// failure is the head map of an answer that err kept from being a success; qiao says
-// whether it goes to one of our own peers.
+// failure returns the head map for a response to a request that failed with err, or nil if none is needed. The head map
+// distinguishes a request that had no effect from a request that may have been written. Qiao's clients (qiao is
+// Caller.Qiao) and nodes that forward to a leader use it to decide whether to retry.
 func (c *Coordinator) failure(qiao bool, err error) map[string]string {
 	if err == nil || !qiao && !c.cfg.Leads {
 		return nil
@@ -49,7 +51,7 @@ func (c *Coordinator) failure(qiao bool, err error) map[string]string {
 	switch {
 	case errors.As(err, &held), errors.Is(err, storage.ErrInvalidBatch), errors.Is(err, storage.ErrMoved), errors.Is(err, storage.ErrUnfit):
 		return nil
-	case errors.Is(err, storage.ErrFull): // at every node
+	case errors.Is(err, storage.ErrFull): // The store is full for every node, so do not suggest a retry elsewhere.
 		if !qiao {
 			return nil
 		}
@@ -67,7 +69,8 @@ func (c *Coordinator) failure(qiao bool, err error) map[string]string {
 	return f.Head()
 }
 
-// refusal is failure for a request that the machine or the store may have refused for good. Callers over HTTP are told so.
+// refusal is like failure, but also handles a permanent refusal by the state machine or the store. An HTTP client
+// learns that a retry is useless, and a Qiao client gets an error code.
 func (c *Coordinator) refusal(qiao, http bool, r txn.Reply, err error) map[string]string {
 	switch {
 	case http && (r.Refused != nil || errors.Is(err, storage.ErrUnfit)):
@@ -78,13 +81,15 @@ func (c *Coordinator) refusal(qiao, http bool, r txn.Reply, err error) map[strin
 	return c.failure(qiao, err)
 }
 
-// Replier takes the one answer to a request. It must not block.
+// Replier is the callback that receives the response to a request, with its head map. It is called once, and must not
+// block.
 type Replier func(m protocol.Message, head map[string]string)
 
-// Handle carries out one request of a transaction or resource manager. It does
-// not block; reply is called once, from any goroutine, when what it tells is
-// durable, or will be before anything that follows from it. It returns false, and calls nothing, for a message that is no such
-// request.
+// Handle executes one request from a transaction manager or resource manager. It does not block.
+//
+// reply is called once, from any goroutine. By then the reported result is durable, or is certain to become durable
+// before anything that depends on it (see presume.go). If m is not a request to a coordinator, Handle returns false and
+// does not call reply.
 func (c *Coordinator) Handle(from Caller, m protocol.Message, head map[string]string, reply Replier) bool {
 	switch m := m.(type) {
 	case *protocol.GlobalBegin:
@@ -134,7 +139,8 @@ func (c *Coordinator) Handle(from Caller, m protocol.Message, head map[string]st
 func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, more ext.Begin, reply Replier) {
 	if c.draining.Load() {
 		head := c.failure(from.Qiao, errStopped)
-		if from.Qiao && !c.cfg.Leads { // else the client may be connected to a node that stays
+		if from.Qiao && !c.cfg.Leads {
+			// A leader does not set Leaving, because the client may be connected to a follower that keeps running.
 			head = ext.Failure{Store: protocol.Unwritten, Leaving: true}.Head()
 		}
 		reply(&protocol.GlobalBeginResult{TxResult: protocol.Failure(protocol.ExceptionBeginFailed,
@@ -163,9 +169,9 @@ func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, more ext.Begin
 	c.enqueue(b.event.XID, &b.event, b)
 }
 
-// withXIDLabel adds a label that refers to another transaction, unless the client has sent no valid XID.
+// withXIDLabel adds a label whose value is the XID x of another transaction. It adds nothing if x is empty or invalid.
 func withXIDLabel(labels storage.Labels, name, x string) storage.Labels {
-	if x == "" { // Parse would allocate an error for each begin
+	if x == "" { // the common case, in which Parse would allocate an error
 		return labels
 	}
 	if _, _, err := xid.Parse(x); err != nil {
@@ -174,17 +180,19 @@ func withXIDLabel(labels storage.Labels, name, x string) storage.Labels {
 	return labels.With(name, x)
 }
 
-// beginRequest is a request to begin a transaction, until it is answered.
+// beginRequest holds the state of a GlobalBegin request until its reply is sent.
 type beginRequest struct {
 	c       *Coordinator
 	event   txn.Begin
 	qiao    bool
 	http    bool
 	checked bool
-	long    ext.Millis
-	lease   *initiatorLease
-	asked   time.Time
-	reply   Replier
+	// long is the transaction's timeout if it is too long for the 32-bit field of Seata's request.
+	long ext.Millis
+	// lease is set if the client has promised to send keep-alives. See initiators.
+	lease *initiatorLease
+	asked time.Time
+	reply Replier
 }
 
 func (b *beginRequest) onReply(r txn.Reply, err error) {
@@ -199,13 +207,15 @@ func (b *beginRequest) onReply(r txn.Reply, err error) {
 	if result.Code == protocol.ResultSuccess {
 		c.stats.begun.Add(1)
 		result.XID = b.event.XID
-		if b.lease != nil { // only now, as the store may have taken long
+		if b.lease != nil { // Start the lease only now, because the write may have taken a long time.
 			c.initiators.renew(result.XID, *b.lease)
 		}
 		b.reply(result, ext.Begun{Verdict: ext.Verdict{Compared: b.checked}, Timeout: b.long}.Head())
 		return
 	}
-	b.reply(result, c.refusal(b.qiao, b.http, txn.Reply{}, err)) // an XID that is taken is no reason to give up
+	// Pass an empty Reply, so that a refusal is not reported as permanent: if the XID was in use, a retry gets a new
+	// XID.
+	b.reply(result, c.refusal(b.qiao, b.http, txn.Reply{}, err))
 }
 
 func (c *Coordinator) rollback(from Caller, m *protocol.GlobalRollback, more ext.Rollback, reply Replier) {
@@ -215,7 +225,7 @@ func (c *Coordinator) rollback(from Caller, m *protocol.GlobalRollback, more ext
 	c.submit(m.XID, e, func(r txn.Reply, err error) {
 		result := &protocol.GlobalRollbackResult{TxResult: c.head(r, err, protocol.ExceptionFailedStore), Status: compatibleStatus(qiao, r.Status)}
 		if err != nil || r.Refused != nil {
-			// UnKnown is the status Java neither reports as done nor as failed.
+			// Java reports UnKnown neither as a completed nor as a failed rollback.
 			result.Status = protocol.StatusUnKnown
 			reply(result, c.refusal(qiao, http, r, err))
 			return
@@ -224,6 +234,7 @@ func (c *Coordinator) rollback(from Caller, m *protocol.GlobalRollback, more ext
 	})
 }
 
+// report handles a GlobalReport, with which a saga engine reports the status of its saga.
 func (c *Coordinator) report(from Caller, m *protocol.GlobalReport, more ext.Rollback, reply Replier) {
 	qiao := from.Qiao
 	e := txn.SagaReport{Status: m.Status, Only: from.decides(), Cause: more.Cause}
@@ -232,8 +243,8 @@ func (c *Coordinator) report(from Caller, m *protocol.GlobalReport, more ext.Rol
 	})
 }
 
-// compatibleStatus is a status that a client knows: those of stopped retries are younger than most of
-// Seata's clients, which cannot read an answer with them.
+// compatibleStatus returns a status that the client can decode. The statuses for stopped retries are newer than most
+// Seata clients, so these clients get the corresponding retrying status instead.
 func compatibleStatus(qiao bool, s protocol.GlobalStatus) protocol.GlobalStatus {
 	switch {
 	case !qiao && s == protocol.StatusStopCommitOrCommitRetry:
@@ -244,7 +255,7 @@ func compatibleStatus(qiao bool, s protocol.GlobalStatus) protocol.GlobalStatus 
 	return s
 }
 
-// registration is a request to register a branch, until it is answered.
+// registration holds the state of a BranchRegister request until its reply is sent. It implements lockRequester.
 type registration struct {
 	lockRequest
 	m     *protocol.BranchRegister
@@ -286,6 +297,7 @@ func (r *registration) try() {
 	})
 }
 
+// submit passes the registration to the transaction's lane. Each attempt uses a new branch id.
 func (r *registration) submit() {
 	r.event.ID = r.c.ids.next()
 	r.c.enqueue(r.XID, &r.event, r)
@@ -297,7 +309,8 @@ func (r *registration) onReply(answer txn.Reply, err error) {
 		return
 	}
 	if r.event.LockKey != r.m.LockKey && errors.Is(err, storage.ErrUnfit) {
-		// The SDK's name of a binary key is too long for the store, so the SDK cannot lock that row either.
+		// A name that withBinaryKeys added is too long for the store. Retry without it. That is safe, because the Go
+		// SDK cannot lock the row under that name either.
 		r.event.LockKey, r.event.Shared = withoutLongestNames(r.event.LockKey, r.m.LockKey), 0
 		r.try()
 		return
@@ -320,9 +333,9 @@ func (r *registration) onReply(answer txn.Reply, err error) {
 	r.leave()
 }
 
-// lockHeld is the conflict that err reports, or nil.
+// lockHeld returns the lock conflict in err's chain, or nil.
 func lockHeld(err error) *storage.LockHeld {
-	if err == nil { // first, as held is allocated
+	if err == nil { // check this first, because held is allocated on the heap
 		return nil
 	}
 	var held *storage.LockHeld
@@ -332,7 +345,7 @@ func lockHeld(err error) *storage.LockHeld {
 
 func (r *registration) refuse(held *storage.LockHeld, deadlock string) {
 	r.c.stats.conflicts.Add(1)
-	if !r.Kind.Polls() { // else it asks again, and keeps the rows in its database
+	if !r.Kind.Polls() { // A polling client will retry, and keeps the rows locked in its database, so its reservations stay.
 		r.endReservations()
 	}
 	r.reply(&protocol.BranchRegisterResult{TxResult: r.conflict(held, deadlock)}, r.c.holder(r.qiao, held, deadlock))
@@ -352,9 +365,8 @@ func (c *Coordinator) reportBranch(from Caller, m *protocol.BranchReport, reply 
 	})
 }
 
-// query runs a request that only reads: off the caller's goroutine if it may
-// have to wait. After Close the store answers for itself: it is open still, or
-// says that it is not.
+// query runs a function that reads from the store. It runs the function inline if reads never block, and otherwise on
+// another goroutine. The function also runs after Close: the store then either still works, or returns its own error.
 func (c *Coordinator) query(read func(context.Context)) {
 	if c.near {
 		read(context.Background())
@@ -363,7 +375,7 @@ func (c *Coordinator) query(read func(context.Context)) {
 	c.runAsync(read)
 }
 
-// runAsync runs a request off the caller's goroutine, unless the coordinator is closed.
+// runAsync runs read on another goroutine, for which Close waits. After Close, it runs read inline.
 func (c *Coordinator) runAsync(read func(context.Context)) {
 	ctx := context.Background()
 	if !c.enter() {
@@ -385,7 +397,8 @@ func (c *Coordinator) globalStatus(ctx context.Context, qiao bool, m *protocol.G
 	reply(result, c.failure(qiao, err))
 }
 
-// lockQuestion asks whether rows can be locked, until it is answered.
+// lockQuestion holds the state of a plain GlobalLockQuery, which asks whether rows are free of other transactions'
+// locks. It implements lockRequester.
 type lockQuestion struct {
 	lockRequest
 	qiao bool
@@ -405,16 +418,19 @@ func (c *Coordinator) lockQuery(from Caller, m *protocol.GlobalLockQuery, more e
 func (q *lockQuestion) try() {
 	rows, err := q.rowKeys()
 	if err == nil {
-		err = q.firstConflict(context.Background(), rows, nil) // whoever releases a lock may ask again
+		// There is no request context here, because any goroutine that releases a lock may call try again.
+		err = q.firstConflict(context.Background(), rows, nil)
 	}
 	if held := lockHeld(err); held != nil {
 		q.onConflict(held)
 		return
 	}
-	if err == nil { // a writer outside of global transactions sends nothing else
+	if err == nil {
+		// Record the client as a possible writer now. A writer outside a global transaction sends no further request.
 		q.c.noteWriter(q.XID, q.lockKey)
 	}
-	// A caller that has waited runs its statement again, and others wait until it registers its branch.
+	// A client that has waited will run its statement again. Grant it the rows, so that other requests wait until it
+	// has registered its branch.
 	if err == nil && q.queued && q.XID != "" && (!q.Kind.Polls() || q.readsHotRow()) {
 		q.grant()
 		return
@@ -433,7 +449,8 @@ func (q *lockQuestion) refuse(held *storage.LockHeld, deadlock string) {
 	q.reply(&protocol.GlobalLockQueryResult{TxResult: result, Lockable: false}, q.c.holderAndRow(q.qiao, held, deadlock))
 }
 
-// tableQuery reports whether other transactions hold any row of the tables that the lock key names.
+// tableQuery handles an ext.CheckTables. The reply is lockable unless another transaction holds a lock on any row of
+// the tables in the lock key.
 func (c *Coordinator) tableQuery(ctx context.Context, m *protocol.GlobalLockQuery, reply Replier) {
 	var err error
 	for _, resource := range append([]string{m.ResourceID}, c.aliases(m.ResourceID)...) {
@@ -455,8 +472,9 @@ func (c *Coordinator) tableQuery(ctx context.Context, m *protocol.GlobalLockQuer
 	}, head)
 }
 
-// head is the head of an answer: success, what the machine refused, or, with
-// code, why nothing is known to be decided.
+// head returns the result code and message for the body of a response (not its head map). The result is a success, the
+// state machine's refusal, or err with the given exception code. After err, it may be unknown whether the request took
+// effect.
 func (c *Coordinator) head(r txn.Reply, err error, code protocol.ExceptionCode) protocol.TxResult {
 	if err == nil && r.Refused == nil {
 		return protocol.OK()
@@ -468,9 +486,9 @@ func (c *Coordinator) head(r txn.Reply, err error, code protocol.ExceptionCode) 
 	return protocol.Failure(r.Refused.Code, r.Refused.Message)
 }
 
-// conflict is the answer to a registration that met another's lock. The text
-// names the holder for peers that do not read the head map. deadlock, if there is one, is
-// what the caller has to know about it: waiting cannot help.
+// conflict returns the result for a registration that has met another transaction's lock. The message names the holder,
+// for clients that do not read the head map. If deadlock is not empty, it becomes the message, and the exception code
+// makes the client fail immediately instead of retrying.
 func (r *registration) conflict(held *storage.LockHeld, deadlock string) protocol.TxResult {
 	if deadlock != "" {
 		return protocol.Failure(protocol.ExceptionLockKeyConflictFailFast, deadlock)
@@ -482,6 +500,7 @@ func (r *registration) conflict(held *storage.LockHeld, deadlock string) protoco
 	return protocol.Failure(code, fmt.Sprintf("global lock acquire failed, xid = %s: %s", r.XID, r.c.readLocks.explain(lockqueue.ConflictText(held), held)))
 }
 
+// holder returns the head map that describes a lock conflict to a Qiao client. It returns nil for other clients.
 func (c *Coordinator) holder(qiao bool, held *storage.LockHeld, deadlock string) map[string]string {
 	if !qiao {
 		return nil
@@ -493,12 +512,14 @@ func (c *Coordinator) holder(qiao bool, held *storage.LockHeld, deadlock string)
 	return conflict.Head()
 }
 
-// holderAndRow is holder for the answer to a lock query, whose body has no text that could name the row.
+// holderAndRow is like holder, but always includes a message that names the row. It is used for lock queries, whose
+// response body has no text for that.
 func (c *Coordinator) holderAndRow(qiao bool, held *storage.LockHeld, deadlock string) map[string]string {
 	if !qiao {
 		return nil
 	}
-	text := protocol.Truncate(lockqueue.ConflictText(held), protocol.MaxCause) // a primary key may not fit into a head map
+	// Truncate the text, because a primary key may be too long for a head map.
+	text := protocol.Truncate(lockqueue.ConflictText(held), protocol.MaxCause)
 	return ext.Conflict{Holder: held.Holder.XID, Deadlock: deadlock, Message: c.readLocks.explain(text, held)}.Head()
 }
 

@@ -6,17 +6,21 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// While a commit is being written, the next writer of its rows already gets its reservation, and works in its database
-// during the sync. A reservation promises nothing. Registrations and lock queries still wait for the store, and meet
-// the lock if the commit is lost.
+// A handoff lets the next writer of a row start early. While the holder's commit is still being written, the next
+// writer already gets its reservation, and works in its database during the fsync.
+//
+// This is safe because a reservation guarantees nothing. Registrations and lock queries still wait for the store, and
+// run into the lock if the commit is lost.
 
-// handsOff reports whether the Batch is a commit that others may be waiting for, in a store that writes in order.
+// handsOff reports whether the lane's Batch allows a handoff. It must be a commit, the lock queue must not be empty,
+// and the store must write in order.
 func (l *lane) handsOff() bool {
 	f := &l.run.folded
 	return l.c.queue != nil && f.batch.UnlockAll && l.c.locks.some.Load() > 0 && !txn.RollingBack(txn.Status(f.next))
 }
 
-// submitCommit submits such a Batch. The lane may have moved on by the time that Submit returns.
+// submitCommit submits a Batch for which handsOff is true, and lets waiting reservations proceed. It must not read the
+// lane after a successful Submit, because the callback may already have continued or recycled it.
 func (l *lane) submitCommit() error {
 	locks := &l.c.locks
 	x := l.xid
@@ -33,14 +37,15 @@ func (l *lane) submitCommit() error {
 	return nil
 }
 
-// releasing reports whether a row will be free once the commit of its holder is written.
+// releasing reports whether held is an exclusive lock whose holder's commit is being written, so that the row is about
+// to be free.
 func (l *lockWaits) releasing(held *storage.LockHeld) bool {
 	_, is := l.committing.Load(held.Holder.XID)
 	return is && !held.Holder.Shared
 }
 
-// prepareHandoff returns what the queue must know of the commit of a lock's holder, and shows it the row's grant if that
-// is on the fast path. The mutex is locked.
+// prepareHandoff returns the handoff state of the lock held, which the queue needs in order to handle a conflict. If
+// the row's grant is on the fast path, it first moves the grant to the queue. The caller must hold lockWaits.mu.
 func (r *lockRequest) prepareHandoff(held *storage.LockHeld) lockqueue.Handoff {
 	if r.c.queue == nil || !r.MayAwaitHandoff(held) {
 		return lockqueue.NoHandoff

@@ -2,6 +2,6 @@ package coordinator
 
 import "github.com/qiao-tx/qiao/protocol/ext"
 
-// Hazard reports a hazard that the coordinator has found itself. application has begun the transaction; it is empty
-// once that has finished.
+// Hazard records a hazard (a sign that a transaction may not be atomic) that the coordinator has detected. application
+// is the application that began the transaction, or empty if the transaction has already finished.
 func (c *Coordinator) Hazard(application string, h ext.Hazard) { c.cfg.Hazards.Add(application, h, 1) }

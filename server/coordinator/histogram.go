@@ -6,17 +6,17 @@ import (
 	"time"
 )
 
-// Times counts durations by their size: the element i those below TimesBound(i), the last one
-// all others.
+// Times is a histogram of durations. Bucket i counts the durations that are below TimesBound(i) and in no earlier
+// bucket. The last bucket counts all longer durations.
 type Times [18]uint64
 
-// shortestTime is the bound of the first element; each further one is twice as long.
+// shortestTime is the upper bound of the first bucket. The bound doubles with each bucket.
 const shortestTime = 100 * time.Microsecond
 
-// TimesBound is the duration below which the element i of Times counts.
+// TimesBound returns the exclusive upper bound of bucket i of Times.
 func TimesBound(i int) time.Duration { return shortestTime << i }
 
-// Plus adds the counts of an earlier period.
+// Plus returns the sum of t and the counts of an earlier period.
 func (t Times) Plus(earlier Times) Times {
 	for i, n := range earlier {
 		t[i] += n
@@ -24,14 +24,14 @@ func (t Times) Plus(earlier Times) Times {
 	return t
 }
 
-// histogram fills Times.
+// histogram collects Times. It is safe for concurrent use.
 type histogram struct {
 	counts [len(Times{})]atomic.Uint64
 	sum    atomic.Int64 // nanoseconds
 }
 
 func (t *histogram) add(d time.Duration) {
-	d = max(d, 0) // a clock was set back
+	d = max(d, 0) // negative if the clock was set back
 	t.counts[min(bits.Len64(uint64(d/shortestTime)), len(t.counts)-1)].Add(1)
 	t.sum.Add(int64(d))
 }

@@ -12,28 +12,33 @@ import (
 const (
 	// hotWindow is the length of a period of hotRows, in milliseconds.
 	hotWindow = 60_000
-	// maxHotRows caps the rows of one period.
+	// maxHotRows limits the number of rows that are tracked in one period.
 	maxHotRows = 200
 )
 
-// hotRows counts the requests that met a lock, by row, in this period and the one before. Like blockers, it keeps only
-// the frequent ones, so its counts are lower bounds.
+// hotRows counts lock conflicts per row, in the current and the previous period, for diagnostics. Like blockers, it
+// evicts rare entries when it is full, so its counts are lower bounds. It is guarded by lockWaits.mu.
 type hotRows struct {
 	period            int64
 	current, previous map[storage.RowKey]*contention
 }
 
+// contention holds the statistics of one row in one period. millis is the total time that requests have waited.
 type contention struct {
 	conflicts, millis int64
-	// weight falls when other rows find no place, and the row leaves at 0.
+	// weight rises with each conflict, and falls whenever another row does not fit into the table. At 0, the row is
+	// evicted.
 	weight int64
-	// counters is the advice that most requests had, if one has a majority, and lead is its count in that vote.
+	// counters names the columns that clients suggest declaring as counters, so that writers could share the row (see
+	// ext.Reserve.Counters). It is the current candidate of the majority vote in advise, and lead is that candidate's
+	// count.
 	counters string
 	lead     int64
-	// heldByRead means that a request has met the lock of a query.
+	// heldByRead is true if a conflict on this row was with a read lock.
 	heldByRead bool
 }
 
+// advance starts a new period if now lies outside the current period.
 func (h *hotRows) advance(now int64) {
 	period := now / hotWindow
 	if period == h.period && h.current != nil {
@@ -47,7 +52,7 @@ func (h *hotRows) advance(now int64) {
 	h.current = make(map[storage.RowKey]*contention)
 }
 
-// add counts a request that has waited since a moment, or, with 0, was refused at once.
+// add counts a conflict on a row. since is when the request began to wait, or 0 if it was refused without waiting.
 func (h *hotRows) add(row storage.RowKey, since, now int64) {
 	h.advance(now)
 	one := h.current[row]
@@ -62,7 +67,8 @@ func (h *hotRows) add(row storage.RowKey, since, now int64) {
 	}
 	if one == nil {
 		one = new(contention)
-		h.current[storage.RowKey(strings.Clone(string(row)))] = one // row shares its memory with the request's other rows
+		// Clone the key, because it shares its memory with the request's other rows.
+		h.current[storage.RowKey(strings.Clone(string(row)))] = one
 	}
 	one.conflicts++
 	one.weight++
@@ -71,7 +77,8 @@ func (h *hotRows) add(row storage.RowKey, since, now int64) {
 	}
 }
 
-// advise follows add. Debits and credits of a row give opposite advice, so it takes the Boyer-Moore majority vote.
+// advise records a request's suggestion of counters for a row. Call it after add. Debits and credits of the same row
+// make opposite suggestions, so advise picks the prevailing suggestion with the Boyer-Moore majority vote.
 func (h *hotRows) advise(row storage.RowKey, counters string) {
 	switch one := h.current[row]; {
 	case one == nil || counters == "":
@@ -80,12 +87,12 @@ func (h *hotRows) advise(row storage.RowKey, counters string) {
 	case one.lead > 0:
 		one.lead--
 	default:
-		one.counters = strings.Clone(counters) // it shares its memory with the request's frame
+		one.counters = strings.Clone(counters) // clone it, so that the request's frame can be freed
 		one.lead = 1
 	}
 }
 
-// noteReadLock follows add if a query has taken the lock.
+// noteReadLock records that a conflict was with a read lock. Call it after add.
 func (h *hotRows) noteReadLock(row storage.RowKey) {
 	if one := h.current[row]; one != nil {
 		one.heldByRead = true

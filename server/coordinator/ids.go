@@ -7,30 +7,32 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// The layout of an id is Seata's (org.apache.seata.common.util.IdWorker): ten
-// bits of worker id, then storage.SequenceBits.
+// Ids have Seata's layout (org.apache.seata.common.util.IdWorker): a worker id of ten bits, followed by a sequence
+// number of storage.SequenceBits bits.
 const maxWorkerID = 1023
 
 const (
 	sequenceMask = 1<<storage.SequenceBits - 1
-	// idRange is how many sequences are reserved at a time: enough for a second of a busy server. The last one of each
-	// range is the mark that the store keeps, and no transaction's.
+	// idRange is how many sequence numbers are reserved at a time, enough for one second on a busy server. The last
+	// number of each range is never given to a transaction or branch. It is written to the store to mark the range as
+	// used.
 	idRange = 1 << 16
 )
 
-// ids makes transaction and branch ids that were never used before.
+// ids generates transaction and branch ids that have never been used before, even across restarts.
 type ids struct {
 	worker func() int
 	clock  func() time.Time
-	// was is the worker id of the latest id.
+	// was is the worker id of the latest id, and counter is its sequence number.
 	was, counter atomic.Int64
-	// reserved is a sequence above which every later coordinator begins.
+	// reserved is the end of the durably reserved ranges. Every later coordinator starts above it. reserving is true
+	// while a reservation is being written.
 	reserved  atomic.Int64
 	reserving atomic.Bool
 }
 
-// newIDs starts above last, the latest id that was ever stored by any node: an
-// id leaves the node only after it is stored or reserved, so no clock set back can repeat one.
+// newIDs returns a generator that starts above last, the highest id that any node has stored. An id leaves a node only
+// after it has been stored or reserved, so ids do not repeat even if the clock is set back.
 func newIDs(worker func() int, clock func() time.Time, last int64) *ids {
 	g := &ids{worker: worker, clock: clock}
 	g.was.Store(int64(worker()))
@@ -40,7 +42,9 @@ func newIDs(worker func() int, clock func() time.Time, last int64) *ids {
 
 func (g *ids) next() int64 {
 	worker := int64(g.worker())
-	if worker != g.was.Load() { // a node that had this worker id may have started later, and so with higher sequences
+	if worker != g.was.Load() {
+		// The worker id has changed. Its previous owner may have started later than this node, and used higher sequence
+		// numbers, so advance the counter to the current time.
 		for now, n := storage.SequenceAt(g.clock()), g.counter.Load(); n < now && !g.counter.CompareAndSwap(n, now); {
 			n = g.counter.Load()
 		}
@@ -53,8 +57,8 @@ func (g *ids) next() int64 {
 	return worker<<storage.SequenceBits | n
 }
 
-// reserved reports whether id may leave the node although nothing is stored under it, and sees to it that the ids after
-// it may.
+// reserved reports whether id lies in a durably reserved range, so that it can be given to a client before its
+// transaction is stored. When less than one range is left, it starts reserving the next range in the background.
 func (c *Coordinator) reserved(id int64) bool {
 	g, sequence := c.ids, id&sequenceMask
 	reserved := g.reserved.Load()

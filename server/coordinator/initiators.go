@@ -15,30 +15,35 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// initiators has a lease for each transaction that is rolled back when its keep-alives stop. Leases are not stored. A
-// new leader or a restarted node grants one at the next keep-alive, so it never blames an initiator that is still
-// looking for it.
+// initiators detects the death of a transaction's initiator, the client that began it. An initiator can opt in by
+// sending keep-alives. Each keep-alive renews a lease, and the transaction is rolled back when the lease expires.
+//
+// Leases are kept only in memory. A new leader or a restarted node creates a lease at the next keep-alive, so it never
+// mistakes an initiator that is still reconnecting for a dead initiator.
 type initiators struct {
-	// used spares the mutex while no client asks for leases.
+	// used is false until the first lease is created. Until then, callers skip the mutex.
 	used atomic.Bool
 
 	mu     sync.Mutex
 	leases map[string]initiatorLease
-	// listened is the clock of the leases: the time for which this node has been able to hear keep-alives.
+	// listened is the clock by which leases expire. It advances only while this node is able to receive keep-alives.
 	listened time.Duration
 	polled   time.Time
 }
 
 type initiatorLease struct {
+	// renewed is the value of initiators.listened at the last keep-alive.
 	renewed time.Duration
-	// only is txn.Rollback.Only: a lease gives nobody the right to end another application's transaction.
+	// client is the initiator's client id. only is passed as txn.Rollback.Only, so that a restricted client cannot use
+	// a lease to end another application's transaction.
 	client, only string
 }
 
 const (
-	// maxPollGap is the most that counts between two polls. Beyond it this node has stalled, or its clock has jumped.
+	// maxPollGap is the most by which initiators.listened advances between two polls. A longer gap means that this node
+	// has stalled, or that its clock has jumped.
 	maxPollGap = 250 * time.Millisecond
-	// maxLeases bounds their memory. Further transactions have only their time-out.
+	// maxLeases limits the number of leases. Further transactions rely on their timeout alone.
 	maxLeases = 1 << 18
 )
 
@@ -63,7 +68,8 @@ func (in *initiators) forget(x string) {
 	}
 }
 
-// expire removes and returns the leases that have run out. A node that may miss keep-alives drops all of them instead.
+// expire removes and returns the expired leases. If this node may be missing keep-alives (mayMiss), it discards all
+// leases instead, and returns none.
 func (in *initiators) expire(now time.Time, mayMiss bool) map[string]initiatorLease {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -95,15 +101,15 @@ func (c *Coordinator) keepAlive(from Caller, e ext.KeepAlive, reply Replier) {
 	reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK()}, nil)
 }
 
-// rollBackAbandoned asks for the rollbacks that their initiators cannot ask for. Like any such request, it has no effect
-// on a transaction that is decided.
+// rollBackAbandoned requests a rollback of each transaction whose initiator's lease has expired. Like a client's
+// rollback request, this has no effect on a transaction that is already decided.
 func (c *Coordinator) rollBackAbandoned() {
 	if !c.initiators.used.Load() {
 		return
 	}
 	mayMiss := c.draining.Load() || c.cfg.MissesKeepAlives != nil && c.cfg.MissesKeepAlives()
 	expired := c.initiators.expire(c.cfg.Clock(), mayMiss)
-	for _, x := range slices.Sorted(maps.Keys(expired)) { // server/sim needs an order
+	for _, x := range slices.Sorted(maps.Keys(expired)) { // server/sim needs a deterministic order
 		l := expired[x]
 		cause := fmt.Sprintf("its initiator is gone: nothing was heard from %s for %v", l.client, ext.GoneAfter)
 		c.submit(x, txn.Rollback{Only: l.only, Late: true, Cause: cause}, func(_ txn.Reply, err error) {

@@ -14,25 +14,29 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// laneShards spreads the lanes over this many locks.
+// laneShards is the number of shards, each with its own mutex, over which the lanes are spread.
 const laneShards = 64
 
-// maxIdleLanes caps the lanes of a shard that only remember a state.
+// maxIdleLanes limits the idle lanes of a shard, which exist only to cache a transaction's state.
 const maxIdleLanes = 64
 
+// laneShard holds the lanes of a subset of the XIDs. Its mutex also guards the queue, running, idle, waiters and
+// stopped fields of these lanes.
 type laneShard struct {
 	mu    sync.Mutex
 	lanes map[string]*lane
 	// idle counts the idle lanes.
 	idle int
-	// rounds is kept by countRound.
+	// rounds counts the open rounds of each transaction. See countRound.
 	rounds map[string]int
 }
 
-// lane is the queue of one transaction. It exists while the transaction has
-// events waiting or callers who wait for phase two; one run serves it at a time,
-// so within a node a transaction's decisions never race. After that it may stay idle,
-// and remember the state for the next event.
+// lane is the event queue of one transaction. Only one goroutine serves a lane at a time, so decisions about a
+// transaction never race within a node. All events that arrive while a Batch is being written are decided together in
+// the next Batch. run.go has the code that serves a lane.
+//
+// A lane exists while its transaction has queued events, or clients that wait for phase two. After that it may remain
+// as an idle lane, which caches the transaction's state for the next event.
 type lane struct {
 	c       *Coordinator
 	shard   *laneShard
@@ -43,14 +47,14 @@ type lane struct {
 	waiters []waiter
 	// stopped, if not nil, is closed when the lane stops running.
 	stopped chan struct{}
-	// begun is what the transaction began as, while nobody waits for its begin and that is not durable. Until then
-	// the lane stays.
+	// begun is the transaction's initial state while its begin has been acknowledged but is not yet durable (see
+	// presume.go). Otherwise it is nil. The lane is not dropped while begun is set.
 	begun atomic.Pointer[storage.State]
 
 	run run
 }
 
-// call is an event with the handler of its reply.
+// call is a queued event, together with the handler for its reply.
 type call struct {
 	event txn.Event
 	from  replyHandler
@@ -66,11 +70,12 @@ type replyFunc func(txn.Reply, error)
 
 func (f replyFunc) onReply(r txn.Reply, err error) { f(r, err) }
 
-// waiter is a caller who waits for the first round of phase two.
+// waiter is a commit or rollback request that waits for the first round of phase two.
 type waiter struct {
-	from  replyHandler
+	from replyHandler
+	// until is the deadline for the reply, in Unix milliseconds.
 	until int64
-	// decided is the status that the decision led to.
+	// decided is the transaction's status right after the decision.
 	decided protocol.GlobalStatus
 }
 
@@ -78,19 +83,20 @@ func (c *Coordinator) shard(x string) *laneShard {
 	return &c.lanes[maphash.String(c.seed, x)%laneShards]
 }
 
-// newLane returns a lane that served another transaction before, or a new one.
+// newLane allocates a lane. It is the New function of the pool c.unused.
 func (c *Coordinator) newLane() any {
 	l := &lane{c: c}
 	l.run.applied, l.run.ended = l.applied, l.beginEnded
 	return l
 }
 
-// submit is enqueue with a callback.
+// submit is like enqueue, but takes a callback function.
 func (c *Coordinator) submit(x string, e txn.Event, done func(txn.Reply, error)) {
 	c.enqueue(x, e, replyFunc(done))
 }
 
-// enqueue queues an event for the transaction, and runs the lane on this goroutine until it would block.
+// enqueue adds an event to the lane of the transaction x. If the lane is not already running, enqueue serves it on the
+// calling goroutine until it would have to wait for the store.
 func (c *Coordinator) enqueue(x string, e txn.Event, from replyHandler) {
 	s := c.shard(x)
 	s.mu.Lock()
@@ -118,18 +124,18 @@ func (c *Coordinator) enqueue(x string, e txn.Event, from replyHandler) {
 	}
 }
 
-// pick moves what waits into the run. The lock is held.
+// pick moves the queued calls into l.run. The caller must hold the shard's mutex.
 func (l *lane) pick() {
 	r := &l.run
 	clear(r.calls)
 	r.calls, l.queue = l.queue, r.calls[:0]
-	// They may have come after this service's last Batch: this process may have stalled in between, and another node
-	// acted.
+	// Treat a known state as possibly stale. The new calls may have arrived after the lane's last Batch. This process
+	// may have stalled since then, while another node changed the transaction.
 	r.remembered = r.state != nil
 }
 
-// take moves what waits into the run; false means that nothing does, and that
-// the lane is not served any more.
+// take moves the queued calls into l.run. If there are none, it stops the lane and returns false. The caller must then
+// no longer use the lane.
 func (l *lane) take() bool {
 	r, s := &l.run, l.shard
 	s.mu.Lock()
@@ -165,8 +171,9 @@ func (s *laneShard) whenStopped(x string) <-chan struct{} {
 	return l.stopped
 }
 
-// markIdle handles a lane that has stopped running. It is dropped, unless callers wait in it, its begin is not yet
-// durable, or it caches the state of a live transaction. The lock is held.
+// markIdle cleans up a lane that has stopped running. The lane is kept if clients wait in it, or if its begin is not
+// yet durable. It becomes idle if it caches the state of an unfinished transaction, and is dropped otherwise. The
+// caller must hold s.mu.
 func (s *laneShard) markIdle(l *lane) {
 	switch {
 	case l.running || l.idle || len(l.waiters) > 0 || l.begun.Load() != nil:
@@ -180,7 +187,7 @@ func (s *laneShard) markIdle(l *lane) {
 	}
 }
 
-// markActive is for a lane that has something to do again. The lock is held.
+// markActive clears a lane's idle state. The caller must hold s.mu.
 func (s *laneShard) markActive(l *lane) {
 	if l.idle {
 		l.idle = false
@@ -188,14 +195,14 @@ func (s *laneShard) markActive(l *lane) {
 	}
 }
 
-// drop forgets a lane. The lock is held.
+// drop removes a lane from the shard and recycles it. The caller must hold s.mu.
 func (s *laneShard) drop(l *lane) {
 	s.markActive(l)
 	delete(s.lanes, l.xid)
 	l.recycle()
 }
 
-// anyIdle returns some idle lane: the map chooses. The lock is held.
+// anyIdle returns an arbitrary idle lane. The caller must hold s.mu.
 func (s *laneShard) anyIdle() *lane {
 	for _, l := range s.lanes {
 		if l.idle {
@@ -205,7 +212,7 @@ func (s *laneShard) anyIdle() *lane {
 	panic("coordinator: the count of idle transaction queues is higher than their number")
 }
 
-// keptCalls bounds what a lane keeps for its next transaction.
+// keptCalls limits the capacity of the call slices in a recycled lane. A lane with larger slices is not reused.
 const keptCalls = 64
 
 // recycle returns an unreferenced lane to the pool.
@@ -220,8 +227,8 @@ func (l *lane) recycle() {
 	l.c.unused.Put(l)
 }
 
-// abandon answers everybody in a lane that nothing serves after Close. Other
-// lanes may still be served: Close waits for them.
+// abandon removes the lane of x after Close, and fails its queued calls and its waiters. No goroutine may be serving
+// that lane. Other lanes may still be running, and Close waits for them.
 func (s *laneShard) abandon(x string) {
 	s.mu.Lock()
 	l := s.lanes[x]
@@ -236,7 +243,7 @@ func (s *laneShard) abandon(x string) {
 	}
 }
 
-// abandonAll is abandon for every lane.
+// abandonAll abandons every lane of the shard.
 func (s *laneShard) abandonAll() {
 	s.mu.Lock()
 	left := slices.Collect(maps.Keys(s.lanes))
@@ -246,7 +253,7 @@ func (s *laneShard) abandonAll() {
 	}
 }
 
-// await keeps a caller until phase two settles.
+// await postpones the reply to a call until the first round of phase two has ended, or Config.CallerTimeout has passed.
 func (l *lane) await(one call) {
 	until, decided := l.c.nowMillis()+l.c.cfg.CallerTimeout.Milliseconds(), txn.Status(l.run.folded.next)
 	l.shard.mu.Lock()
@@ -254,7 +261,7 @@ func (l *lane) await(one call) {
 	l.waiters = append(l.waiters, waiter{one.from, until, decided})
 }
 
-// settle answers the callers who wait for phase two.
+// settle sends status to all clients that wait for phase two.
 func (l *lane) settle(status protocol.GlobalStatus) {
 	l.shard.mu.Lock()
 	waiters := l.waiters
@@ -265,9 +272,10 @@ func (l *lane) settle(status protocol.GlobalStatus) {
 	}
 }
 
-// businessKey returns the key of the transaction whose effects are being carried out.
+// businessKey returns the business key (the application's name for the transaction) from the lane's latest state.
 func (l *lane) businessKey() string { return l.run.folded.next.Global.BusinessKey() }
 
+// ended handles a transaction that has finished, or that has failed and waits for an operator.
 func (l *lane) ended(e txn.Ended) {
 	c, x := l.c, l.xid
 	c.stats.ended(e.Status)
@@ -280,10 +288,11 @@ func (l *lane) ended(e txn.Ended) {
 			"xid", x, "status", e.Status.String(), "reason", redact.Text(txn.Reason(e.Evidence)), "see", advice.Show(x),
 			"business_key", l.businessKey())
 	}
-	l.settle(e.Status) // last: whoever is told that it has failed asks for what waits for an operator
+	// Reply last. A client that learns of the failure may immediately list the transactions that wait for an operator.
+	l.settle(e.Status)
 }
 
-// busy reports whether a request is under way.
+// busy reports whether any request is in progress.
 func (c *Coordinator) busy() bool {
 	if c.locks.waiting() {
 		return true

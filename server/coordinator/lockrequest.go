@@ -10,42 +10,53 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// lockRequest is a request for the locks of rows, or whether they are free.
+// lockRequest is the common part of all requests that involve row locks: registrations, lock queries and reservations.
+// It connects a request to the lock queue, in which the request may wait for its rows.
+//
+// A "try" is one attempt to check or take the locks in the store. A "grant" is a short lease on rows that were found
+// free, which makes other transactions wait. A "poller" is a client that retries instead of waiting in the queue, as
+// Seata's clients do. See server/lockqueue/DESIGN.md.
 type lockRequest struct {
 	lockqueue.Waiter
 	c                 *Coordinator
 	resource, lockKey string
 	asker             lockRequester
 	reply             Replier
-	// queued is set if it is tried from the queue or on the fast path. Only the goroutine that tries it may use the field.
+	// queued is true if the request is tried from the lock queue or the fast path, rather than directly. Only the
+	// goroutine that runs the try may access it.
 	queued bool
 	fast   fastState
-	// counters is the advice of a reservation, and waited is set before one is granted after a wait.
+	// counters is a reservation's ext.Reserve.Counters, for the report of hot rows. waited is set if a reservation had
+	// to wait, before it is granted.
 	counters string
 	waited   bool
-	// heldByRead is the last row at which it has met the lock of a query. The mutex of lockWaits guards it.
+	// heldByRead is the last row on which the request has met a read lock. It is guarded by lockWaits.mu.
 	heldByRead storage.RowKey
 }
 
-// lockRequester is who made a lockRequest.
+// lockRequester is the part of a lockRequest that differs between registrations, lock queries and reservations.
 type lockRequester interface {
-	// try takes the request to the store once. It ends with onConflict, grant or leave.
+	// try makes one attempt at the store. The attempt must end with a call of onConflict, grant or leave.
 	try()
-	// refuse answers that the locks are held. deadlock is a text if there is one.
+	// refuse replies that another transaction holds the lock. deadlock describes the deadlock if waiting cannot help,
+	// and is otherwise empty.
 	refuse(held *storage.LockHeld, deadlock string)
 }
 
-// requestOf returns the request of any waiter but a placeholder.
+// requestOf returns the lockRequest of a waiter. It must not be called for a placeholder, which the queue creates
+// without a request.
 func requestOf(w *lockqueue.Waiter) *lockRequest { return w.Request.(*lockRequest) }
 
-// sharesStore reports whether other nodes take and release locks, too.
+// sharesStore reports whether other nodes use the store at the same time, and can take and release locks without this
+// node's knowledge.
 func (c *Coordinator) sharesStore() bool { return !c.cfg.Sole && !c.cfg.Leads }
 
 func (c *Coordinator) requestFor(resource, lockKey string, reply Replier) lockRequest {
 	return lockRequest{Waiter: lockqueue.Waiter{Aliases: c.aliases(resource)}, c: c, resource: resource, lockKey: lockKey, reply: reply}
 }
 
-// lockRequest prepares a registration or a lock query. On a shared store neither waits here: the caller asks again.
+// lockRequest prepares a registration or a lock query, and chooses its kind in the lock queue. On a shared store these
+// requests never wait in the coordinator: the client retries instead.
 func (c *Coordinator) lockRequest(from Caller, x, resource, lockKey, applicationData string, wait ext.Millis, reply Replier) lockRequest {
 	r := c.requestFor(resource, lockKey, reply)
 	r.XID = x
@@ -58,7 +69,8 @@ func (c *Coordinator) lockRequest(from Caller, x, resource, lockKey, application
 		r.Kind = lockqueue.YieldingPoller
 	case !wait.Valid || wait.N > 0 && c.sharesStore():
 		r.Kind = lockqueue.Poller
-	case keepsRows || c.sharesStore(): // a caller that cannot queue would starve
+	case keepsRows || c.sharesStore():
+		// This client cannot wait in line, so it would starve unless it may go ahead of the queue.
 		r.Kind = lockqueue.Urgent
 	default:
 		r.Kind = lockqueue.Ordinary
@@ -69,6 +81,7 @@ func (c *Coordinator) lockRequest(from Caller, x, resource, lockKey, application
 	return r
 }
 
+// waitFor lets the request wait up to millis milliseconds for its rows.
 func (r *lockRequest) waitFor(millis int64) {
 	if millis > 0 {
 		r.Since = r.c.nowMillis()
@@ -76,7 +89,9 @@ func (r *lockRequest) waitFor(millis int64) {
 	}
 }
 
-// start tries the request, unless others came before it. always is lockqueue.Arrive's.
+// start begins to process the request. It tries the request immediately, unless it must queue behind earlier requests
+// for the same rows. If always is true, the request is entered in the fast path or the lock queue even if no other
+// request wants its rows, so that they are not granted to another transaction during the try. See lockqueue.Arrive.
 func (r *lockRequest) start(always bool) {
 	l := &r.c.locks
 	r.Request = r
@@ -87,7 +102,7 @@ func (r *lockRequest) start(always bool) {
 	var err error
 	r.Rows, err = r.rowKeys()
 	if err != nil {
-		r.asker.try() // the store says what is wrong
+		r.asker.try() // the store will report the malformed key
 		return
 	}
 	if _, isQuery := r.asker.(*lockQuestion); always && !isQuery && r.Shared == nil && l.fast.add(r) {
@@ -100,10 +115,13 @@ func (r *lockRequest) start(always bool) {
 	l.stepAndUnlock(arrive)
 }
 
-// maxSingleChecks bounds the requests to a remote store for one call of firstConflict.
+// maxSingleChecks limits how many rows firstConflict checks one by one in a remote store.
 const maxSingleChecks = 32
 
-// firstConflict returns the first lock that keeps the request from one of the rows. ignores, if not nil, exempts further locks.
+// firstConflict returns the first lock that conflicts with the request on any of the rows, as a *storage.LockHeld. It
+// skips locks that the request can share, and locks for which the optional predicate ignores returns true.
+//
+// The store reports only one conflict per call. If that conflict can be skipped, the rows are checked one by one.
 func (r *lockRequest) firstConflict(ctx context.Context, rows []storage.RowKey, ignores func(*storage.LockHeld) bool) error {
 	exempt := func(err error) bool {
 		held := lockHeld(err)
@@ -113,7 +131,8 @@ func (r *lockRequest) firstConflict(ctx context.Context, rows []storage.RowKey, 
 	if !exempt(err) {
 		return err
 	}
-	if len(rows) > maxSingleChecks && !r.c.near { // the caller waits without need
+	if len(rows) > maxSingleChecks && !r.c.near {
+		// Too many round trips. Report the harmless conflict, although the client then waits unnecessarily.
 		return err
 	}
 	for i := range rows {
@@ -124,11 +143,11 @@ func (r *lockRequest) firstConflict(ctx context.Context, rows []storage.RowKey, 
 	return nil
 }
 
-// onConflict ends a try that met a lock.
+// onConflict ends a try that has met a lock. The lock queue decides whether the request waits or is refused.
 func (r *lockRequest) onConflict(held *storage.LockHeld) {
 	l := &r.c.locks
 	l.mu.Lock()
-	if l.promote(r) == fastRemoved { // it was released meanwhile
+	if l.promote(r) == fastRemoved { // The request was released during the try, so it must not wait.
 		r.AnswerBy = 0
 	}
 	if r.c.readLocks.originOf(held) == fromRead {
@@ -138,7 +157,8 @@ func (r *lockRequest) onConflict(held *storage.LockHeld) {
 	l.stepAndUnlock(lockqueue.Conflict{Waiter: &r.Waiter, Held: held, Handoff: handoff, Now: r.c.nowMillis()})
 }
 
-// grant ends the try of a queued request that has found its rows free. It is answered, or tried again.
+// grant ends the try of a queued request that has found its rows free. The request is granted and gets its reply, or is
+// tried again if another request has overtaken it.
 func (r *lockRequest) grant() {
 	l := &r.c.locks
 	now := r.c.nowMillis()
@@ -156,7 +176,8 @@ func (r *lockRequest) answerGranted() {
 	r.reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK(), Lockable: true}, ext.Turn{Waited: r.waited}.Head())
 }
 
-// leave ends a try that was answered without a conflict or a grant.
+// leave ends a try whose reply was sent without a conflict or a grant. It removes the request from the fast path or the
+// queue.
 func (r *lockRequest) leave() {
 	l := &r.c.locks
 	inQueue := r.queued && !l.fast.remove(r.XID, r.is)
@@ -165,7 +186,8 @@ func (r *lockRequest) leave() {
 	}
 }
 
-// readsHotRow reports whether a poller that has found its rows free gets a grant until it registers.
+// readsHotRow reports whether a poller that has found its rows free should get a grant, which keeps the rows for it
+// until it registers its branch. That is done only for contended rows.
 func (r *lockRequest) readsHotRow() bool {
 	l := &r.c.locks
 	l.mu.Lock()

@@ -12,13 +12,16 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// lockWaits is the shell of this node's lockqueue.Queue: it feeds it events, and carries out its effects. Requests for
-// rows that nobody else wants stay on the fast path, and never take its mutex. See server/lockqueue/DESIGN.md.
+// lockWaits connects this node's lockqueue.Queue, a pure state machine, to the coordinator. It feeds events to the
+// queue under a mutex, and executes the resulting effects. Requests for uncontended rows stay on the fast path, and
+// never take this mutex. See server/lockqueue/DESIGN.md.
 type lockWaits struct {
 	c *Coordinator
-	// some and refused are the queue's Len and Refusals, for readers without the mutex. Most of the time both are 0.
+	// some and refused mirror the queue's Len and Refusals, so that they can be read without the mutex. Most of the
+	// time both are 0.
 	some, refused atomic.Int64
-	// reservedAt is when this node last got a reservation, in Unix milliseconds, or 0 after reservingFor without one.
+	// reservedAt is the time of this node's last reservation, in Unix milliseconds. It is reset to 0 after reservingFor
+	// without a reservation.
 	reservedAt atomic.Int64
 	// committing is the set of XIDs whose commit is being written while requests wait.
 	committing sync.Map
@@ -26,7 +29,7 @@ type lockWaits struct {
 
 	mu    sync.Mutex
 	queue *lockqueue.Queue
-	// blockers are those because of whom requests were refused.
+	// blockers and hot collect statistics about conflicts, for diagnostics.
 	blockers blockers
 	hot      hotRows
 }
@@ -37,13 +40,17 @@ func (l *lockWaits) init(c *Coordinator) {
 	l.blockers = make(blockers)
 }
 
+// step passes an event to the queue and executes its effects. The caller must not hold l.mu.
 func (l *lockWaits) step(event lockqueue.Event) {
 	l.mu.Lock()
 	l.stepAndUnlock(event)
 }
 
-// stepAndUnlock does the bookkeeping of an event's effects under the mutex, and the rest after it: answers and tries
-// may step the queue again. It returns the reason of a Yield effect, if there is one.
+// stepAndUnlock passes an event to the queue and executes its effects. The caller must hold l.mu, and stepAndUnlock
+// releases it.
+//
+// Bookkeeping is done under the mutex. Replies and tries run after it is released, because they may step the queue
+// again. The result is the reason of a Yield effect, or "" if there was none.
 func (l *lockWaits) stepAndUnlock(event lockqueue.Event) (yield string) {
 	var buffer [6]lockqueue.Effect
 	effects := append(buffer[:0], l.queue.Step(event)...)
@@ -71,11 +78,13 @@ func (l *lockWaits) stepAndUnlock(event lockqueue.Event) (yield string) {
 	return yield
 }
 
-// makeWay takes the rows of a waiter that enters the queue from the fast path. The mutex is locked.
+// makeWay prepares for a waiter that enters the queue: it moves the fast-path requests for the same rows into the queue
+// first. The caller must hold l.mu.
 func (l *lockWaits) makeWay(w *lockqueue.Waiter) {
 	if w.Kind == lockqueue.Placeholder {
-		l.reservedAt.Store(w.Since) // or registrations that do not wait would not look at the queue
-	} else if w.Rows == nil { // it went straight to the store, which has accepted its key
+		// Act as if there were a reservation. Otherwise registrations that do not wait would bypass the queue.
+		l.reservedAt.Store(w.Since)
+	} else if w.Rows == nil { // The request went directly to the store, so its rows are not parsed yet. The store has accepted the key, so parsing cannot fail.
 		w.Rows, _ = requestOf(w).rowKeys()
 	}
 	l.promoteOwners(w.Rows, 1)
@@ -93,7 +102,8 @@ func (l *lockWaits) countWait(w *lockqueue.Waiter, row storage.RowKey) {
 }
 
 func (l *lockWaits) countRefusal(w *lockqueue.Waiter, held *storage.LockHeld) {
-	if w.Kind == lockqueue.Reservation && w.Since == 0 { // it only probes, and waits with its next request
+	if w.Kind == lockqueue.Reservation && w.Since == 0 {
+		// This reservation only probes. The client waits with its next request, which is counted.
 		return
 	}
 	now := l.c.nowMillis()
@@ -127,20 +137,23 @@ func (l *lockWaits) carryOut(e *lockqueue.Effect) {
 	}
 }
 
+// tryPlaceholder checks the store for a placeholder, which keeps a refused poller's place in the queue until the poller
+// retries.
 func (l *lockWaits) tryPlaceholder(w *lockqueue.Waiter) {
 	l.c.query(func(ctx context.Context) {
 		if held := lockHeld(l.c.cfg.Store.CheckLocks(ctx, w.XID, w.Rows)); held != nil {
 			l.step(lockqueue.Conflict{Waiter: w, Held: held, Now: l.c.nowMillis()})
-		} else { // an error of the store is for the poller to meet
+		} else { // Ignore a store error here. The poller will get it with its next request.
 			l.step(lockqueue.Free{Waiter: w, Now: l.c.nowMillis()})
 		}
 	})
 }
 
-// reserving reports whether this node has had reservations lately. Only then is the fast path in use.
+// reserving reports whether this node has received a reservation recently. The fast path is used only then.
 func (l *lockWaits) reserving() bool { return l.reservedAt.Load() != 0 }
 
-// released is for a transaction that has been decided, or has released locks since.
+// released ends the reservations of the transaction x, and wakes the requests that wait for it. Call it when the
+// transaction is decided, and whenever it releases locks.
 func (l *lockWaits) released(x string) {
 	if l.reserving() {
 		l.fast.remove(x, func(r *lockRequest) bool { return r.Kind == lockqueue.Reservation })
@@ -150,7 +163,8 @@ func (l *lockWaits) released(x string) {
 	}
 }
 
-// releaseHolder ends the reservations of a local transaction.
+// releaseHolder ends the reservations of one local transaction, named holder, in the global transaction x. x is empty
+// outside a global transaction.
 func (l *lockWaits) releaseHolder(x, holder string) {
 	if holder == "" {
 		return
@@ -170,7 +184,7 @@ func (l *lockWaits) disconnect(client string) {
 	l.step(lockqueue.Disconnect{Client: client})
 }
 
-// expire ends leases, and answers the requests that have waited long enough.
+// expire ends expired grants, and replies to the requests whose deadline has passed.
 func (l *lockWaits) expire(now int64) {
 	if l.reserving() {
 		l.fast.removeAll(func(r *lockRequest) bool { return r.fast == fastGranted && r.LeaseEnd <= now })
@@ -181,13 +195,14 @@ func (l *lockWaits) expire(now int64) {
 	l.step(lockqueue.Tick{Now: now})
 }
 
-// close has all requests answered.
+// close makes all waiting requests get their replies, at shutdown.
 func (l *lockWaits) close() {
 	l.step(lockqueue.Close{})
 	l.expire(math.MaxInt64)
 }
 
-// refusal returns the lock that a transaction did not get. It is zero if it got all.
+// refusal returns the conflict that caused the transaction's last lock request to be refused, or the zero Conflict if
+// there is none.
 func (l *lockWaits) refusal(x string) ext.Conflict {
 	if l.refused.Load() == 0 {
 		return ext.Conflict{}
@@ -197,7 +212,7 @@ func (l *lockWaits) refusal(x string) ext.Conflict {
 	return l.queue.Refusal(x)
 }
 
-// waiting reports whether a request waits for its answer.
+// waiting reports whether any request in the queue is waiting for its reply.
 func (l *lockWaits) waiting() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

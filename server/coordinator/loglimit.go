@@ -15,6 +15,7 @@ type Alarm struct {
 	logged int
 }
 
+// The interval between warnings starts at firstPause, and doubles up to lastPause.
 const (
 	firstPause = 10 * time.Second
 	lastPause  = time.Hour

@@ -11,13 +11,14 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Operate does to a transaction what a person asks for, who does so from an address, and waits for the outcome: with
-// phase-two requests to send, for the answers of their first round. An error is an *operator.Error, or the store's.
+// Operate performs an operator's action on the transaction x, and waits for the outcome. If the action sends phase-two
+// requests, it waits for their first round. from is the operator's network address, for the audit record. The error is
+// an *operator.Error or an error of the store.
 func (c *Coordinator) Operate(ctx context.Context, x string, a operator.Action, from string) error {
 	return awaitAct(ctx, func(done func(error)) { c.Act(x, a, from, done) })
 }
 
-// awaitAct waits for an action, which goes on if ctx ends first.
+// awaitAct starts an action and waits for its result. If ctx ends first, it returns an error, but the action continues.
 func awaitAct(ctx context.Context, act func(done func(error))) error {
 	answered := make(chan error, 1)
 	act(func(err error) { answered <- err })
@@ -29,7 +30,7 @@ func awaitAct(ctx context.Context, act func(done func(error))) error {
 	}
 }
 
-// Act is Operate for who does not wait. done is called once, from any goroutine.
+// Act is the asynchronous form of Operate. done is called once, from any goroutine.
 func (c *Coordinator) Act(x string, a operator.Action, from string, done func(error)) {
 	if err := advice.Check(x, &a); err != nil {
 		done(err)
@@ -73,13 +74,14 @@ func (c *Coordinator) Act(x string, a operator.Action, from string, done func(er
 	})
 }
 
-// Reacher is a Dispatcher that knows who would get a phase-two request.
+// Reacher is an optional interface of a Dispatcher. It reports whether a phase-two request could be delivered.
 type Reacher interface {
-	// Serves reports whether a client is connected that Send would send a phase-two request to.
+	// Serves reports whether Send would currently find a connected client for these arguments.
 	Serves(resourceID, clientID string, reach txn.Reach) bool
 }
 
-// prepareResolve finds out whether a process may carry out a phase-two request to the branch.
+// prepareResolve validates a Resolve action, with which an operator declares that a branch was repaired by hand. It
+// sets e.Reachable if a connected process may still execute a phase-two request for the branch.
 func (c *Coordinator) prepareResolve(ctx context.Context, x string, e *txn.Operate) error {
 	s, err := c.cfg.Store.Load(ctx, x)
 	b := s.Branch(e.Branch)
@@ -94,19 +96,21 @@ func (c *Coordinator) prepareResolve(ctx context.Context, x string, e *txn.Opera
 	e.Reachable = c.served(&s, b)
 	if e.Reachable && txn.Parked(&s) && (b.Type == protocol.TypeTCC || b.Type == protocol.TypeSagaAnnotation) {
 		r := c.examineParked(ctx, &s, b)
-		e.Reachable, e.Seen = r.Busy || r.Error != "", cmp.Or(e.Seen, txn.Version(&s)) // it has to stay parked
+		// The report is valid only while the transaction stays parked, so make the action fail if the version changes.
+		e.Reachable, e.Seen = r.Busy || r.Error != "", cmp.Or(e.Seen, txn.Version(&s))
 	}
 	return nil
 }
 
-// served reports whether a process is connected that a phase-two request to the branch would go to.
+// served reports whether a connected client would receive a phase-two request for the branch. It assumes so if the
+// Dispatcher is not a Reacher.
 func (c *Coordinator) served(s *storage.State, b *storage.Branch) bool {
 	connected, knows := c.cfg.Dispatcher.(Reacher)
 	return !knows || connected.Serves(txn.Receiver(s, b))
 }
 
-// checkResolved reports why a branch that a person has put right is still there, if it is: its participant does not
-// find it put right, or has not answered since the action began.
+// checkResolved returns nil if a Resolve action has removed the branch as an obstacle. Otherwise it returns the reason:
+// the participant still reports a problem, or it has not responded since the action began (in Unix milliseconds).
 func (c *Coordinator) checkResolved(ctx context.Context, x string, branch, began int64) error {
 	s, err := c.cfg.Store.Load(ctx, x)
 	if err != nil {
@@ -116,18 +120,21 @@ func (c *Coordinator) checkResolved(ctx context.Context, x string, branch, began
 	if b != nil && b.Type == protocol.TypeSaga {
 		about = protocol.WholeSaga
 	}
-	if b == nil || about != branch && !stepFails(&s, b) && !txn.IsStopped(&s) { // the next step may
+	if b == nil || about != branch && !stepFails(&s, b) && !txn.IsStopped(&s) {
+		// The branch is gone, or it is a saga step that no longer fails. A failure of the next step is not this
+		// action's error.
 		return nil
 	}
 	for _, p := range txn.Problems(&s) {
-		if p.Branch == about && p.At >= began/1000*1000 { // which is kept in seconds
+		if p.Branch == about && p.At >= began/1000*1000 { // p.At is stored in whole seconds
 			return advice.Unresolved(&s, b, p, c.served(&s, b))
 		}
 	}
 	return advice.Unanswered(x, branch)
 }
 
-// stepFails reports whether a branch is a step of a saga that has not been done, or undone, as decided.
+// stepFails reports whether b is a saga step that is failing: in its forward action if the saga commits, or in its
+// compensation if the saga rolls back.
 func stepFails(s *storage.State, b *storage.Branch) bool {
 	failed := protocol.BranchPhaseTwoRollbackFailedRetryable
 	if txn.Commits(s) {

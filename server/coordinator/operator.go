@@ -14,31 +14,33 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// parked knows the transactions that wait for an operator.
+// parked tracks the parked transactions, for logs and diagnostics. A transaction is parked if it waits for an operator,
+// because its phase two has failed permanently or its retries were stopped.
 type parked struct {
 	mu    sync.Mutex
 	xids  map[string]parkedTransaction
 	alarm Alarm
-	// checked is when they were last looked at: others may have put them right.
+	// checked is when the entries were last compared with the store. Another node may have resolved them since.
 	checked time.Time
-	// nodes are those on the store, whose transactions this one knows or will hear of from them.
+	// nodes is the last known list of the nodes on a shared store. While a node is alive, it reports the transactions
+	// that it has parked.
 	nodes []storage.Node
-	// inheriting: transactions are looked for of which only a node knew that has gone.
+	// inheriting is true while inherit is scanning the store.
 	inheriting bool
 }
 
-// parkedTransaction is what the log says about one. Either field may be empty.
+// parkedTransaction holds the business key and the reason, for log messages. Either field may be empty.
 type parkedTransaction struct{ key, reason string }
 
 const (
-	// maxParked caps the transactions that are remembered.
+	// maxParked limits the number of transactions that are tracked.
 	maxParked = 100_000
-	// checkParkedEvery is how often they are looked at, some at a time.
+	// checkParkedEvery is the interval at which up to checkParkedMax entries are compared with the store.
 	checkParkedEvery = 30 * time.Second
 	checkParkedMax   = 100
 )
 
-// found notes a transaction of the store if it waits for an operator, and reports whether it does.
+// found adds a stored transaction if it is parked, and reports whether it is.
 func (p *parked) found(s *storage.State) bool {
 	if !txn.Parked(s) {
 		return false
@@ -55,7 +57,8 @@ func (p *parked) add(x, key, reason string) {
 	}
 }
 
-// markLogged is for a transaction of which the log has just had a line of its own.
+// markLogged records that a parked transaction has just been logged individually, so that logParked does not repeat it
+// immediately.
 func (p *parked) markLogged(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -74,7 +77,7 @@ func (p *parked) count() int {
 	return len(p.xids)
 }
 
-// toCheck returns some of the transactions when it is time to look at them.
+// toCheck returns up to checkParkedMax XIDs to compare with the store, or nil if the next check is not due yet.
 func (p *parked) toCheck(now time.Time) []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -83,7 +86,7 @@ func (p *parked) toCheck(now time.Time) []string {
 	}
 	p.checked = now
 	var some []string
-	for x := range p.xids { // in no order, so that each has its turn
+	for x := range p.xids { // Map order is random, so every entry is checked eventually.
 		if some = append(some, x); len(some) == checkParkedMax {
 			break
 		}
@@ -92,7 +95,8 @@ func (p *parked) toCheck(now time.Time) []string {
 	return some
 }
 
-// checkParked forgets transactions that an operator, or another node, has put right.
+// checkParked removes the transactions that are no longer parked, because an operator or another node has resolved
+// them.
 func (c *Coordinator) checkParked(now time.Time) {
 	some := c.parked.toCheck(now)
 	if len(some) == 0 {
@@ -110,7 +114,8 @@ func (c *Coordinator) checkParked(now time.Time) {
 	})
 }
 
-// inherit finds what waits for an operator when another node of the store has gone: perhaps only that one knew of it.
+// inherit scans a shared store for parked transactions when another node has left, because that node may have been the
+// only one to know about them.
 func (c *Coordinator) inherit() {
 	store, together := c.cfg.Store.(storage.Shared)
 	if !together {
@@ -135,13 +140,14 @@ func (c *Coordinator) inherit() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.inheriting = false
-		if err == nil || errors.Is(err, storage.ErrDamaged) { // else it is tried again
+		if err == nil || errors.Is(err, storage.ErrDamaged) {
+			// After any other error, keep the old list, so that the next call scans again.
 			p.nodes = nodes
 		}
 	})
 }
 
-// logParked logs that transactions wait for an operator, and that none does any more.
+// logParked logs a rate-limited error while any transaction is parked, and a message when none is left.
 func (c *Coordinator) logParked(now time.Time) {
 	p := &c.parked
 	p.mu.Lock()

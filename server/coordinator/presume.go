@@ -7,12 +7,16 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Presumed abort: a transaction in which nothing has been done has nothing to lose. So where the store writes in order, its begin is
-// answered at once. If that is lost, with the process or with the lead, all that follows is refused, and whoever asks is told
-// that there is no such transaction. That must stay true: a begin that is under way is found by all who ask here, and its id
-// is reserved, so that no other transaction can ever have it.
+// Presumed abort: a transaction that has done no work yet has nothing to lose in a crash. So if the store writes in
+// order, the coordinator replies to a begin before it is durable.
+//
+// If the begin is lost, in a crash or a change of leader, all later requests of the transaction are refused, and status
+// queries report that it does not exist. That report must never turn out to be wrong. Two rules ensure this:
+//   - Every read on this node sees a begin that is still being written (see currentState).
+//   - The id is durably reserved first, so that no other transaction can ever get it.
 
-// presume has a transaction begin whose begin is under way, if it has nothing to lose, and reports whether it did.
+// presume applies presumed abort to the lane's Batch, if the Batch begins a transaction that may be lost. It queues the
+// write, and sends the replies without waiting for it. It returns false if the Batch must be submitted normally.
 func (l *lane) presume() bool {
 	r := &l.run
 	next := r.folded.next
@@ -27,18 +31,20 @@ func (l *lane) presume() bool {
 	return l.outcome(nil)
 }
 
-// beginEnded is told when a begin that nobody waited for is durable, or lost. What follows finds out which.
+// beginEnded is the store's callback for a begin that presume has queued. It ignores the error: if the begin was lost,
+// the transaction's next request finds that out from the store.
 func (l *lane) beginEnded(error) {
 	s := l.shard
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	l.begun.Store(nil)
-	if s.lanes[l.xid] == l { // else the coordinator has closed
+	if s.lanes[l.xid] == l { // otherwise Close has already removed the lane
 		s.markIdle(l)
 	}
 }
 
-// currentState returns a transaction as it stands, even if it has begun a moment ago.
+// currentState loads a transaction. Unlike Store.Load, it also finds a transaction whose begin is acknowledged but not
+// yet durable.
 func (c *Coordinator) currentState(ctx context.Context, x string) (storage.State, error) {
 	var begun *storage.State
 	if c.queue != nil {
@@ -52,7 +58,8 @@ func (c *Coordinator) currentState(ctx context.Context, x string) (storage.State
 	return c.loadAfter(ctx, x, begun)
 }
 
-// loadAfter loads a transaction whose begin may have been under way just before.
+// loadAfter loads a transaction, and falls back to begun if the store does not have it yet. The caller must read begun
+// from the lane before the load, or it could miss a begin that becomes durable in between.
 func (c *Coordinator) loadAfter(ctx context.Context, x string, begun *storage.State) (storage.State, error) {
 	s, err := c.cfg.Store.Load(ctx, x)
 	if err == nil && begun != nil && !s.Exists() {

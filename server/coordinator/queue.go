@@ -9,23 +9,24 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// errQueueFull and errQueuedTooLong keep a phase-two request from being sent. The transaction's next round sends it
-// again.
+// errQueueFull and errQueuedTooLong are the reasons why a phase-two request was not sent. The transaction's next round
+// retries the request.
 var (
 	errQueueFull     = errors.New("too many orders wait for this resource manager")
 	errQueuedTooLong = errors.New("the resource manager did not get to this order in time")
 )
 
-// phaseTwoQueues keeps a slow resource manager's phase-two requests from those of others: each resource of each client
-// has a queue of its own, with a bounded number of requests in flight.
+// phaseTwoQueues isolates resource managers from each other, so that a slow resource manager delays only its own
+// phase-two requests ("orders"). Each pair of resource and client has a separate queue, with a limited number of
+// requests in flight.
 type phaseTwoQueues struct {
 	cfg Config
 	mu  sync.Mutex
-	// queues holds those with phase-two requests in flight.
+	// queues contains only the queues that have requests in flight.
 	queues map[queueKey]*orderQueue
 }
 
-// httpInFlight caps the requests in flight to a resource over HTTP, where each takes a connection.
+// httpInFlight limits the requests in flight to an HTTP resource, because each request needs a connection.
 const httpInFlight = 128
 
 type queueKey struct{ resource, client string }
@@ -36,7 +37,7 @@ type orderQueue struct {
 	waiting  []queuedRequest
 }
 
-// queuedRequest is a phase-two request with the round that its answer belongs to.
+// queuedRequest is a phase-two request, together with the round that collects its response.
 type queuedRequest struct {
 	order *txn.Order
 	round *round
@@ -49,7 +50,8 @@ func (q *phaseTwoQueues) init(cfg Config) {
 	q.queues = make(map[queueKey]*orderQueue)
 }
 
-// send sends the phase-two request now, or when earlier ones have been answered. The round is told the answer once.
+// send sends a phase-two request immediately if a slot is free, and otherwise queues it. r.end is called exactly once,
+// with the response or an error.
 func (q *phaseTwoQueues) send(o *txn.Order, r *round) {
 	key := queueKey{o.ResourceID, o.ClientID}
 	q.mu.Lock()
@@ -74,7 +76,7 @@ func (q *phaseTwoQueues) send(o *txn.Order, r *round) {
 	}
 }
 
-// dispatch hands a phase-two request that has its place to the dispatcher.
+// dispatch passes a request that has a slot to the Dispatcher.
 func (q *phaseTwoQueues) dispatch(order queuedRequest) {
 	o, r := order.order, order.round
 	q.cfg.Dispatcher.Send(o.ResourceID, o.ClientID, o.Reach, message(o, r.answers.Rollback), q.cfg.AnswerTimeout,
@@ -84,7 +86,8 @@ func (q *phaseTwoQueues) dispatch(order queuedRequest) {
 		})
 }
 
-// release hands the place of an answered phase-two request to the next that still counts.
+// release passes the slot of a completed request to the next waiting request. Requests that have waited longer than
+// maxQueueTime fail instead.
 func (q *phaseTwoQueues) release(oq *orderQueue) {
 	q.mu.Lock()
 	if len(oq.waiting) == 0 {
@@ -115,15 +118,15 @@ func (q *phaseTwoQueues) release(oq *orderQueue) {
 	}
 }
 
-// releaseSlot gives up a place that no phase-two request waits for. The caller holds mu.
+// releaseSlot frees a slot for which no request is waiting. The caller must hold q.mu.
 func (q *phaseTwoQueues) releaseSlot(oq *orderQueue) {
 	if oq.inFlight--; oq.inFlight == 0 {
 		delete(q.queues, oq.key)
 	}
 }
 
-// maxQueueTime is how long a phase-two request may wait so that its answer still comes before the due-loop sends it
-// again.
+// maxQueueTime returns how long a phase-two request may wait in the queue. The limit ensures that its response arrives
+// before the due-loop sends the request again.
 func (q *phaseTwoQueues) maxQueueTime() time.Duration {
 	round := time.Duration(q.cfg.Current.Load().AnswerMillis) * time.Millisecond
 	return max(round-q.cfg.AnswerTimeout-time.Second, time.Second)

@@ -12,12 +12,14 @@ import (
 
 const readLocksPerGeneration = 1 << 14
 
-// readLocks caches which branches hold the locks of a query, so that a conflict can say so without reading the store.
+// readLocks caches which branches hold read locks. A read lock is a global row lock that a query has taken without
+// changing the row. The cache lets a conflict message explain this without reading the store.
 type readLocks struct {
 	mu       sync.Mutex
 	branches aging.Map[int64, lockOrigin]
 }
 
+// lockOrigin records whether a branch has taken its locks for a read or for a write.
 type lockOrigin uint8
 
 const (
@@ -36,7 +38,8 @@ func (l *readLocks) note(branchID int64, origin lockOrigin) {
 	l.branches.PutBounded(branchID, origin, readLocksPerGeneration)
 }
 
-// originOf takes every lock for a write's until the node has seen a query lock rows.
+// originOf returns the cached origin of a lock. Until this node has seen a read lock, it assumes that every lock comes
+// from a write.
 func (l *readLocks) originOf(held *storage.LockHeld) lockOrigin {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -46,7 +49,8 @@ func (l *readLocks) originOf(held *storage.LockHeld) lockOrigin {
 	return l.branches.Get(held.Holder.BranchID)
 }
 
-// lookUp finds the origin of a lock that another node may have registered. After an error it stays unknown.
+// lookUp loads the origin of a lock from the store if it is not cached, for example because another node has registered
+// the branch. After an error, the origin stays unknown.
 func (l *readLocks) lookUp(ctx context.Context, store storage.Store, held *storage.LockHeld) {
 	if l.originOf(held) != unknownOrigin {
 		return
@@ -62,7 +66,7 @@ func (l *readLocks) lookUp(ctx context.Context, store storage.Store, held *stora
 	l.note(held.Holder.BranchID, origin)
 }
 
-// explain adds ext.ReadLockAdvice to the text of a conflict if a query has taken the lock. An empty text stays empty.
+// explain appends ext.ReadLockAdvice to a conflict message if held is a read lock. An empty message stays empty.
 func (l *readLocks) explain(text string, held *storage.LockHeld) string {
 	if text == "" || l.originOf(held) != fromRead {
 		return text

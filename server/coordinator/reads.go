@@ -19,30 +19,38 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// This file serves the two requests of preset 2, ext.CheckRead and ext.CheckWrites. Package readset makes the decisions.
+// This file handles the two requests with which preset 2 of the SDK prevents dirty reads and lost updates.
+// ext.CheckRead verifies that a query has seen only committed values, and records these values. ext.CheckWrites
+// verifies that a branch does not overwrite a value that has changed since its transaction read it. Package readset
+// makes the decisions; see its DESIGN.md.
 
-// assumedTransit saves most queries a second request. A read is proven if its rows have been clean since it began, and only
-// the client knows exactly when that was. The coordinator remembers the read at once if they have been clean for this much
-// longer than the age in the request. After a slower round trip it may remember a value that the client discards, which
-// can refuse a write but cannot lose one.
+// assumedTransit is the assumed maximum delay of a CheckRead on the network. It saves most queries a second request.
+//
+// A read has seen only committed values if its rows have been clean (see dirtyRows) since the read began. Only the
+// client knows exactly when that was, so it sends the read's age. The coordinator records the read immediately if the
+// rows have been clean for longer than that age plus assumedTransit. After a slower round trip, it may record a value
+// that the client discards. That can cause a write to be refused unnecessarily, but never a lost update.
 const assumedTransit = 250 * time.Millisecond
 
-// maxReadColumns is more than any supported database allows in a table.
+// maxReadColumns limits the columns in a request. It is more than any supported database allows in a table.
 const maxReadColumns = 4096
 
 const conflictsPerGeneration, turnsPerGeneration = 4096, 4096
 
-// readMemory guards the coordinator's readset.Memory.
+// readMemory wraps the coordinator's readset.Memory and related caches with a mutex.
 type readMemory struct {
 	sync.Mutex
 	*readset.Memory
-	// conflicts has the transactions whose latest check has failed. The answer to their rollback names the conflict, so
-	// that an initiator retries although the statement has failed in another service.
+	// conflicts holds the conflict of each transaction whose latest check has failed, keyed by sequence number. The
+	// reply to the rollback includes this conflict, so that the initiator can retry even if the statement failed in
+	// another service.
 	conflicts aging.Map[int64, ext.Conflict]
-	// turns has the sequence numbers at which recent queries first got their turn at their rows.
+	// turns holds, for recent queries that reserved their rows, the sequence number at which the reservation was first
+	// granted.
 	turns aging.Map[turn, int64]
 }
 
+// turn identifies a query's reservation by the sequence number of its transaction and a hash of its rows.
 type turn struct {
 	transaction int64
 	rows        uint64
@@ -52,7 +60,8 @@ func turnOf(m *protocol.GlobalLockQuery) turn {
 	return turn{sequenceOf(m.XID), rowHash(m.ResourceID, m.LockKey)}
 }
 
-// noteTurn precedes the grant of a query's reservation, and so the next run of that query.
+// noteTurn records when a query's reservation is first granted. It is called before the grant, and therefore before the
+// client runs the query again.
 func (c *Coordinator) noteTurn(m *protocol.GlobalLockQuery) {
 	c.reads.Lock()
 	defer c.reads.Unlock()
@@ -66,15 +75,17 @@ func sequenceOf(x string) int64 {
 	return xid.ID(x) & sequenceMask
 }
 
-// tracksReads reports whether this node sees every rollback, and whether every node that may succeed it will refuse the
-// overwrites that it cannot check.
+// tracksReads reports whether this node can serve ext.CheckRead. The node must see every rollback, which excludes a
+// shared store. In a cluster, every possible next leader must also be new enough to refuse the overwrites that it
+// cannot check.
 func (c *Coordinator) tracksReads() bool {
 	cluster, replicated := c.cfg.Store.(storage.ReadTracker)
 	return !c.sharesStore() && (!replicated || cluster.TracksReads())
 }
 
-// callerOf reports whether the request's transaction is still open. Its read of the store also fails at a deposed
-// leader, whose memory must not answer.
+// callerOf returns the readset.Caller for a request, and reports whether its transaction is still undecided. Reading
+// the store also serves as a leadership check: it fails on a deposed leader, which must not reply from its stale memory
+// of reads.
 func (c *Coordinator) callerOf(ctx context.Context, m *protocol.GlobalLockQuery) (_ readset.Caller, open bool, _ error) {
 	s, err := c.currentState(ctx, m.XID)
 	caller := readset.Caller{
@@ -86,7 +97,8 @@ func (c *Coordinator) callerOf(ctx context.Context, m *protocol.GlobalLockQuery)
 	return caller, err == nil && txn.Status(&s) == protocol.StatusBegin, err
 }
 
-// resourcesOf copies the request's resource id, which would otherwise keep the whole request in memory.
+// resourcesOf returns the request's resource id and its aliases. It copies the id, which would otherwise keep the whole
+// request in memory.
 func (c *Coordinator) resourcesOf(m *protocol.GlobalLockQuery) []string {
 	return append([]string{strings.Clone(m.ResourceID)}, c.aliases(m.ResourceID)...)
 }
@@ -103,7 +115,7 @@ func lockable(is bool) *protocol.GlobalLockQueryResult {
 	return &protocol.GlobalLockQueryResult{TxResult: protocol.OK(), Lockable: is}
 }
 
-// checkRead answers an ext.CheckRead.
+// checkRead handles an ext.CheckRead.
 func (c *Coordinator) checkRead(ctx context.Context, m *protocol.GlobalLockQuery, q *decisionQuery) (protocol.Message, ext.Head) {
 	if !c.tracksReads() {
 		return lockable(true), nil
@@ -154,10 +166,11 @@ func parseRead(data string) (read ext.CheckRead, err error) {
 	return read, nil
 }
 
-// noteRead remembers a read whose values are committed, unless its caller should queue for the rows first.
+// noteRead records the values of a read if they are known to be committed. It records nothing if the client should
+// first reserve the rows and read again; the result's QueueFor then says so.
 func (c *Coordinator) noteRead(ctx context.Context, m *protocol.GlobalLockQuery, read ext.CheckRead, committed bool) (checked ext.ReadChecked, _ error) {
 	caller, open, err := c.callerOf(ctx, m)
-	if !open { // no write can follow, so there is nothing to remember
+	if !open { // A decided transaction cannot write any more, so its reads need not be recorded.
 		return ext.ReadChecked{Remembered: true}, err
 	}
 	c.reads.Lock()
@@ -169,13 +182,14 @@ func (c *Coordinator) noteRead(ctx context.Context, m *protocol.GlobalLockQuery,
 		checked.Remembered = true
 	}
 	c.reads.Unlock()
-	if _, open, err := c.callerOf(ctx, m); err == nil && !open { // its decision has overtaken this request
+	if _, open, err := c.callerOf(ctx, m); err == nil && !open {
+		// The transaction was decided in the meantime, so its cleanup may have missed this read.
 		c.forgetReads(m.XID)
 	}
 	return checked, nil
 }
 
-// checkWrites answers an ext.CheckWrites.
+// checkWrites handles an ext.CheckWrites.
 func (c *Coordinator) checkWrites(ctx context.Context, m *protocol.GlobalLockQuery) (protocol.Message, ext.Head) {
 	if c.sharesStore() {
 		return lockable(true), nil
@@ -188,7 +202,8 @@ func (c *Coordinator) checkWrites(ctx context.Context, m *protocol.GlobalLockQue
 	c.reads.Lock()
 	stale := c.reads.CheckWrites(caller, writes)
 	c.reads.Unlock()
-	// This comes second: if the transaction is open now, no decision had dropped its reads before the check.
+	// Check the status after the writes. If the transaction is still undecided now, no decision can have discarded its
+	// reads before the check above.
 	switch _, open, err := c.callerOf(ctx, m); {
 	case err != nil:
 		return c.failedQuery(err)
@@ -217,14 +232,16 @@ func parseWrites(data string) (writes ext.CheckWrites, err error) {
 	return writes, nil
 }
 
-// revertWrites follows the report that a branch's local transaction has rolled back.
+// revertWrites undoes the effect of a branch's writes on the recorded reads. It is called when the branch's local
+// transaction has rolled back.
 func (c *Coordinator) revertWrites(x string, branchID int64) {
 	c.reads.Lock()
 	defer c.reads.Unlock()
 	c.reads.Revert(sequenceOf(x), branchID)
 }
 
-// mayHaveRead returns ext.Registered.HasReads for a branch.
+// mayHaveRead reports whether the transaction may have read one of the branch's tables. The result is sent as
+// ext.Registered.HasReads, and makes the client send a CheckWrites.
 func (c *Coordinator) mayHaveRead(m *protocol.BranchRegister) bool {
 	if c.sharesStore() || m.Type != protocol.TypeAT {
 		return false
@@ -235,7 +252,8 @@ func (c *Coordinator) mayHaveRead(m *protocol.BranchRegister) bool {
 	return c.reads.MayHaveRead(transaction, m.LockKey)
 }
 
-// noteWriter records that a transaction, or a local writer, may have changed rows. It must precede their release.
+// noteWriter records that the transaction x, or a writer outside a global transaction, may have changed the rows of
+// lockKey. It must be called before the rows are released.
 func (c *Coordinator) noteWriter(x, lockKey string) {
 	writer := sequenceOf(x)
 	c.reads.Lock()
@@ -254,6 +272,7 @@ func (c *Coordinator) noteCheck(x string, conflict ext.Conflict) {
 	}
 }
 
+// failedCheck returns the conflict of the transaction's latest check, or the zero Conflict if that check succeeded.
 func (c *Coordinator) failedCheck(x string) ext.Conflict {
 	c.reads.Lock()
 	defer c.reads.Unlock()

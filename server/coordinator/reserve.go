@@ -13,17 +13,20 @@ import (
 )
 
 const (
-	// reservingFor is how long after a reservation a node expects more. Otherwise it spends nothing on them.
+	// reservingFor is how long after a reservation a node expects further reservations. After that, it skips the
+	// bookkeeping that they need.
 	reservingFor = time.Minute
-	// recheckEvery is how often the heads of the queues read a shared store.
-	// It does not divide PollEvery, at which the queue looks for requests that are blocked by a rollback.
+	// recheckEvery is the interval at which blocked requests check a shared store for released locks. It deliberately
+	// does not divide PollEvery, the interval at which the queue looks for requests that are blocked by a rollback.
 	recheckEvery = 23 * time.Millisecond
 )
 
-// reservation is a request for a grant of rows, until it is answered. It only orders writers, and is never stored.
+// reservation holds the state of an ext.Reserve request until its reply is sent. A writer reserves rows before it locks
+// them in its database, so that it does not hold database locks while it waits. A reservation only orders writers, and
+// is never stored. The locks that a registration takes in the store provide the isolation.
 //
-// Nodes that share a store send all reservations to one of them, the arbiter, so that a row has one queue and every
-// deadlock is seen. While they disagree on the arbiter, writers conflict at their registrations.
+// Nodes that share a store forward all reservations to one node, the arbiter, so that each row has one queue and every
+// deadlock is detected. While the nodes disagree about the arbiter, writers conflict when they register.
 type reservation struct {
 	lockRequest
 	m *protocol.GlobalLockQuery
@@ -37,22 +40,25 @@ func (c *Coordinator) reserve(from Caller, m *protocol.GlobalLockQuery, head map
 		if c.reserveAtArbiter(from, m, head, reply) {
 			return
 		}
-	case c.draining.Load(): // the other nodes would keep it busy
+	case c.draining.Load():
+		// Refuse forwarded reservations during shutdown, or the other nodes would keep this node from draining.
 		reply(Elsewhere(m, errStopped.Error()), nil)
 		return
 	}
 	c.reserveHere(from, m, ext.ParseReserve(head), reply)
 }
 
+// reserveAtArbiter forwards a reservation to the arbiter. It returns false if this node is the arbiter.
 func (c *Coordinator) reserveAtArbiter(from Caller, m *protocol.GlobalLockQuery, head map[string]string, reply Replier) bool {
 	return c.cfg.Arbiter(from, m, head, func(answer protocol.Message, got map[string]string, err error) {
 		result, _ := answer.(*protocol.GlobalLockQueryResult)
 		conflict := ext.ParseConflict(got)
-		if err != nil || result == nil || !result.Lockable && conflict.Message == "" { // it is gone, or an older version
+		if err != nil || result == nil || !result.Lockable && conflict.Message == "" {
+			// The arbiter is unreachable, or runs an older version, so reserve locally.
 			c.reserveHere(from, m, ext.ParseReserve(head), reply)
 			return
 		}
-		if conflict.Message != "" { // for the rollback, which comes to this node
+		if conflict.Message != "" { // Keep the conflict for the reply to the rollback, which the client sends to this node.
 			c.locks.step(lockqueue.RefusedElsewhere{XID: m.XID, Conflict: conflict, Now: c.nowMillis()})
 		}
 		reply(answer, got)
@@ -68,7 +74,7 @@ func (c *Coordinator) reserveHere(from Caller, m *protocol.GlobalLockQuery, more
 	if ext.HoldsLocks(m.ApplicationData) {
 		r.LocalLocks = lockqueue.OtherRows
 	}
-	r.XID = cmp.Or(m.XID, r.Holder) // outside of a global transaction, the local one stands for it
+	r.XID = cmp.Or(m.XID, r.Holder) // Outside a global transaction, the name of the local transaction serves as the XID.
 	r.waitFor(more.Wait.N)
 	r.asker = r
 	if more.Counters != "" && storage.SharesLocks(c.cfg.Store) {
@@ -80,6 +86,7 @@ func (c *Coordinator) reserveHere(from Caller, m *protocol.GlobalLockQuery, more
 
 func (r *reservation) try() { r.c.query(r.check) }
 
+// check is one try of the reservation. It grants the rows unless the store has a conflicting lock.
 func (r *reservation) check(ctx context.Context) {
 	err := storage.CheckRows(r.resource, r.lockKey)
 	select {
@@ -107,7 +114,8 @@ func (r *reservation) check(ctx context.Context) {
 	}
 }
 
-// checkLocks returns the conflict that a registration of the same rows would meet, once the commits under way are written.
+// checkLocks returns the conflict that a registration of the same rows would meet. It ignores locks whose holder's
+// commit is being written; see handoff.go.
 func (r *reservation) checkLocks(ctx context.Context) error {
 	return r.firstConflict(ctx, r.Rows, r.c.locks.releasing)
 }
@@ -136,7 +144,8 @@ func (c *Coordinator) release(from Caller, x string, head map[string]string, rep
 	reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK(), Lockable: true}, nil)
 }
 
-// endReservations comes before the answer to a registration, after which its holder may reserve again.
+// endReservations ends the reservations of the local transaction that has sent the registration. It must be called
+// before the reply, because the client may reserve again under the same name as soon as it has the reply.
 func (r *registration) endReservations() {
 	if holder := r.event.Key(); holder != "" && r.event.Type == protocol.TypeAT {
 		r.c.locks.releaseHolder(r.XID, holder)
@@ -144,8 +153,11 @@ func (r *registration) endReservations() {
 	}
 }
 
-// tellArbiter passes a release on, since the reservation may have come through any node. If that is lost, the lease or
-// recheckLocks makes up for it. Decisions are spared the message where clients do not reserve.
+// tellArbiter forwards a release with the given scope (what) to the arbiter, because the reservation may have arrived
+// through any node. If the message is lost, the grant expires, or recheckLocks notices the released locks.
+//
+// The release of a whole transaction is sent only if this node has seen reservations recently. That saves a message per
+// decision when clients do not reserve.
 func (c *Coordinator) tellArbiter(from Caller, x, what, holder string) {
 	if c.sharesStore() && c.cfg.Arbiter != nil && (what != protocol.ReleaseTransaction || c.locks.reserving()) {
 		head := ext.Release{Scope: what, Holder: holder}.Head()
@@ -153,7 +165,8 @@ func (c *Coordinator) tellArbiter(from Caller, x, what, holder string) {
 	}
 }
 
-// recheckLocks notices, until the Coordinator closes, the locks that other nodes release without saying so.
+// recheckLocks calls RecheckLocks periodically until the Coordinator closes. It detects locks that other nodes have
+// released without notifying this node.
 func (c *Coordinator) recheckLocks() {
 	ticker := time.NewTicker(recheckEvery)
 	defer ticker.Stop()
@@ -167,5 +180,6 @@ func (c *Coordinator) recheckLocks() {
 	}
 }
 
-// RecheckLocks has the blocked requests read a shared store again. Like Poll, it is for callers that do not use Start.
+// RecheckLocks makes the blocked requests check a shared store again. Like Poll, it is exported for callers that do not
+// use Start.
 func (c *Coordinator) RecheckLocks() { c.locks.step(lockqueue.Recheck{}) }

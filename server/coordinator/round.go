@@ -9,8 +9,9 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// round gathers the answers to the phase-two requests of one Send, so that one Batch can record them all. Nobody waits
-// for that Batch: a lost answer is asked for again.
+// round collects the responses to the phase-two requests of one txn.Send effect. When all have arrived or failed, it
+// passes them to the transaction's lane as one event, so that one Batch records them all. It is safe to lose that
+// Batch, because the requests are then sent again.
 type round struct {
 	c   *Coordinator
 	xid string
@@ -21,7 +22,7 @@ type round struct {
 	answers     txn.Answers
 }
 
-// dispatch sends the phase-two requests of a Send, and returns the event that will bring their answers.
+// dispatch starts a round for s. It returns the event that will deliver the round's responses to the lane.
 func (c *Coordinator) dispatch(x, key string, s txn.Send) txn.Event {
 	r := &round{
 		c: c, xid: x, key: key, outstanding: len(s.Orders),
@@ -38,7 +39,8 @@ func (c *Coordinator) dispatch(x, key string, s txn.Send) txn.Event {
 	return &r.answers
 }
 
-// end takes what came back for a phase-two request.
+// end handles the response to one phase-two request, or the error if there was no response. For a saga that may only be
+// waiting, it first asks the saga's application.
 func (r *round) end(o *txn.Order, m protocol.Message, err error) {
 	a := classifyResponse(o, r.answers.Rollback, m, err)
 	clients, canAsk := r.c.cfg.Dispatcher.(Inquirer)
@@ -49,6 +51,7 @@ func (r *round) end(o *txn.Order, m protocol.Message, err error) {
 	r.c.runAsync(func(context.Context) { r.record(o, r.c.checkWaiting(clients, o, a)) })
 }
 
+// record updates c.waits and the statistics with a response, and adds the response to the round.
 func (r *round) record(o *txn.Order, a txn.Answer) {
 	c := r.c
 	if isDone(a.Status) || a.SagaWaits {
@@ -62,7 +65,7 @@ func (r *round) record(o *txn.Order, a txn.Answer) {
 	r.answered(a)
 }
 
-// isDone reports whether a resource manager has done what it was told, or never will.
+// isDone reports whether a branch status is final: the phase-two request has succeeded, or has failed permanently.
 func isDone(s protocol.BranchStatus) bool {
 	switch s {
 	case protocol.BranchPhaseTwoCommitted, protocol.BranchPhaseTwoRollbacked,
@@ -72,6 +75,7 @@ func isDone(s protocol.BranchStatus) bool {
 	return false
 }
 
+// answered adds a response to the round. After the last response, it enqueues the round's event.
 func (r *round) answered(a txn.Answer) {
 	r.mu.Lock()
 	r.answers.Answers = append(r.answers.Answers, a)
@@ -90,8 +94,8 @@ func (r *round) onReply(_ txn.Reply, err error) {
 	}
 }
 
-// classifyResponse reads what came back for a phase-two request. Whatever is not its answer counts as none, with the
-// reason.
+// classifyResponse converts the result of a phase-two request into a txn.Answer. An error, or a response of the wrong
+// type or for the wrong branch, gives BranchUnknown with a reason.
 func classifyResponse(o *txn.Order, rollback bool, m protocol.Message, err error) txn.Answer {
 	a := txn.Answer{BranchID: o.BranchID}
 	if err != nil {
@@ -123,9 +127,9 @@ func classifyResponse(o *txn.Order, rollback bool, m protocol.Message, err error
 	return a
 }
 
-// notForXA are the answers that a branch can never carry out its phase-two request, and what they mean under XA: what
-// is prepared there can always be ended. Seata's clients say never when their database does not answer (seata-go), or
-// when they do not have the resource, which another process has (Java).
+// notForXA maps the permanent failure statuses to their retryable counterparts. It applies to XA branches, because a
+// prepared XA branch can always be completed eventually. Seata's clients wrongly report a permanent failure when their
+// database does not respond (seata-go), or when they lack the resource although another process has it (Java).
 var notForXA = map[protocol.BranchStatus]protocol.BranchStatus{
 	protocol.BranchPhaseTwoCommitFailedUnretryable:   protocol.BranchPhaseTwoCommitFailedRetryable,
 	protocol.BranchPhaseTwoRollbackFailedUnretryable: protocol.BranchPhaseTwoRollbackFailedRetryable,

@@ -13,39 +13,40 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// run is what one service of a lane knows between its steps: which calls it
-// decides, and the Batch that is under way. It belongs to whoever serves the
-// lane: the goroutine that started it, and after each Batch the one on which the
-// store answers.
+// run is the working state of a lane: the calls that are being decided, and the Batch that is being written.
+//
+// It has no lock, because only the goroutine that is serving the lane uses it. At first that is the goroutine that
+// called enqueue. After each Batch, it is the goroutine that runs the store's callback.
 type run struct {
-	// state is the transaction's; nil when it is not known and has to be loaded.
+	// state is the transaction's current state, or nil if it must be loaded.
 	state *storage.State
-	// loaded is what load has found.
+	// loaded holds the result of load. state points to it after a load.
 	loaded storage.State
-	// remembered: the state is what an earlier service of the lane left. A Batch
-	// from it is refused if another node was faster; to answer without one it has
-	// to be loaded.
+	// remembered is true if state was cached from earlier calls, and may be stale. Writing from a stale state is safe,
+	// because the store refuses the Batch if another node has changed the transaction. A reply without a Batch has no
+	// such check, so the state must be loaded again first.
 	remembered bool
 	calls      []call
-	// apart are calls of a Batch that met a conflict: one registration's is not
-	// the others' concern, so they are decided one by one.
+	// apart holds the calls of a combined Batch that was refused, for example because of a lock conflict. They are
+	// decided again one by one, so that one registration's conflict does not fail the other calls.
 	apart   []call
 	stepper txn.Stepper
 	folded  folded
-	// moves counts how often the calls were decided again because another node
-	// was faster.
+	// moves counts how often the current calls were decided again because another node had changed the transaction
+	// first (storage.ErrMoved).
 	moves int
-	// expected is the event that brings the answers to the phase-two requests that this node sent last.
+	// expected is the event that will deliver the responses of the latest round that this node has sent.
 	expected txn.Event
-	// applied is lane.applied, ended is lane.beginEnded, made once.
+	// applied and ended are the method values lane.applied and lane.beginEnded. They are stored to avoid an allocation
+	// per Batch.
 	applied, ended func(error)
 }
 
-// maxMoves bounds run.moves.
+// maxMoves is the limit of run.moves, at which the calls fail.
 const maxMoves = 100
 
-// serve decides what waits in the lane, Batch by Batch, until nothing does. When
-// a Batch is under way it returns, and applied goes on.
+// serve decides the lane's queued calls, one Batch at a time, until the queue is empty. It returns early when it would
+// have to wait for the store; applied or loadFirst then continues.
 func (l *lane) serve() {
 	for l.next() {
 		if !l.decide() {
@@ -55,7 +56,8 @@ func (l *lane) serve() {
 	l.c.work.Done()
 }
 
-// next chooses the calls to decide.
+// next selects the calls to decide: one call from run.apart if there is any, and otherwise all queued calls. It returns
+// false if there are none, and the lane has stopped.
 func (l *lane) next() bool {
 	r := &l.run
 	r.moves = 0
@@ -68,7 +70,7 @@ func (l *lane) next() bool {
 	return l.take()
 }
 
-// applied goes on after the store's answer to the Batch that was under way.
+// applied is the store's callback for the lane's Batch. It handles the result, and continues to serve the lane.
 func (l *lane) applied(err error) {
 	decided := l.outcome(err)
 	if err == nil && l.c.queue != nil {
@@ -79,11 +81,12 @@ func (l *lane) applied(err error) {
 	}
 }
 
-// decide has the calls carried out in one Batch. It returns false while that is
-// under way, or when it goes on elsewhere.
+// decide runs the current calls through the state machine, and submits the resulting Batch. It returns true if the
+// calls are finished and the caller should continue to serve the lane. It returns false if a write or a load is in
+// progress, whose completion continues on another goroutine.
 //
-// The calls of several callers share it, so none's context can end it: it runs
-// until the store answers.
+// The Batch combines the requests of several clients, so no client's context can cancel it. It runs until the store
+// responds.
 func (l *lane) decide() bool {
 	r := &l.run
 	for {
@@ -120,8 +123,9 @@ func (l *lane) decide() bool {
 	}
 }
 
-// submit has the Batch made durable: at once, or, where nobody waits for it, along with what is written next. So the end of a
-// transaction costs no sync of its own, for which the next one of the same caller would have to wait.
+// submit passes the Batch to the store. Normally the store writes it immediately. If no client waits for the Batch, it
+// is written together with the next write instead. The end of a transaction then needs no separate fsync, which would
+// delay the same client's next transaction.
 func (l *lane) submit() error {
 	r, c := &l.run, l.c
 	if !c.sharesStore() && frees(r.folded.batch) {
@@ -139,12 +143,13 @@ func (l *lane) submit() error {
 	return c.cfg.Store.Submit(r.folded.batch, r.applied)
 }
 
-// outcome acts on the store's answer. It returns false when the calls have to be
-// decided again.
+// outcome handles the store's result for the Batch. It returns false if the calls must be decided again from a freshly
+// loaded state.
 func (l *lane) outcome(err error) bool {
 	r, stats := &l.run, &l.c.stats
 	l.record(err)
-	if errors.Is(err, storage.ErrInvalidBatch) { // another program may have changed the transaction without a new revision
+	if errors.Is(err, storage.ErrInvalidBatch) {
+		// Discard the cached state. Another program may have changed the transaction without raising its revision.
 		r.state = nil
 	}
 	switch {
@@ -170,7 +175,7 @@ func (l *lane) outcome(err error) bool {
 	return true
 }
 
-// record passes the store's answer to a Batch on to the Recorder.
+// record notifies the Recorder of the Batch and its result.
 func (l *lane) record(err error) {
 	recorder, b := l.c.cfg.Recorder, l.run.folded.batch
 	if recorder == nil || b == nil {
@@ -187,23 +192,26 @@ func (l *lane) record(err error) {
 	}
 }
 
-// callerError returns the error that the calls get. When the transaction has moved while they were being decided, they
-// may have moved it themselves (see storage.Store.Submit), so they must not hear that nothing was done.
+// callerError returns the error to report to the current calls.
+//
+// After storage.ErrMoved, it is possible that the calls' own first Batch has changed the transaction (see
+// storage.Store.Submit). An error that promises that nothing was written is then converted to storage.ErrUnknown.
 func (l *lane) callerError(err error) error {
 	if l.run.moves > 0 && l.c.queue == nil && (errors.Is(err, storage.ErrUnavailable) || errors.Is(err, storage.ErrClosed)) {
-		return fmt.Errorf("%w: %v", storage.ErrUnknown, err) // only its text, as the error itself says so
+		return fmt.Errorf("%w: %v", storage.ErrUnknown, err) // Do not wrap err, which promises that nothing was written.
 	}
 	return err
 }
 
-// isConflict reports whether nothing was written because of a part of the Batch, such as one registration.
+// isConflict reports whether the store has refused a Batch because of a part of its content, such as one registration.
+// Nothing was written in that case.
 func isConflict(err error) bool {
 	var held *storage.LockHeld
 	return errors.As(err, &held) || errors.Is(err, storage.ErrFull) || errors.Is(err, storage.ErrUnfit) || errors.Is(err, storage.ErrInvalidBatch)
 }
 
-// loadFirst goes on with decide once the state is known. It runs on a goroutine of its
-// own, as it waits for the store.
+// loadFirst loads the transaction, and then continues to decide and serve. It runs on a separate goroutine, because the
+// load blocks.
 func (l *lane) loadFirst() {
 	if err := l.load(); err != nil {
 		fail(l.run.calls, err)
@@ -213,18 +221,19 @@ func (l *lane) loadFirst() {
 	l.serve()
 }
 
-// hasToLoad reports whether load asks the store.
+// hasToLoad reports whether load will read from the store.
 func (l *lane) hasToLoad() bool {
 	r := &l.run
 	if r.state != nil {
 		return false
 	}
-	// A new transaction's XID is new, or the store says that it moved.
+	// A begin needs no load, because its XID is new. If the XID does exist, the store returns ErrMoved, and the next
+	// attempt loads it.
 	_, begins := r.calls[0].event.(*txn.Begin)
 	return !begins || r.moves > 0
 }
 
-// load sees to it that the state is known.
+// load ensures that run.state is set.
 func (l *lane) load() error {
 	r := &l.run
 	if r.state != nil {
@@ -242,8 +251,9 @@ func (l *lane) load() error {
 	return nil
 }
 
-// folded is what several calls amount to at a moment: one batch, nil when
-// nothing changes, the state that it leads to, and the effects of each call.
+// folded is the combined result of several calls. at is the time of the decision, in Unix milliseconds. batch merges
+// the calls' changes, and is nil if nothing changes. next is the state after batch, and effects holds the effects of
+// each call.
 type folded struct {
 	at      int64
 	batch   *storage.Batch
@@ -251,13 +261,13 @@ type folded struct {
 	effects []released
 }
 
-// released is the effects of one call.
+// released holds the effects of one call until the Batch is durable.
 type released struct {
 	call    call
 	effects []txn.Effect
 }
 
-// fold steps through the calls.
+// fold runs the state machine for each current call in order, and combines the results in run.folded.
 func (l *lane) fold() error {
 	r := &l.run
 	r.stepper.Reset()
@@ -282,7 +292,7 @@ func (l *lane) fold() error {
 		f.withdraw(txn.Status(f.next))
 		if f.batch != nil {
 			next := *f.next
-			next.Revision = r.state.Revision + 1 // all the batches count as one
+			next.Revision = r.state.Revision + 1 // the merged Batch raises the revision only once
 			f.next = &next
 			f.batch.LeadsTo(f.next)
 		}
@@ -290,8 +300,11 @@ func (l *lane) fold() error {
 	return nil
 }
 
-// withdraw takes back phase-two requests that a later event of the same fold made wrong: a saga's client may turn it
-// round, or end it, in the Batch that decided, and an answer may come together with the time to send its request again.
+// withdraw removes phase-two requests that a later event in the same fold has made obsolete. status is the
+// transaction's status after all events.
+//
+// For example, a saga's client may reverse or end the saga in the same Batch as the decision. Or a branch's response
+// may arrive together with the Tick that would repeat its request.
 func (f *folded) withdraw(status protocol.GlobalStatus) {
 	left := func(o txn.Order) bool {
 		return !f.next.Finished() && (o.Type == protocol.TypeSaga || f.next.Branch(o.BranchID) != nil)
@@ -304,7 +317,8 @@ func (f *folded) withdraw(status protocol.GlobalStatus) {
 	}
 }
 
-// release lets the effects out. What they follow from is durable.
+// release executes the effects of the current calls: replies, phase-two requests and bookkeeping. The Batch that caused
+// them must be durable, or be queued by presume.
 func (l *lane) release() {
 	f := &l.run.folded
 	moved := frees(f.batch)
@@ -312,7 +326,7 @@ func (l *lane) release() {
 		l.c.trackFailure(l.xid, f.next)
 	}
 	if status := f.next.Global.Status; f.next.Finished() || status != protocol.StatusBegin && !txn.InPhaseTwo(status) {
-		l.c.waits.forget(l.xid) // after the end, too: a late answer may have noted it once more
+		l.c.waits.forget(l.xid) // Do this for a finished transaction too, because a late response may have added it again.
 	}
 	for _, r := range f.effects {
 		replied := false
@@ -355,8 +369,8 @@ func (l *lane) release() {
 		if !replied {
 			r.call.answer(txn.Reply{}, nil)
 		}
-		// The answers have led to no further phase-two request. If that is because another node was faster, no later
-		// event would wake a caller here.
+		// The responses of the latest round have not started another round, so reply to any remaining waiters. If
+		// another node has advanced the transaction first, no later event on this node would wake them.
 		if r.call.event == l.run.expected {
 			l.run.expected = nil
 			l.settle(txn.Status(f.next))
@@ -371,8 +385,9 @@ func (l *lane) release() {
 	}
 }
 
-// sendPhaseTwo sends the phase-two requests that were decided at a moment, unless this node has stalled for so long
-// since that the due-loop, here or on another node, sends them again: what was decided may have moved on.
+// sendPhaseTwo sends the phase-two requests that were decided at the time decidedAt. It drops them if this node has
+// stalled for longer than the timeout of a round since then. The due-loop of this or another node then repeats the
+// requests anyway, and the transaction may have changed in the meantime.
 func (l *lane) sendPhaseTwo(s txn.Send, decidedAt int64) {
 	c := l.c
 	if c.nowMillis()-decidedAt > c.cfg.Current.Load().AnswerMillis {

@@ -6,13 +6,19 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// maxSharedKey caps a lock key with shared rows. The store keeps longer ones as a whole, which it cannot share.
+// maxSharedKey limits the length of a lock key with shared rows. The store keeps a longer key as a whole, and cannot
+// share its rows.
 const maxSharedKey = 32 << 10
 
-// maxLockGroups caps the text of a request's groups, which is read for each row.
+// maxLockGroups limits the length of a request's list of lock groups, because the list is scanned for each row.
 const maxLockGroups = 1 << 10
 
-// sharing returns what is granted of a shared prefix and of groups. In any doubt that is nothing: exclusive locks.
+// sharing validates a request for shared locks, and returns the part that is granted.
+//
+// Several transactions can hold a shared lock on a row at once, for example to debit the same counter. prefix is the
+// length of the part of lockKey whose rows are to be shared. groups marks further parts, whose rows are shared only
+// with transactions in the same lock group. If a part is invalid, or the store does not support it, its rows get
+// exclusive locks, which is always safe.
 func (c *Coordinator) sharing(lockKey string, prefix int, groups protocol.LockGroups) (int, protocol.LockGroups) {
 	if prefix == 0 && groups == "" || prefix > len(lockKey) || len(lockKey) >= maxSharedKey || !storage.SharesLocks(c.cfg.Store) {
 		return 0, ""
@@ -30,7 +36,7 @@ func (c *Coordinator) sharing(lockKey string, prefix int, groups protocol.LockGr
 	return prefix, groups
 }
 
-// sharingQuery answers ext.AskSharing.
+// sharingQuery handles an ext.AskSharing. It confirms the request if the store supports shared locks.
 func (c *Coordinator) sharingQuery(reply Replier) {
 	var head map[string]string
 	if storage.SharesLocks(c.cfg.Store) {
@@ -39,7 +45,8 @@ func (c *Coordinator) sharingQuery(reply Replier) {
 	reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK(), Lockable: true}, head)
 }
 
-// share marks the rows that the lock key names only as shared, and within one group.
+// share fills r.Shared and r.Groups from the result of sharing. A row counts as shared only if all its occurrences in
+// the lock key are shared, and are in the same group.
 func (r *lockRequest) share(prefix int, groups protocol.LockGroups) {
 	b := storage.Branch{Shared: prefix, Groups: groups}
 	if !b.Shares() {
@@ -67,7 +74,7 @@ func (r *lockRequest) markRow(row storage.RowKey, group string, shared bool) {
 	}
 }
 
-// sharesWith reports whether the request may have a row together with its holder.
+// sharesWith reports whether the request can share the row with the holder of held.
 func (r *lockRequest) sharesWith(held *storage.LockHeld) bool {
 	return held.Holder.Shared && r.Shared[held.Key] && held.Holder.Group == r.Groups[held.Key]
 }

@@ -7,27 +7,28 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Stats counts what a Coordinator has done since it started.
+// Stats holds a Coordinator's counters since its start, and gauges of its current work.
 type Stats struct {
 	Begun, Committed, RolledBack, TimedOut, Parked uint64
 	Branches, LockConflicts, Refused               uint64
-	// Batches were applied; Moved are decisions taken again because another
-	// node was faster.
+	// Batches counts the applied Batches. Moved counts the decisions that were repeated because another node had
+	// changed the transaction first.
 	Batches, Moved uint64
-	// Orders counts the phase-two requests sent to resource managers; Unanswered are those without a proper answer.
-	// Withheld were not sent: this node had stalled for longer than their answers are awaited.
+	// Orders counts the phase-two requests sent to resource managers, and Unanswered the requests without a valid
+	// response. Withheld counts the requests that were not sent because this node had stalled for longer than the
+	// timeout of a round.
 	Orders, Unanswered, Withheld uint64
-	// BeginTimes are how long requests to begin a transaction took, and BeginTime is their sum. They
-	// wait for the store, but for the embedded log only while that is slow.
+	// BeginTimes is a histogram of the latency of begin requests, and BeginTime is the sum of these latencies. A begin
+	// waits for the store. With the embedded log, it does so only while the log is slow.
 	BeginTimes Times
 	BeginTime  time.Duration
-	// Found are the transactions that waited for an operator at the start, which Parked
-	// does not count.
+	// Found counts the transactions that were already waiting for an operator at the start. They are not included in
+	// Parked.
 	Found uint64
-	// NewlyParked is Parked summed over all leaderships of this node.
+	// NewlyParked equals Parked, except that Plus sums it over all of this node's terms as leader.
 	NewlyParked uint64
-	// Ticking and OrdersWaiting are how much is under way now, ForOperator the transactions
-	// that wait for an operator now.
+	// Ticking is the number of Ticks in progress, and OrdersWaiting the number of queued phase-two requests.
+	// ForOperator is the number of transactions that currently wait for an operator.
 	Ticking, OrdersWaiting, ForOperator int
 	// Failing counts the transactions whose phase two fails and that this node has tried last. FailingFor is the age of
 	// the oldest such failure.
@@ -35,7 +36,7 @@ type Stats struct {
 	FailingFor time.Duration
 }
 
-// Over is the Stats of a Coordinator that has ended: nothing is under way.
+// Over returns n with all gauges set to zero, for a Coordinator that has stopped.
 func (n Stats) Over() Stats {
 	n.Ticking, n.OrdersWaiting, n.ForOperator = 0, 0, 0
 	n.Failing = 0
@@ -43,8 +44,8 @@ func (n Stats) Over() Stats {
 	return n
 }
 
-// Plus adds what an earlier Coordinator of the same server has done. What is under
-// way now is the later one's.
+// Plus returns n with the counters of an earlier Coordinator of the same server added, for example from an earlier term
+// as leader. The gauges keep their values from n.
 func (n Stats) Plus(earlier Stats) Stats {
 	for _, sum := range [][2]*uint64{
 		{&n.Begun, &earlier.Begun}, {&n.Committed, &earlier.Committed}, {&n.RolledBack, &earlier.RolledBack},
@@ -55,7 +56,8 @@ func (n Stats) Plus(earlier Stats) Stats {
 		*sum[0] += *sum[1]
 	}
 	n.BeginTimes, n.BeginTime = n.BeginTimes.Plus(earlier.BeginTimes), n.BeginTime+earlier.BeginTime
-	// What waited at the later one's start includes what the earlier one has parked.
+	// Do not sum Found and Parked. The later Coordinator has found the transactions that the earlier Coordinator had
+	// parked.
 	n.Found = max(n.Found, earlier.Found+earlier.Parked)
 	return n
 }
@@ -68,7 +70,7 @@ type counters struct {
 	begins                                         histogram
 }
 
-// decided counts the decision of an undecided transaction.
+// decided counts a decision with the status s. late is true if the transaction has timed out.
 func (n *counters) decided(s protocol.GlobalStatus, late bool) {
 	if late {
 		n.timedOut.Add(1)
@@ -88,12 +90,12 @@ func (n *counters) ended(s protocol.GlobalStatus) {
 	}
 }
 
-// hasFailed reports whether a transaction stopped because it cannot go on.
+// hasFailed reports whether s means that phase two has failed permanently.
 func hasFailed(s protocol.GlobalStatus) bool {
 	return s == protocol.StatusCommitFailed || s == protocol.StatusRollbackFailed || s == protocol.StatusTimeoutRollbackFailed
 }
 
-// Stats returns the counts as of now.
+// Stats returns the current statistics.
 func (c *Coordinator) Stats() Stats {
 	n := &c.stats
 	c.due.mu.Lock()

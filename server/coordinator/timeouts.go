@@ -11,19 +11,19 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// timeOuts are the transactions that were rolled back because they took too long. Their
-// applications may know nothing of it: a service has died, or waits for a lock in a database.
+// timeOuts tracks the transactions that were rolled back because they timed out, for logs and diagnostics. The
+// applications may never report these timeouts themselves, because a service has died or is blocked on a database lock.
 type timeOuts struct {
 	mu sync.Mutex
-	// count is how many there were, untold how many of these the log has not told of.
+	// count is the total number of timeouts. untold is the number of timeouts since the last log message.
 	count, untold int
 	last          storage.State
 	alarm         Alarm
-	// lately are the counts of the last minutes, the oldest first.
+	// lately holds samples of the totals from the last LateFor, oldest first.
 	lately []lateCount
 }
 
-// lateCount is how many had timed out at a moment, and how many transactions had begun.
+// lateCount is a sample of the total numbers of timed-out and of begun transactions.
 type lateCount struct {
 	at    time.Time
 	count int
@@ -31,23 +31,24 @@ type lateCount struct {
 }
 
 const (
-	// LateFor is how long Late remembers.
+	// LateFor is the period that Late covers.
 	LateFor = 5 * time.Minute
-	// lateEvery is the time between two counts.
+	// lateEvery is the interval between samples.
 	lateEvery = 10 * time.Second
 )
 
-// Late is about the transactions that were rolled back lately because they took too long.
+// Late summarizes the transactions that were rolled back in the last LateFor because they timed out.
 type Late struct {
 	Count int
-	// Begun is how many have begun in that time.
+	// Begun is the number of transactions that began in the same period.
 	Begun uint64
-	// Last is the latest of them, as it was then.
+	// Last is the state of the transaction that timed out most recently, at the time of its timeout.
 	Last storage.State
 }
 
-// isLate reports whether a transaction is rolled back because it took too long. Clients of the Go SDK do that before
-// this coordinator would.
+// isLate reports whether the decision that e has caused is a rollback because of a timeout. This includes rollback
+// requests that are marked as Late: the Go SDK requests the rollback of a timed-out transaction before the coordinator
+// would start it.
 func isLate(e txn.Event, decided protocol.GlobalStatus) bool {
 	switch decided {
 	case protocol.StatusTimeoutRollbacking, protocol.StatusTimeoutRollbacked:
@@ -59,7 +60,7 @@ func isLate(e txn.Event, decided protocol.GlobalStatus) bool {
 	return false
 }
 
-// add notes one that took too long.
+// add records a transaction that has timed out.
 func (t *timeOuts) add(s *storage.State) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -68,7 +69,8 @@ func (t *timeOuts) add(s *storage.State) {
 	t.last = *s
 }
 
-// logSummary logs that there were some.
+// logSummary takes a sample if it is due, and logs a rate-limited warning about new timeouts. begun is the total number
+// of begun transactions.
 func (t *timeOuts) logSummary(now time.Time, begun uint64, log *slog.Logger) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -92,7 +94,7 @@ func (t *timeOuts) logSummary(now time.Time, begun uint64, log *slog.Logger) {
 	}
 }
 
-// list tells of those in the last minutes.
+// list summarizes the timeouts since the oldest sample.
 func (t *timeOuts) list(begun uint64) (l Late) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

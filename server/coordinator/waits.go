@@ -15,50 +15,51 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// waits knows which transactions wait for which resource: its manager is away, or fails to
-// do what it is told. The log hears of it by the resource, however many wait.
+// waits tracks the transactions whose phase two is waiting for a resource, because its resource manager is unreachable
+// or keeps failing. It is used to retry these transactions as soon as a resource manager connects. It also lets the log
+// have one message per resource, however many transactions wait.
 type waits struct {
-	// any: there may be something to forget. Most of the time nothing waits.
+	// any is false if resources is empty, which is the usual case. Callers can then skip the mutex.
 	any       atomic.Bool
 	mu        sync.Mutex
 	resources map[string]*wait
 }
 
-// wait is what waits for one resource.
+// wait holds the transactions that wait for one resource.
 type wait struct {
-	// xids are the transactions.
+	// xids holds the waiting transactions, keyed by XID.
 	xids  map[string]waitingTransaction
 	since time.Time
-	// xid, key, client and reason are those of the last attempt.
+	// xid, key (the business key), client and reason describe the last failed attempt.
 	xid, key, client, reason string
 	alarm                    Alarm
-	// swept is when the transactions were last looked through for those that are elsewhere.
+	// swept is the time of the last sweep.
 	swept time.Time
 }
 
 // waitingTransaction is a transaction that waits for a resource.
 type waitingTransaction struct {
-	// client registered the branch.
+	// client is the id of the client that registered the branch.
 	client string
-	// reason is the beginning of its last error.
+	// reason is the last error message, truncated to maxReason.
 	reason string
-	// again: it is tried again already, or will be.
+	// again is true if a retry is already scheduled or in flight.
 	again bool
-	// failed is when it did last.
+	// failed is the time of the last failure.
 	failed time.Time
 }
 
-// maxWaiting caps the transactions remembered for one resource; the others are found by
-// their due time.
+// maxWaiting limits the transactions that are tracked for one resource. Further transactions are retried only when they
+// become due.
 const maxWaiting = 100_000
 
-// takenOverAfter is how long after its last failure a transaction is not this server's any more: it would have been tried again a few
-// times, so another server of the store has taken it over, and has perhaps ended it.
+// takenOverAfter returns the time after its last failure at which a transaction is removed from waits. This node would
+// have retried it several times by then. So another node on the store must have taken it over, and may have ended it.
 func takenOverAfter(m *txn.Machine) time.Duration {
 	return 4 * time.Duration(m.RetryMaxMillis+m.AnswerMillis) * time.Millisecond
 }
 
-// add remembers that a transaction waits for a resource.
+// add records that the transaction x waits for a resource, after a failed phase-two request.
 func (w *waits) add(now time.Time, resource, x, key, client, reason string) {
 	w.any.Store(true)
 	w.mu.Lock()
@@ -77,8 +78,8 @@ func (w *waits) add(now time.Time, resource, x, key, client, reason string) {
 	}
 }
 
-// markSent is for a transaction whose phase-two request to a resource leaves. Until that has failed, the return of a
-// service is no reason to give it again: a confirm would run twice at once.
+// markSent records that a phase-two request for the transaction is being sent to the resource. Until that request has
+// failed, a reconnecting service must not trigger another retry, or a TCC confirm could run twice concurrently.
 func (w *waits) markSent(resource, x string) {
 	if !w.any.Load() {
 		return
@@ -93,7 +94,7 @@ func (w *waits) markSent(resource, x string) {
 	}
 }
 
-// remove is for a transaction that waits for a resource no more.
+// remove records that the transaction x no longer waits for the resource.
 func (w *waits) remove(resource, x string) {
 	if !w.any.Load() {
 		return
@@ -105,7 +106,7 @@ func (w *waits) remove(resource, x string) {
 	}
 }
 
-// forget is for a transaction that waits for no resource any more.
+// forget removes the transaction x from all resources.
 func (w *waits) forget(x string) {
 	if !w.any.Load() {
 		return
@@ -117,7 +118,7 @@ func (w *waits) forget(x string) {
 	}
 }
 
-// up returns the transactions that wait for a resource and are not tried again yet.
+// up returns the transactions to retry because a resource is available again. See tryAgain.
 func (w *waits) up(resource string) []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -127,7 +128,7 @@ func (w *waits) up(resource string) []string {
 	return nil
 }
 
-// upOf returns those that wait for any resource of an application.
+// upOf is like up, for all branches that clients of the application have registered, whatever their resource.
 func (w *waits) upOf(application string) (again []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -137,8 +138,8 @@ func (w *waits) upOf(application string) (again []string) {
 	return again
 }
 
-// tryAgain returns the transactions that are not tried again yet, whose client's id has
-// the prefix.
+// tryAgain returns the sorted XIDs of the waiting transactions that have no retry pending and whose client id starts
+// with prefix. It marks them as being retried.
 func (of *wait) tryAgain(prefix string) (again []string) {
 	for x, one := range of.xids {
 		if !one.again && strings.HasPrefix(one.client, prefix) {
@@ -147,11 +148,12 @@ func (of *wait) tryAgain(prefix string) (again []string) {
 			again = append(again, x)
 		}
 	}
-	slices.Sort(again) // these alone: thousands of clients may register while as many transactions wait
+	// Sort only the result, not all of xids. Thousands of clients may register while thousands of transactions wait.
+	slices.Sort(again)
 	return again
 }
 
-// sweep forgets, now and then, what has not failed for a time.
+// sweep removes the transactions whose last failure is at least old in the past. It runs at most once in that period.
 func (of *wait) sweep(now time.Time, old time.Duration) {
 	if now.Sub(of.swept) < old {
 		return
@@ -160,7 +162,8 @@ func (of *wait) sweep(now time.Time, old time.Duration) {
 	maps.DeleteFunc(of.xids, func(_ string, one waitingTransaction) bool { return now.Sub(one.failed) >= old })
 }
 
-// logSummary logs what waits, and what waits no more. What has not failed for the time old is forgotten.
+// logSummary logs a rate-limited warning for each resource that transactions wait for, and a message when the wait has
+// ended. It also sweeps out the transactions that have not failed within the duration old.
 func (w *waits) logSummary(now time.Time, old time.Duration, logger *slog.Logger) {
 	if !w.any.Load() {
 		return
@@ -186,5 +189,5 @@ func (w *waits) logSummary(now time.Time, old time.Duration, logger *slog.Logger
 	w.any.Store(len(w.resources) > 0)
 }
 
-// maxReason bounds the reason that is kept for a wait.
+// maxReason limits the length of waitingTransaction.reason, in bytes.
 const maxReason = 2000

@@ -5,11 +5,11 @@ import (
 	"sync/atomic"
 )
 
-// maxIdleRunners caps the goroutines that wait for work.
+// maxIdleRunners limits the number of idle goroutines in a workerPool.
 const maxIdleRunners = 1024
 
-// workerPool runs work on goroutines that are used again: a decision grows a new
-// goroutine's stack several times, which under load costs more than deciding.
+// workerPool runs functions on reusable goroutines. A decision makes a new goroutine's stack grow several times, and
+// under load that costs more than the decision itself.
 type workerPool struct {
 	work chan func()
 	idle atomic.Int64
@@ -18,8 +18,7 @@ type workerPool struct {
 
 func newRunners() *workerPool { return &workerPool{work: make(chan func())} }
 
-// spawn runs f on a waiting goroutine, or on a new one. It must not be called
-// once close has been.
+// spawn runs f on an idle goroutine, or on a new goroutine if none is idle. It must not be called after close.
 func (r *workerPool) spawn(f func()) {
 	select {
 	case r.work <- f:
@@ -28,8 +27,8 @@ func (r *workerPool) spawn(f func()) {
 	}
 }
 
-// run runs f and whatever comes after it, until close or until enough others
-// wait.
+// run runs f, and then waits for more work. It returns after close, or if maxIdleRunners other goroutines are already
+// idle.
 func (r *workerPool) run(f func()) {
 	for ok := true; ok; {
 		f()
@@ -41,7 +40,7 @@ func (r *workerPool) run(f func()) {
 	}
 }
 
-// close ends the goroutines that wait, and waits for the others.
+// close stops the idle goroutines, and waits for the busy goroutines to finish.
 func (r *workerPool) close() {
 	close(r.work)
 	r.all.Wait()

@@ -13,8 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/textfile"
 )
 
-// Read makes a Book of the text of a credentials file. A secret written as ${NAME} is the value of
-// that environment variable. Errors name lines, and no values.
+// Read parses the YAML text of a credentials file. A secret that is written as ${NAME} is replaced by the value of that
+// environment variable. Errors give line numbers, and never quote a secret.
 func Read(text []byte, environment func(name string) (value string, set bool)) (*Book, error) {
 	text, err := textfile.Decode(text)
 	if err != nil {
@@ -41,7 +41,8 @@ func Read(text []byte, environment func(name string) (value string, set bool)) (
 	return NewBook(programs)
 }
 
-// position is where the YAML parser says that it failed; the rest of its text may quote a secret.
+// position matches the line number in an error of the YAML parser. Only this part is reported, because the rest of the
+// message may quote a secret.
 var position = regexp.MustCompile(`line \d+`)
 
 func withoutValues(err error) error {
@@ -51,6 +52,7 @@ func withoutValues(err error) error {
 	return errors.New("it is no valid YAML")
 }
 
+// reader decodes the entry of one application, and expands environment variables.
 type reader struct {
 	environment func(string) (string, bool)
 }
@@ -77,7 +79,7 @@ func (r reader) field(p *Program, key, value *yaml.Node) (err error) {
 	return err
 }
 
-// list reads one text or several.
+// list decodes a single string or a list of strings.
 func (r reader) list(node *yaml.Node) ([]string, error) {
 	nodes := []*yaml.Node{node}
 	if node.Kind == yaml.SequenceNode {
@@ -93,6 +95,7 @@ func (r reader) list(node *yaml.Node) ([]string, error) {
 	return all, nil
 }
 
+// text decodes a string. If the whole string has the form ${NAME}, it returns the value of that environment variable.
 func (r reader) text(node *yaml.Node) (string, error) {
 	if node.Kind != yaml.ScalarNode || node.Tag == "!!null" {
 		return "", fmt.Errorf("line %d: want a text", node.Line)
@@ -108,7 +111,8 @@ func (r reader) text(node *yaml.Node) (string, error) {
 	return value, nil
 }
 
-// each calls do for the entries of a mapping.
+// each calls do for every entry of a YAML mapping. A null node counts as an empty mapping. For any other node, each
+// returns an error with the message want.
 func each(node *yaml.Node, want string, do func(key, value *yaml.Node) error) error {
 	if node.Kind == yaml.ScalarNode && node.Tag == "!!null" {
 		return nil

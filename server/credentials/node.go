@@ -7,13 +7,16 @@ import (
 	"strings"
 )
 
-// ErrNoCertificate refuses a node that presents no certificate.
+// ErrNoCertificate is returned by CheckNode if the peer has presented no certificate.
 var ErrNoCertificate = errors.New("this server wants TLS with a certificate from other nodes: set tls.cert-file, tls.key-file and tls.ca-file on all of them")
 
-// CheckNode reports why the owner of a certificate is no node of the cluster, or nil. The certificate was verified
-// already and may be nil, hosts are those at which the nodes reach each other. A node presents the certificate of its
-// own port, which has that host: otherwise no other node would connect to it. An application's certificate must
-// therefore not have it.
+// CheckNode returns an error unless the certificate belongs to a node of the cluster. presented is nil if the peer has
+// no certificate; otherwise the caller must have verified its chain. hosts are the hosts at which the nodes reach each
+// other.
+//
+// A certificate belongs to a node if it is valid for one of these hosts. That works because a node presents the server
+// certificate of its port, which must be valid for its host, or no other node would connect to it. An application's
+// certificate must therefore never be valid for a node's host.
 func CheckNode(presented *x509.Certificate, hosts []string) error {
 	if presented == nil {
 		return ErrNoCertificate
@@ -27,7 +30,7 @@ func CheckNode(presented *x509.Certificate, hosts []string) error {
 		nameOf(presented), strings.Join(hosts, ", "))
 }
 
-// nameOf tells people whose certificate it is.
+// nameOf returns a readable name of a certificate's owner, for error messages.
 func nameOf(c *x509.Certificate) string {
 	switch {
 	case c.Subject.CommonName != "":

@@ -13,28 +13,29 @@ import (
 	"time"
 )
 
-// Program is an application, and what it is known by. Any one of that is enough: two tokens are
-// valid at once while the first is replaced by the second.
+// Program holds the credentials of one application. Any one of them is sufficient. For example, the old and the new
+// token can both be valid while a token is rotated.
 type Program struct {
-	// Application is the id that its processes register with.
+	// Application is the application id with which its processes register.
 	Application string
 	// Tokens are secrets that Qiao's own clients present.
 	Tokens []string
-	// Certificates are names in certificates: a common name, a DNS name or a URI.
+	// Certificates lists the accepted names of client certificates. Each is a common name, a DNS name or a URI.
 	Certificates []string
-	// Keys are the secret keys of Seata's Java clients by their access keys.
+	// Keys maps the access keys of Seata's Java clients to their secret keys.
 	Keys map[string]string
-	// OwnOnly: it decides only transactions that it has begun, and takes part in all others.
+	// OwnOnly lets the application commit or roll back only transactions that it has begun. It can still take part in
+	// any transaction.
 	OwnOnly bool
 }
 
-// minToken is the shortest token, in characters: one that cannot be guessed is longer.
+// minToken is the minimum length of a token. A shorter token could be guessed.
 const minToken = 16
 
-// Book lists the programs that a server knows. It does not change.
+// Book holds the credentials of all applications that may use a server. It is immutable.
 type Book struct{ programs map[string]Program }
 
-// NewBook checks the programs. No error has a secret in it.
+// NewBook validates the programs and returns a Book of them. Its errors never contain a secret.
 func NewBook(programs []Program) (*Book, error) {
 	b := &Book{make(map[string]Program, len(programs))}
 	for _, p := range programs {
@@ -63,7 +64,8 @@ func NewBook(programs []Program) (*Book, error) {
 	return b, nil
 }
 
-// Since tells in words which applications differ from those of an earlier Book. It has no secrets.
+// Since describes the changes since an earlier Book, such as "billing added, stock changed". The text contains no
+// secrets.
 func (b *Book) Since(earlier *Book) string {
 	var changes []string
 	for name, p := range b.programs {
@@ -82,40 +84,42 @@ func (b *Book) Since(earlier *Book) string {
 	return strings.Join(changes, ", ")
 }
 
-// Proof is what a connection presents when it registers for an application.
+// Proof holds the credentials that a connection presents when it registers as an application, and facts about that
+// connection.
 type Proof struct {
 	Application, Group string
-	// Certificate was verified already; nil is none.
+	// Certificate is the client certificate, or nil. The caller must have verified its chain.
 	Certificate *x509.Certificate
 	Token       string
-	// Signature is the extra data with which a Java transaction manager registers.
+	// Signature is the extra data of a Java transaction manager's registration. See signature.go.
 	Signature string
-	// Addresses are those that the client may take for its own.
+	// Addresses lists the IP addresses that the client may consider its address, and may therefore have signed.
 	Addresses []string
 	// Proxied means that the connection comes from a proxy, whose address all clients share.
 	Proxied bool
-	// DistrustProxy means that Beside proves nothing then.
+	// DistrustProxy makes Identify ignore Beside if Proxied is set.
 	DistrustProxy bool
-	// Beside: a connection by which the application is known comes from the same address. It
-	// speaks for one that presents no token and no signature, as Java's resource managers.
+	// Beside is true if an authenticated connection of the same application comes from the same address. That is
+	// accepted as proof for a connection with neither a token nor a signature, such as a Java resource manager's.
 	Beside bool
-	// At is when all this was presented.
+	// At is the time of the registration.
 	At time.Time
 }
 
-// Principal is a program that is known.
+// Principal is an authenticated application.
 type Principal struct {
 	Application string
-	// OwnOnly: see Program.
+	// OwnOnly is copied from Program.OwnOnly.
 	OwnOnly bool
-	// Beside: nothing but Proof.Beside speaks for it.
+	// Beside is true if the connection was accepted only because of Proof.Beside.
 	Beside bool
 }
 
 var errNothing = errors.New("it presents no credentials; set Token in client.Config, connect with TLS and a certificate, " +
 	"or give Seata's Java client its accessKey and secretKey")
 
-// Identify reports who presents a proof, or why that is not known.
+// Identify authenticates a connection. It returns the application, or an error that explains why the proof was
+// rejected.
 func (b *Book) Identify(p Proof) (Principal, error) {
 	program, listed := b.programs[p.Application]
 	if !listed {
@@ -138,7 +142,7 @@ func (b *Book) Identify(p Proof) (Principal, error) {
 	return Principal{}, fmt.Errorf("the application %s presents credentials that are not listed for it: %w", p.Application, program.why(p, signed))
 }
 
-// why names the most telling of several reasons.
+// why returns the most helpful reason for rejecting a proof. signed is the error from the check of the signature.
 func (program *Program) why(p Proof, signed error) error {
 	switch {
 	case p.Token != "":
@@ -157,7 +161,8 @@ func (program *Program) why(p Proof, signed error) error {
 func (program *Program) hasToken(token string) bool {
 	given, found := sha256.Sum256([]byte(token)), 0
 	for _, t := range program.Tokens {
-		sum := sha256.Sum256([]byte(t)) // of equal length, whatever the tokens' is
+		// Compare hashes, which have equal lengths, so that the timing does not reveal the length of a token.
+		sum := sha256.Sum256([]byte(t))
 		found |= subtle.ConstantTimeCompare(given[:], sum[:])
 	}
 	return found == 1

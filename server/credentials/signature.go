@@ -12,15 +12,17 @@ import (
 	"time"
 )
 
-// A Java transaction manager that has an accessKey and a secretKey signs its group, its address
-// and the time (org.apache.seata.core.rpc.netty.TmNettyRemotingClient). The address that it claims
-// counts only behind a proxy: elsewhere the connection's address keeps others from replaying the signature.
+// A Java transaction manager that has an accessKey and a secretKey signs its group, its IP address and the current time
+// (see org.apache.seata.core.rpc.netty.TmNettyRemotingClient).
+//
+// The server verifies the signature with the connection's address, which prevents a replay from another machine. It
+// trusts the address that the client claims only if the connection comes through a proxy.
 
-// clockTolerance is how far the client's clock may be off. A signature that somebody has read on
-// the network is good for as long.
+// clockTolerance is the maximum difference between the client's clock and the server's clock. A signature that was
+// captured on the network stays valid for the same time.
 const clockTolerance = 5 * time.Minute
 
-// signed reports why the signature of a proof is not the program's, or nil.
+// signed returns nil if the proof was signed with one of the program's keys, and otherwise an error with the reason.
 func (program *Program) signed(p Proof) error {
 	fields := make(map[string]string)
 	for line := range strings.SplitSeq(p.Signature, "\n") {
@@ -28,7 +30,7 @@ func (program *Program) signed(p Proof) error {
 		fields[name] = value
 	}
 	access := fields["ak"]
-	if access == "" || access == "null" { // Java's text for none
+	if access == "" || access == "null" { // Java sends "null" if it has no key
 		return errNothing
 	}
 	secret, known := program.Keys[access]
@@ -60,7 +62,7 @@ func (program *Program) signed(p Proof) error {
 	return fmt.Errorf("its secretKey is not that of the accessKey %q, or the server sees it at another address than its own (%s)", access, strings.Join(p.Addresses, ", "))
 }
 
-// signers are Seata's signatures by their versions.
+// signers maps each version of Seata's signature algorithm to its implementation.
 var signers = map[string]func(text, secret string, at time.Time) string{
 	"V4": func(text, secret string, at time.Time) string {
 		key := []byte("aliyun_v4" + secret)

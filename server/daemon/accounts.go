@@ -15,7 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// openAccounts makes the accounts of people; nil is a store that cannot keep them.
+// openAccounts creates the service that manages operators' accounts, and sets s.notes to the store that holds them. It
+// returns nil if the store cannot hold accounts.
 func (s *coordinatorServer) openAccounts() *accounts.Accounts {
 	cfg := accounts.Config{
 		Logger: s.logger, Idle: s.cfg.Accounts.SessionIdle, Longest: s.cfg.Accounts.SessionLongest,
@@ -32,8 +33,8 @@ func (s *coordinatorServer) openAccounts() *accounts.Accounts {
 	return accounts.New(cfg)
 }
 
-// programsChanged ends the connections of applications that are not listed, and writes into the audit
-// record what has changed.
+// programsChanged is called after the credentials file has changed. It closes the connections whose credentials are no
+// longer valid, and writes the changes to the audit record.
 func (s *coordinatorServer) programsChanged(ctx context.Context, changes string) {
 	s.gateway.CheckPrograms()
 	if s.notes == nil {
@@ -46,8 +47,8 @@ func (s *coordinatorServer) programsChanged(ctx context.Context, changes string)
 	}
 }
 
-// beginAccounts leaves the token for the first account as soon as the store says that there is
-// none.
+// beginAccounts waits until the server is ready. Then, if the store has no account yet, it writes the token file that
+// an operator needs to create the first account.
 func (s *coordinatorServer) beginAccounts(ctx context.Context) {
 	for s.accounts != nil {
 		err := s.ready()
@@ -63,8 +64,9 @@ func (s *coordinatorServer) beginAccounts(ctx context.Context) {
 	}
 }
 
-// clusterNotes are the notes of a cluster as each node sees them: it reads its own copy, and the
-// leader writes.
+// clusterNotes gives any node of a Raft cluster access to the notes, the small durable records (such as accounts) that
+// the store keeps beside the transactions. Reads use this node's replica and may lag. Writes are forwarded to the
+// leader.
 type clusterNotes struct {
 	router *lead.Router
 	own    *replica.Store
@@ -74,17 +76,19 @@ func (c clusterNotes) Notes(ctx context.Context, kind string) ([]storage.Note, e
 	return c.own.Notes(ctx, kind)
 }
 
-// replicationTimeout is how long this node may take to have what the leader has written for it, as while its disk is busy.
+// replicationTimeout is how long SwapNote waits for a note that the leader has written to reach this node. Replication
+// can be slow, for example while this node's disk is busy.
 const replicationTimeout = 5 * time.Second
 
-// SwapNote returns when this node has the note, or a later one, so that who has written it finds it here.
+// SwapNote asks the leader to replace the value old with the note n. It then waits, for up to replicationTimeout, until
+// this node's replica has the new value or a later one, so that the caller can read its own write.
 func (c clusterNotes) SwapNote(ctx context.Context, old string, n storage.Note) error {
 	if err := c.router.SwapNote(ctx, old, n); err != nil {
 		return err
 	}
 	for end := time.Now().Add(replicationTimeout); old != n.Value && c.own.Note(n.Kind, n.Key) == old && time.Now().Before(end); {
 		if sleep.For(ctx, 5*time.Millisecond) != nil {
-			return nil // it is written
+			return nil // The write succeeded; only the wait was canceled.
 		}
 	}
 	return nil

@@ -19,7 +19,7 @@ import (
 
 var errPortInUse = errors.New("the port is in use")
 
-// Listen listens, or says what is in the way and what to do about it.
+// Listen opens a TCP listener on address. If that fails, the error explains the cause and suggests a remedy.
 func Listen(address string) (net.Listener, error) {
 	l, err := net.Listen("tcp", address)
 	switch {
@@ -36,20 +36,21 @@ func Listen(address string) (net.Listener, error) {
 	}
 }
 
-// listenAll listens on those of the configured ports that are free. The first listener is the one to advertise.
+// listenAll listens on the configured address, and on the second port if one is configured. Normally it is enough that
+// one of the two ports is free. The first listener in the result is the one to advertise.
 func listenAll(cfg *config.Config, logger *slog.Logger) ([]net.Listener, error) {
 	var listeners []net.Listener
 	first, err := Listen(cfg.Listen)
 	if err == nil {
 		listeners = append(listeners, first)
 	}
-	host, port, _ := net.SplitHostPort(cfg.Listen) // validated
+	host, port, _ := net.SplitHostPort(cfg.Listen) // The configuration has been validated.
 	secondPort := strconv.Itoa(cfg.SecondPort)
 	if cfg.SecondPort == 0 || secondPort == port {
 		return listeners, err
 	}
 	if _, advertised, _ := net.SplitHostPort(cfg.Advertise); err != nil && advertised == port {
-		return nil, err // clients would be sent to the program that has the port
+		return nil, err // Clients would be sent to the other program that uses the advertised port.
 	}
 	second, secondErr := Listen(net.JoinHostPort(host, secondPort))
 	if secondErr == nil {
@@ -64,9 +65,9 @@ func listenAll(cfg *config.Config, logger *slog.Logger) ([]net.Listener, error) 
 	return listeners, nil
 }
 
-// advertisedAddress is the host:port by which clients and other servers know this one: what
-// the operator says, else where the server listens, else, on a wildcard, the first address of
-// cards.
+// advertisedAddress returns the host:port at which clients and other servers reach this server. It uses the advertise
+// setting if that is not empty, and otherwise the listening address. If the server listens on a wildcard such as
+// 0.0.0.0, it picks one of the network interface addresses that cards returns.
 func advertisedAddress(advertise string, listening net.Addr, cards func() ([]net.Addr, error)) (string, error) {
 	at, err := netip.ParseAddrPort(listening.String())
 	if err != nil {
@@ -96,11 +97,12 @@ func advertisedAddress(advertise string, listening net.Addr, cards func() ([]net
 	return address, nil
 }
 
-// addressInXIDs is the host:port with which the XIDs of a server begin. XA allows them 64
-// bytes, and a host name may have 253. Of a name that is too long the last labels are left out:
-// inside the same domain, as in a cluster of Kubernetes, what remains still resolves. Only
-// clients that prefer the server of a transaction read it, and they take any other server if
-// they do not find that one.
+// addressInXIDs returns the host:port prefix of the XIDs that this server creates. It shortens address if necessary,
+// because XA limits an XID to 64 bytes, while a host name may have 253.
+//
+// A long host name loses its last labels. The remainder still resolves inside the same domain, for example in a
+// Kubernetes cluster. A prefix that does not resolve does no harm: clients read it only to prefer the server that began
+// a transaction, and use any other server if they cannot find that one.
 func addressInXIDs(address string) string {
 	room := xid.MaxLen - len(xid.New("", math.MaxInt64))
 	host, port, err := net.SplitHostPort(address)
@@ -119,11 +121,11 @@ func addressInXIDs(address string) string {
 	return net.JoinHostPort(strings.TrimRight(short, "-."), port)
 }
 
-// longestHost is the length of the longest name in DNS.
+// longestHost is the maximum length of a DNS name.
 const longestHost = 253
 
-// reachableHost reports whether clients may find a server under host: an address of one machine, or what looks like a
-// name.
+// reachableHost reports whether clients could connect to host. It accepts a unicast IP address, or a string that looks
+// like a host name. It does no DNS lookup.
 func reachableHost(host string) bool {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return !ip.IsUnspecified() && !ip.IsMulticast()
@@ -131,8 +133,8 @@ func reachableHost(host string) bool {
 	return host != "" && len(host) <= longestHost && !strings.ContainsAny(host, " \t\r\n/@,;#^:[]")
 }
 
-// firstAddress is the first address that other machines may know, IPv4 before
-// IPv6.
+// firstAddress returns the first global unicast address among the network interface addresses that cards returns. It
+// prefers IPv4 to IPv6.
 func firstAddress(cards func() ([]net.Addr, error)) (string, error) {
 	all, err := cards()
 	if err != nil {
@@ -154,8 +156,8 @@ func firstAddress(cards func() ([]net.Addr, error)) (string, error) {
 	return found.String(), nil
 }
 
-// writePortFile writes the address for whoever started the server. It appears
-// whole or not at all.
+// writePortFile writes the listening address to a file, so that the program that started the server can learn the port.
+// The file is created atomically.
 func writePortFile(path string, address net.Addr) error {
 	temporary := filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+".new")
 	if err := os.WriteFile(temporary, []byte(address.String()+"\n"), 0o644); err != nil {

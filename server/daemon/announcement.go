@@ -14,27 +14,29 @@ import (
 	"github.com/qiao-tx/qiao/client/naming"
 )
 
-// Registry lists a server and knows the others that are listed.
+// Registry is a service registry, such as etcd, in which clients look up coordinators. The server uses it to list
+// itself and to see which other servers are listed.
 type Registry interface {
 	naming.Announcer
 	naming.Resolver
 	Close() error
 }
 
-// announcement keeps a server listed.
+// announcement keeps this server listed in a service registry, from the call of announce until the call of withdraw.
 type announcement struct {
 	registry Registry
 	logger   *slog.Logger
 	address  string
-	sole     bool // no other server uses this one's store
+	sole     bool // sole is true if no other server uses this server's store.
 	cancel   context.CancelFunc
-	states   chan error // what the registry says, the newest only
-	listed   bool       // the newest; to be read when ended has been
-	ended    chan error
+	states   chan error // states holds the latest result of registering: nil for success, or the error.
+	listed   bool       // listed is true if the latest attempt succeeded. Read it only after receiving from ended.
+	// ended receives the result of Registry.Announce when that returns.
+	ended chan error
 }
 
-// announce begins to list the server at address. sole: no other server uses its
-// store.
+// announce starts a goroutine that keeps the server listed under address. The goroutine outlives ctx, and runs until
+// withdraw is called. sole says that no other server uses this server's store.
 func announce(ctx context.Context, r Registry, address string, sole bool, logger *slog.Logger) *announcement {
 	a := &announcement{registry: r, logger: logger, address: address, sole: sole, states: make(chan error, 1), ended: make(chan error, 1)}
 	if onThisMachine(address) {
@@ -45,7 +47,8 @@ func announce(ctx context.Context, r Registry, address string, sole bool, logger
 	return a
 }
 
-// note logs how the listing stands and tells awaitListed.
+// note logs the result of an attempt to register, and passes it to awaitListed. It replaces an earlier result that has
+// not been received yet.
 func (a *announcement) note(ctx context.Context, err error) {
 	if err == nil {
 		a.logger.Info("listed in the registry", "address", a.address)
@@ -61,8 +64,9 @@ func (a *announcement) note(ctx context.Context, err error) {
 	a.states <- err
 }
 
-// warnOfOthers: a server with a store of its own cannot go on with what another
-// began.
+// warnOfOthers logs a warning if the registry lists other servers although this server does not share its store.
+// Clients may use any listed server, but a server with a private store cannot continue a transaction that another
+// server began.
 func (a *announcement) warnOfOthers(ctx context.Context) {
 	all, err := a.registry.Resolve(ctx)
 	others := slices.DeleteFunc(all, func(address string) bool { return address == a.address })
@@ -72,8 +76,9 @@ func (a *announcement) warnOfOthers(ctx context.Context) {
 	}
 }
 
-// throttledRead returns read for who asks often: it reads again when it has been idle for twenty times as long as the last time
-// took, as a walk through all keys of a Redis may take long.
+// throttledRead wraps read in a cache, for a caller that polls often. A successful result is reused for twenty times as
+// long as the read took: after a read of 100 ms, for 2 s. This limits the load of expensive reads, such as a scan of
+// all keys in Redis.
 func throttledRead(read func(context.Context) ([]string, error)) func(context.Context) ([]string, error) {
 	var mu sync.Mutex
 	var last []string
@@ -93,7 +98,8 @@ func throttledRead(read func(context.Context) ([]string, error)) func(context.Co
 	}
 }
 
-// awaitListed returns when the server is listed, or after wait why it is not.
+// awaitListed blocks until the server is listed in the registry. If that takes longer than wait, it returns an error
+// with the latest cause.
 func (a *announcement) awaitListed(ctx context.Context, wait time.Duration) error {
 	timeout := time.NewTimer(wait)
 	defer timeout.Stop()
@@ -105,7 +111,7 @@ func (a *announcement) awaitListed(ctx context.Context, wait time.Duration) erro
 				return nil
 			}
 		case <-ctx.Done():
-			return nil // it is to stop, which is no failure
+			return nil // The server was asked to stop, which is not a failure.
 		case <-timeout.C:
 			if why == nil {
 				why = errors.New("the registry has not answered")
@@ -115,11 +121,11 @@ func (a *announcement) awaitListed(ctx context.Context, wait time.Duration) erro
 	}
 }
 
-// deregisterTimeout is how long a server that must stop at once tries to leave the list.
+// deregisterTimeout is how long a server that must stop immediately still tries to remove itself from the registry.
 const deregisterTimeout = time.Second
 
-// withdraw takes the server off the list and then waits for as long as clients need
-// to notice, but not longer than ctx.
+// withdraw removes the server from the registry and closes the registry. It then waits for leaveWait, so that clients
+// have time to notice, or until ctx ends.
 func (a *announcement) withdraw(ctx context.Context, leaveWait time.Duration) {
 	a.cancel()
 	err := a.awaitEnd(ctx)
@@ -142,13 +148,16 @@ func (a *announcement) withdraw(ctx context.Context, leaveWait time.Duration) {
 	}
 }
 
+// awaitEnd waits for the announcing goroutine to return. After ctx has ended, it allows another deregisterTimeout and
+// then closes the registry.
 func (a *announcement) awaitEnd(ctx context.Context) error {
 	select {
 	case err := <-a.ended:
 		return err
 	case <-ctx.Done():
 	}
-	impatient := time.AfterFunc(deregisterTimeout, func() { _ = a.registry.Close() }) // what waits for etcd then fails
+	// Closing makes pending calls to etcd fail.
+	impatient := time.AfterFunc(deregisterTimeout, func() { _ = a.registry.Close() })
 	defer impatient.Stop()
 	return <-a.ended
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/qiao-tx/qiao/server/signon"
 )
 
-// apiConfig is what the HTTP API for operators works with.
+// apiConfig returns the configuration of the operators' HTTP API.
 func (s *coordinatorServer) apiConfig(address string) api.Config {
 	a := api.Config{
 		Address: address, Store: s.store, Coordinator: s.decider, Peers: s.peers, Nodes: s.nodes, Ready: s.ready,
@@ -26,6 +26,7 @@ func (s *coordinatorServer) apiConfig(address string) api.Config {
 	return a
 }
 
+// signOnOf converts the single sign-on settings to the configuration of package signon.
 func signOnOf(c *config.SignOn, logger *slog.Logger) signon.Config {
 	return signon.Config{
 		Issuer: c.Issuer, ClientID: c.ClientID, SecretFile: c.ClientSecretFile, Return: c.Return(), Scopes: c.ScopeList(),

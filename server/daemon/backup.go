@@ -9,7 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// backups is what makes a backup of the running store; nil where a database has the store.
+// backups returns the function with which the API takes a backup of the running embedded store. It returns nil for
+// other stores, such as a database.
 func (s *coordinatorServer) backups() func() (api.Download, error) {
 	store, ok := s.store.(*replica.Store)
 	if s.node != nil {
@@ -27,13 +28,13 @@ func (s *coordinatorServer) backups() func() (api.Download, error) {
 	}
 }
 
-// download is a backup on its way to a client.
+// download is a snapshot of the store that the API streams to a client as a backup.
 type download struct {
 	*replica.Saved
 	head backup.Head
 }
 
-// WriteTo implements io.WriterTo. The number of bytes is of no interest.
+// WriteTo implements io.WriterTo. It always returns a count of 0, because the caller does not use the count.
 func (d *download) WriteTo(w io.Writer) (int64, error) {
 	return 0, backup.Write(w, d.head, d.Saved)
 }

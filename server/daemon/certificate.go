@@ -9,8 +9,11 @@ import (
 	"github.com/qiao-tx/qiao/server/config"
 )
 
-// checkCertificate looks at whether the server's certificate is one that can serve. If not, a node of a cluster
-// cannot work. A server alone only warns, because its clients may skip TLS or its verification. origin may be nil.
+// checkCertificate checks that the configured certificate is usable as a server certificate. An unusable certificate is
+// an error in a cluster of several nodes, because the nodes would refuse each other. A single server only logs a
+// warning, because its clients may skip TLS or its verification.
+//
+// origin reports where a setting came from, for use in the message. It may be nil.
 func checkCertificate(cfg *config.Config, origin func(key string) string, logger *slog.Logger) error {
 	source, err := openCertificates(cfg, logger)
 	if source == nil {
@@ -26,7 +29,7 @@ func checkCertificate(cfg *config.Config, origin func(key string) string, logger
 		}
 	}
 	leaf := source.Client("").Certificates[0].Leaf
-	nodes, _ := cfg.Cluster.List() // it was validated
+	nodes, _ := cfg.Cluster.List() // The configuration has been validated.
 	switch why := cannotServe(leaf); {
 	case why != "" && len(nodes) > 1:
 		return fmt.Errorf("the certificate %s %s, so the other nodes would refuse this one; %s", name, why, remedy)
@@ -39,7 +42,8 @@ func checkCertificate(cfg *config.Config, origin func(key string) string, logger
 	return nil
 }
 
-// cannotServe says why no client that verifies a certificate accepts it from a server, or returns "".
+// cannotServe returns the reason why every verifying client would reject c as a server certificate, or "" if there is
+// none.
 func cannotServe(c *x509.Certificate) string {
 	serves := func(u x509.ExtKeyUsage) bool { return u == x509.ExtKeyUsageServerAuth || u == x509.ExtKeyUsageAny }
 	switch {

@@ -11,13 +11,14 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// Change is a configuration that came while the server runs, with Parts.Origin for it.
+// Change holds a new configuration that arrived while the server is running. Its Origin reports where each setting came
+// from, like [Parts.Origin].
 type Change struct {
 	config.Config
 	Origin func(key string) string
 }
 
-// change puts what can change now in force; the rest waits for the next start.
+// change applies the settings of c that can change at run time. The other settings take effect at the next start.
 func (s *coordinatorServer) change(c Change) {
 	cfg := s.inForce.Load().Adopt(c.Config)
 	s.inForce.Store(&Change{cfg, c.Origin})
@@ -29,12 +30,13 @@ func (s *coordinatorServer) change(c Change) {
 	})
 }
 
-// machineOf is how a configuration has transactions decided.
+// machineOf returns the transaction state machine with the timeouts and options that cfg specifies.
 func machineOf(cfg *config.Config) txn.Machine {
-	// The coordinator adds and multiplies these waits, which a setting that means "never" would overflow.
+	// The coordinator adds and multiplies these durations. Cap them, so that a huge value that is meant as "never" does
+	// not overflow.
 	bounded := func(wait time.Duration) time.Duration { return min(wait, ext.MaxTimeout) }
 	return txn.Machine{
-		// An answer that comes at the last moment still comes in time.
+		// The extra 5 s let a response that arrives just before its timeout still count as in time.
 		AnswerMillis:    (bounded(cfg.AnswerTimeout) + 5*time.Second).Milliseconds(),
 		RetryMillis:     bounded(cfg.RetryAfter).Milliseconds(),
 		RetryMaxMillis:  bounded(cfg.RetryMax).Milliseconds(),
@@ -47,18 +49,18 @@ func machineOf(cfg *config.Config) txn.Machine {
 	}.WithDefaults()
 }
 
-// settings lists the settings in force for people.
+// settings lists the settings that are in effect, with the source of each, for display to operators.
 func (s *coordinatorServer) settings() (all []operator.Setting) {
 	now := *s.inForce.Load()
 	for _, setting := range config.Settings(&now.Config) {
 		from, origin := "", now.Origin
 		if config.FromCentre(setting.Key) != config.AtOnce {
-			origin = s.origin // a change waits for the next start
+			origin = s.origin // This setting still has its value from startup.
 		}
 		if origin != nil {
 			from = origin(setting.Key)
 		}
-		value := protocol.HideCredentials(setting.String()) // the URL of a database may have them, as Java's drivers take it
+		value := protocol.HideCredentials(setting.String()) // A JDBC-style database URL may contain a password.
 		all = append(all, operator.Setting{Name: setting.Key, Value: value, From: from})
 	}
 	return all

@@ -21,11 +21,11 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// lookupTimeout bounds the wait for a name server at the start.
+// lookupTimeout is the timeout of each DNS lookup at startup.
 const lookupTimeout = 5 * time.Second
 
-// ForCluster is the configuration as a node of a cluster has it; that of a server
-// alone stays as it is.
+// ForCluster completes cfg for a node of a Raft cluster: it finds this node in the list of nodes, and derives the
+// listening and advertised addresses from that entry. It returns the configuration of a single server unchanged.
 func ForCluster(cfg config.Config, logger *slog.Logger) (config.Config, error) {
 	if cfg.Cluster.Nodes == "" {
 		return cfg, nil
@@ -44,7 +44,7 @@ func ForCluster(cfg config.Config, logger *slog.Logger) (config.Config, error) {
 	return cfg, err
 }
 
-// clusterOf is what the embedded store has to know of the cluster, or nil.
+// clusterOf returns the cluster configuration for the embedded store, or nil if the server is not a node of a cluster.
 func clusterOf(cfg *config.Config, source *certs.Source) (*replica.Cluster, error) {
 	nodes, err := cfg.Cluster.List()
 	if err != nil || len(nodes) == 0 {
@@ -60,9 +60,10 @@ func clusterOf(cfg *config.Config, source *certs.Source) (*replica.Cluster, erro
 	return c, nil
 }
 
-// election is the store of a cluster as package lead sees it.
+// election adapts the replicated store to the lead.Election interface.
 type election struct {
-	store   *replica.Store
+	store *replica.Store
+	// earlier supplies the leader's address during an upgrade, while nodes of an earlier release lead.
 	earlier *legacyLeader
 }
 
@@ -79,8 +80,11 @@ func (e election) Leader() (string, <-chan struct{}) {
 	return cmp.Or(leader.Address, e.earlier.address()), changed
 }
 
-// joinCluster makes what decides at a node of a cluster: the leader's coordinator,
-// wherever it is. address is this node's in the list of all.
+// joinCluster sets up the server as a node of a Raft cluster. Its decider is a lead.Router, which runs a coordinator
+// while this node leads, and otherwise forwards requests to the leader.
+//
+// base is the template for the configuration of each term's coordinator. address is this node's address in the member
+// list.
 func (s *coordinatorServer) joinCluster(store *replica.Store, base coordinator.Config, address string) {
 	s.earlier = &legacyLeader{store: store, logger: s.logger}
 	router := lead.New(lead.Config{
@@ -119,8 +123,10 @@ func (s *coordinatorServer) joinCluster(store *replica.Store, base coordinator.C
 	s.node = store
 }
 
-// awaitCompleteCopy refuses to lead on half a copy. It returns the reason when this node's
-// leadership ends: nobody can finish the copy before.
+// awaitCompleteCopy keeps a new leader from serving a store that an unfinished "qiao store copy" has filled only in
+// part. It returns nil immediately if there is no such copy. Otherwise it marks the server as unhealthy, blocks until
+// term t or ctx ends, and returns the reason. Checking again earlier would be useless, because nobody can finish the
+// copy while this node leads.
 func (s *coordinatorServer) awaitCompleteCopy(ctx context.Context, store *replica.Store, t lead.Term) error {
 	err := move.Unfinished(ctx, store)
 	if err == nil {
@@ -136,16 +142,17 @@ func (s *coordinatorServer) awaitCompleteCopy(ctx context.Context, store *replic
 	return err
 }
 
-// Standing is what a node tells of itself at /cluster.
+// Standing is a node's Raft status, which it serves as JSON at /cluster. The fields correspond to those of
+// [replica.Role].
 type Standing struct {
 	Node    string `json:"node"`
 	Leader  string `json:"leader"`
 	Term    uint64 `json:"term"`
 	Last    uint64 `json:"last"`
 	Applied uint64 `json:"applied"`
-	// SilentMillis is how long a follower has not heard of its leader.
+	// SilentMillis is the time since a follower last heard from its leader.
 	SilentMillis int64 `json:"silentMillis"`
-	// LeaseExpired: the node names itself as the leader, but another one may lead by now.
+	// LeaseExpired is true if the node still considers itself the leader, although another node may have been elected.
 	LeaseExpired bool `json:"leaseExpired,omitempty"`
 }
 
@@ -154,7 +161,7 @@ func standingOf(store *replica.Store) any {
 	return Standing{r.Name, r.Leader, r.Term, r.Last, r.Applied, r.Silent.Milliseconds(), r.LeaseExpired}
 }
 
-// clusterMetrics are the metrics of a node of a cluster, whose role is asked for each.
+// clusterMetrics returns the Raft gauges of a cluster node. Each gauge calls role when it is collected.
 func clusterMetrics(role func() replica.Role) []prometheus.Collector {
 	gauge := func(name, help string, value func(replica.Role) float64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "qiao_cluster_" + name, Help: help}, func() float64 { return value(role()) })
@@ -175,11 +182,11 @@ func clusterMetrics(role func() replica.Role) []prometheus.Collector {
 	}
 }
 
-// resignTimeout bounds how long a leader that stops tries to pass the lead on.
+// resignTimeout is how long a stopping leader tries to transfer its leadership.
 const resignTimeout = 2 * time.Second
 
-// resignLeadership has another node lead, if this one does, so that clients need not wait for
-// an election.
+// resignLeadership transfers the leadership to another node if this node is the leader, so that clients need not wait
+// for an election.
 func (s *coordinatorServer) resignLeadership(ctx context.Context) {
 	if s.resign == nil {
 		return

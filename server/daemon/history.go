@@ -18,9 +18,10 @@ import (
 
 const (
 	historyFile = "history.db"
-	// The default sizes of the history, in MiB.
+	// The default size limits of the history of finished transactions, in MiB.
 	historyOnDisk, historyInRedis = 256, 32
-	// historyMarginMiB is how far the history stays from the disk's reserve: two segments of the log.
+	// historyMarginMiB is the disk space that the history leaves free in addition to the disk reserve. It equals two
+	// segments of the log.
 	historyMarginMiB = 128
 )
 
@@ -35,7 +36,8 @@ func historyConfig(cfg *config.Config, in archive.Store, logger *slog.Logger) hi
 	}
 }
 
-// embeddedHistory returns the history in the data directory, or nil. The store opens, feeds and closes it.
+// embeddedHistory returns a history that is stored in the data directory, or nil if the history is disabled. The
+// embedded store opens it, reports finished transactions to it, and closes it.
 func embeddedHistory(cfg *config.Config, logger *slog.Logger) *history.History {
 	if !cfg.History.Enabled {
 		return nil
@@ -44,7 +46,9 @@ func embeddedHistory(cfg *config.Config, logger *slog.Logger) *history.History {
 	return history.New(historyConfig(cfg, file, logger))
 }
 
-// openHistory sets the server's history. It returns what the coordinator has to report finished transactions to, or nil.
+// openHistory sets s.history. With a shared store it opens a history in that store, and returns it as the Recorder to
+// which the coordinator must report finished transactions. It returns nil if there is no history, or if the embedded
+// store records the transactions itself.
 func (s *coordinatorServer) openHistory(opened *Opened) coordinator.Recorder {
 	shared, ok := s.store.(storage.Shared)
 	if s.history = opened.history; s.history != nil {
@@ -62,7 +66,8 @@ func (s *coordinatorServer) openHistory(opened *Opened) coordinator.Recorder {
 	return s.history
 }
 
-// closeStore closes the store, after a history that uses its connections.
+// closeStore closes the store. It first closes a history that is kept in a shared store, because that history uses the
+// store's connections.
 func (s *coordinatorServer) closeStore() error {
 	if s.closeHistory != nil {
 		s.closeHistory()

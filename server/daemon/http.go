@@ -23,12 +23,14 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// Limits for http.secret-file: the minimum length of a secret, and the maximum number of secrets.
 const (
 	minSecret  = 32
 	maxSecrets = 8
 )
 
-// openCallbacks returns what calls the branches that are enlisted over HTTP. Without http.allow it calls nothing.
+// openCallbacks creates the client that carries out phase two of branches that were enlisted over HTTP, by calling
+// their URLs. If http.allow is not set, the client refuses every URL.
 func openCallbacks(cfg *config.HTTP, logger *slog.Logger) (*callback.Client, error) {
 	if cfg.Allow == "" {
 		return callback.New(nil, nil, nil), nil
@@ -57,7 +59,8 @@ func openCallbacks(cfg *config.HTTP, logger *slog.Logger) (*callback.Client, err
 	return callback.New(allow, secrets, secure), nil
 }
 
-// applications is the API's part for transactions over HTTP, but for its Gateway; nil if they are turned off.
+// applications returns the API's configuration for transactions over HTTP, or nil if they are disabled. The caller must
+// still set its Gateway field.
 func (s *coordinatorServer) applications() *api.Applications {
 	if s.cfg.HTTP.Allow == "" {
 		return nil
@@ -65,7 +68,8 @@ func (s *coordinatorServer) applications() *api.Applications {
 	return &api.Applications{Callbacks: s.callbacks, Supported: s.allServeHTTP, KeyRetention: s.cfg.HTTP.KeyRetention}
 }
 
-// Send implements coordinator.Dispatcher.
+// Send implements coordinator.Dispatcher. It delivers a phase-two request as an HTTP callback if the branch was
+// enlisted over HTTP, and otherwise to a connected client.
 func (o dispatcher) Send(resourceID, clientID string, reach txn.Reach, m message, timeout time.Duration, done func(message, error)) {
 	if protocol.IsHTTPClient(clientID) {
 		o.server.callbacks.Send(m, timeout, done)
@@ -74,7 +78,8 @@ func (o dispatcher) Send(resourceID, clientID string, reach txn.Reach, m message
 	o.Registry.Send(resourceID, clientID, reach, m, timeout, done)
 }
 
-// allServeHTTP returns an error if a node may be unable to end transactions over HTTP.
+// allServeHTTP checks that every node supports transactions over HTTP, since any node may have to finish them. A node
+// that has not been reached yet causes an error only until noteHTTP has recorded that all nodes had the support.
 func (s *coordinatorServer) allServeHTTP() error {
 	if s.mesh == nil {
 		return nil
@@ -88,12 +93,13 @@ func (s *coordinatorServer) allServeHTTP() error {
 	return nil
 }
 
-// noteHTTP records in the store that every node has once served transactions over HTTP, so that they go on at a node
-// that starts while another one is down.
+// noteHTTP waits until every node has confirmed that it serves transactions over HTTP, and records this in the store. A
+// node that later starts while another node is down finds the record, and can serve such transactions without the
+// missing confirmation.
 func (s *coordinatorServer) noteHTTP(ctx context.Context) {
 	note := storage.Note{Kind: "cluster http", Key: "served", Value: "1"}
 	for s.cfg.HTTP.Allow != "" && s.mesh != nil && s.notes != nil {
-		found, _ := s.notes.Notes(ctx, note.Kind) // a store that does not answer is reported elsewhere
+		found, _ := s.notes.Notes(ctx, note.Kind) // An unavailable store is reported elsewhere.
 		if len(found) > 0 || s.ready() == nil && s.allServeHTTP() == nil && s.notes.SwapNote(ctx, "", note) == nil {
 			s.httpNoted.Store(true)
 			s.logger.Info("every node serves transactions over HTTP")

@@ -10,15 +10,16 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// legacyLeader finds who leads those nodes of the cluster that still run a release with another form of the log. As long as
-// they are most of the nodes, they decide, and this node has no part in that; it passes its clients' requests on.
+// legacyLeader tracks the leader during a rolling upgrade from a release with an older log format. As long as the nodes
+// of that release are the majority, they elect a leader and decide transactions among themselves. This node cannot take
+// part in their log, so it finds their leader over HTTP and forwards its clients' requests there.
 type legacyLeader struct {
 	store  *replica.Store
 	logger *slog.Logger
-	leader atomic.Pointer[string] // its address
+	leader atomic.Pointer[string] // the leader's address
 }
 
-// address is that of the leader, or empty.
+// address returns the leader's address, or "" if no node of the earlier release is known to lead.
 func (e *legacyLeader) address() string {
 	if leader := e.leader.Load(); leader != nil {
 		return *leader
@@ -26,10 +27,10 @@ func (e *legacyLeader) address() string {
 	return ""
 }
 
-// legacyPollInterval is how often the leader is looked for.
+// legacyPollInterval is how often follow looks for the leader.
 const legacyPollInterval = 250 * time.Millisecond
 
-// follow keeps the address up to date until ctx ends.
+// follow keeps the leader's address up to date until ctx ends.
 func (e *legacyLeader) follow(ctx context.Context, client *http.Client) {
 	tick := time.NewTicker(legacyPollInterval)
 	defer tick.Stop()
@@ -54,7 +55,8 @@ func (e *legacyLeader) follow(ctx context.Context, client *http.Client) {
 	}
 }
 
-// leaderAmong returns the address of the node that says of itself that it leads.
+// leaderAmong asks each of the nodes for its status, and returns the address of the first node that claims to be the
+// leader, or "".
 func leaderAmong(ctx context.Context, client *http.Client, nodes []replica.Member) string {
 	for _, node := range nodes {
 		if _, err := appliedAt(ctx, client, node); err == nil {

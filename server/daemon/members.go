@@ -16,7 +16,8 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// leadership is the store of a cluster as package api sees it.
+// leadership adapts the replicated store to the api.Cluster interface, through which operators list and change the
+// members of a cluster.
 type leadership struct {
 	store *replica.Store
 	notes accounts.Store
@@ -51,7 +52,7 @@ func roleOf(p *replica.Part) operator.Position {
 	switch {
 	case p.Leads:
 		return operator.Leader
-	case p.Votes: // also one that was removed a moment ago
+	case p.Votes: // includes a node that was removed a moment ago
 		return operator.Follower
 	case p.Leaves:
 		return operator.Leaving
@@ -59,8 +60,9 @@ func roleOf(p *replica.Part) operator.Position {
 	return operator.Learner
 }
 
-// Change implements api.Cluster. What is wanted is a note, which any node can have written, and which the next leader finds,
-// too.
+// Change implements api.Cluster. It requests a change of membership or a transfer of leadership, and writes an audit
+// record. The request (a "wish") is stored as a note, which the leader then carries out. So any node can accept the
+// request, and it reaches the next leader too.
 func (l leadership) Change(ctx context.Context, name string, a operator.MemberAction, from string) error {
 	r := operator.Record{At: time.Now().UTC().Truncate(time.Millisecond), Node: name, Kind: a.Kind, Who: a.Who, From: from, After: a.Address}
 	var wish storage.Note
@@ -84,19 +86,21 @@ func (l leadership) Change(ctx context.Context, name string, a operator.MemberAc
 	return nil
 }
 
-// noteRetryTimeout is how long a note is tried that cannot be written: the change itself may give the lead to another node.
+// noteRetryTimeout is how long the write of a note is retried. Retries are needed because a change of the cluster may
+// itself move the leadership to another node.
 const noteRetryTimeout = 10 * time.Second
 
-// withRetry is audit.Insist for that time. A write that is under way goes on.
+// withRetry calls write, and retries it with audit.Insist for up to noteRetryTimeout while the store is unavailable or
+// the outcome is unknown. The timeout does not interrupt a write in progress.
 func withRetry(ctx context.Context, write func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, noteRetryTimeout)
 	defer cancel()
 	return audit.Insist(ctx, catchUpEvery, func(context.Context) error { return write() })
 }
 
-// compareMembers says in the log where cluster.nodes and the cluster differ, and what to do.
+// compareMembers logs a warning, with a remedy, if the setting cluster.nodes differs from the cluster's actual members.
 func (s *coordinatorServer) compareMembers() {
-	listed, _ := s.cfg.Cluster.List() // it was checked
+	listed, _ := s.cfg.Cluster.List() // The configuration has been validated.
 	members, missing := s.node.Members(), []string{}
 	same := len(listed) == len(members)
 	for _, n := range listed {

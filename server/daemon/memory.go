@@ -9,14 +9,18 @@ import (
 )
 
 const (
-	// memoryShare of what a container may use is for Go's heap.
+	// memoryShare is the fraction of a container's memory that is used as Go's memory limit.
 	memoryShare = 0.9
-	// floorShare is the part of the memory limit that heapFloor may take, as it counts.
+	// floorShare caps the heap ballast (see heapFloor) at 1/floorShare of the memory limit, because the ballast counts
+	// toward that limit.
 	floorShare = 16
 )
 
-// boundMemory has Go keep to the memory of the container, if it has a bound, unless GOMEMLIMIT
-// says how much: the process would be killed beyond. The store refuses new work near it.
+// boundMemory sets Go's memory limit from the container's limit, beyond which the process would be killed. It changes
+// nothing if GOMEMLIMIT is set or the container has no limit. It returns the limit in effect, in bytes, or
+// math.MaxInt64 if there is none.
+//
+// The store refuses new work when memory use approaches this limit.
 func boundMemory(log *slog.Logger) (limit int64) {
 	if _, err := memlimit.Set(memlimit.WithProvider(memlimit.FromCgroup), memlimit.WithRatio(memoryShare)); err != nil {
 		log.Debug("no limit on memory was found", "reason", err)

@@ -12,19 +12,22 @@ import (
 	"github.com/qiao-tx/qiao/server/credentials"
 )
 
-// programs is the credentials file: the applications that may register.
+// programs holds the contents of the credentials file, which lists the applications that may register with this server.
+// It reloads the file when the file changes.
 type programs struct {
 	file   string
 	logger *slog.Logger
-	book   atomic.Pointer[credentials.Book]
-	// read is when the file was modified that was read last, or could not be.
+	// book is the latest valid content of the file.
+	book atomic.Pointer[credentials.Book]
+	// read is the modification time of the version that was read last, even if that version was invalid.
 	read time.Time
 }
 
-// programsEvery is how often the file is looked at.
+// programsEvery is how often the credentials file is checked for changes.
 const programsEvery = time.Second
 
-// openPrograms reads the file; nil is a server that admits whoever can connect.
+// openPrograms loads the credentials file. It returns nil if file is empty, which means that the server admits every
+// client that can connect.
 func openPrograms(file string, logger *slog.Logger) (*programs, error) {
 	if file == "" {
 		return nil, nil
@@ -37,7 +40,8 @@ func openPrograms(file string, logger *slog.Logger) (*programs, error) {
 	return p, nil
 }
 
-// refresh reads the file if it has changed, and reports which applications differ.
+// refresh reloads the file if its modification time has changed. It returns a description of the applications that
+// changed, or "" if none did.
 func (p *programs) refresh() (changes string, err error) {
 	info, err := os.Stat(p.file)
 	if err != nil || info.ModTime().Equal(p.read) {
@@ -55,8 +59,8 @@ func (p *programs) refresh() (changes string, err error) {
 	return book.Since(p.book.Swap(book)), nil
 }
 
-// follow reads the file again whenever it changes, and then calls changed with the applications that differ,
-// until ctx ends.
+// follow polls the file until ctx ends, and reloads it after each modification. If any application has changed, it
+// calls changed with a description. An invalid file is logged, and the previous contents stay in effect.
 func (p *programs) follow(ctx context.Context, changed func(changes string)) {
 	tick := time.NewTicker(programsEvery)
 	defer tick.Stop()
@@ -67,7 +71,8 @@ func (p *programs) follow(ctx context.Context, changed func(changes string)) {
 			return
 		case <-tick.C:
 		}
-		// While it still changes somebody writes it, and the applications that are not in it yet would be sent away.
+		// Wait until the file has been unchanged for one tick. A half-written file would disconnect the applications
+		// that are not in it yet.
 		if info, err := os.Stat(p.file); err == nil && !info.ModTime().Equal(modified) {
 			modified = info.ModTime()
 			continue

@@ -15,16 +15,16 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// readiness is what /ready tells beyond /health.
+// readiness holds the conditions that /ready checks in addition to those of /health.
 type readiness struct {
 	stopping atomic.Bool
-	// caughtUp: this node of a cluster has had all that was acknowledged at a moment
-	// after its start, and a vote, without which the next one cannot be missed.
+	// caughtUp is set once this cluster node has applied everything that was acknowledged at some moment after its
+	// start, and has a vote. Until it has a vote, the cluster cannot spare the next node in a rolling restart.
 	caughtUp atomic.Bool
 }
 
-// ready reports why a rolling restart must not go on to the next server yet, or why clients had better use another one,
-// or nil.
+// ready implements the check behind /ready. It returns nil if the server is ready. An error means that clients should
+// use another server, and that a rolling restart must not continue with the next server yet.
 func (s *coordinatorServer) ready() error {
 	if s.readiness.stopping.Load() {
 		return errors.New("the server is stopping")
@@ -35,7 +35,7 @@ func (s *coordinatorServer) ready() error {
 	role := s.node.Role()
 	switch {
 	case role.Leader == "" && s.earlier.address() != "":
-		return nil // it does what it can until the next node is upgraded
+		return nil // Nodes of an earlier release lead. This node can only forward requests until the next node is upgraded.
 	case s.node.Recovering():
 		return errors.New("this node is recovering (cluster.recover), and waits for the other nodes")
 	case role.Leader == "" && s.node.Outside():
@@ -49,19 +49,20 @@ func (s *coordinatorServer) ready() error {
 }
 
 const (
-	// catchUpEvery is how often a node that catches up compares itself with the leader.
+	// catchUpEvery is how often a node that is catching up compares its progress with the leader's.
 	catchUpEvery = 100 * time.Millisecond
-	// leaderlessAfter is how long no leader may be known before the log says so: longer
-	// than an election takes.
+	// leaderlessAfter is how long the cluster may be without a leader before a warning is logged. It is longer than an
+	// election takes.
 	leaderlessAfter = 5 * time.Second
 )
 
-// watchLeader logs that no node of the cluster leads, and when one does again.
+// watchLeader logs a warning while the cluster has no leader, and a message when it has a leader again. It runs until
+// ctx ends.
 func (s *coordinatorServer) watchLeader(ctx context.Context) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	var alarm coordinator.Alarm
-	led := time.Now() // last
+	led := time.Now() // when a leader was last known
 	for {
 		select {
 		case <-ctx.Done():
@@ -90,24 +91,26 @@ func (s *coordinatorServer) watchLeader(ctx context.Context) {
 	}
 }
 
-// catchUp waits until this node of a cluster has all that was acknowledged before, and a vote.
+// catchUp waits until this cluster node has a vote and has applied everything that was acknowledged before the call. It
+// then marks the node as caught up, for /ready.
 func (s *coordinatorServer) catchUp(ctx context.Context) {
 	leader, err := s.awaitLeadersLog(ctx, s.node.HasVote)
 	if err != nil {
-		return // the server stops
+		return // The server is stopping.
 	}
 	s.logger.Info("this node has caught up with the cluster", "node", s.node.Role().Name, "leader", leader.Name, "transactions", s.store.Stats().Globals)
 	s.readiness.caughtUp.Store(true)
 	s.compareMembers()
 }
 
-// awaitLeadersLog waits until this node of a cluster has applied all that was acknowledged before the call, and a further condition
-// holds. It returns the leader, which may be this node.
+// awaitLeadersLog waits until this cluster node has applied every log entry that was acknowledged before the call, and
+// holds returns true. It returns the leader, which may be this node. It fails only if ctx ends.
 func (s *coordinatorServer) awaitLeadersLog(ctx context.Context, holds func() bool) (replica.Member, error) {
 	leaders := s.clientForNodes()
 	tick := time.NewTicker(catchUpEvery)
 	defer tick.Stop()
-	var of string // the leader that has told
+	var of string // the name of the leader that reported target
+	// target is the log index that this node must apply.
 	var target uint64
 	for {
 		leader, _ := s.node.Leader()
@@ -130,13 +133,14 @@ func (s *coordinatorServer) awaitLeadersLog(ctx context.Context, holds func() bo
 	}
 }
 
-// clientForNodes asks other nodes of the cluster over HTTP, without a proxy.
+// clientForNodes returns an HTTP client for requests to the other nodes of the cluster. The client ignores proxy
+// settings.
 func (s *coordinatorServer) clientForNodes() *http.Client {
 	return &http.Client{Timeout: 2 * time.Second, Transport: &http.Transport{DisableKeepAlives: true, DialContext: nodeDialer(s.certificates)}}
 }
 
-// appliedAt asks the leader which entry with batches it has applied last: no later one has
-// been acknowledged.
+// appliedAt asks leader for the index of the last log entry with Batches that it has applied. No later entry has been
+// acknowledged to a client. It fails if that node is not the leader, or if its lease has expired.
 func appliedAt(ctx context.Context, client *http.Client, leader replica.Member) (uint64, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+leader.Address+"/cluster", nil)
 	if err != nil {
@@ -160,8 +164,8 @@ func appliedAt(ctx context.Context, client *http.Client, leader replica.Member) 
 	return is.Applied, nil
 }
 
-// watchDisk sends the clients of a leader away whose disk does not answer: what they have asked would wait for it, while another
-// node leads.
+// watchDisk disconnects the clients while this node is the leader and its disk hangs. Their requests would otherwise
+// wait for the disk, although the other nodes have elected a new leader. It runs until ctx ends.
 func (s *coordinatorServer) watchDisk(ctx context.Context) {
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()

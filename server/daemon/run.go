@@ -39,15 +39,15 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// undoDeletionDelay is how long after the start clients are first told to
-// delete old undo logs, as in Seata.
+// undoDeletionDelay is the time from startup until clients are first asked to delete old undo logs. Seata uses the same
+// delay.
 const undoDeletionDelay = 3 * time.Minute
 
-// message is short for use in types of functions.
+// message abbreviates protocol.Message in long function signatures.
 type message = protocol.Message
 
-// decider is what decides here: a coordinator, or at a node of a cluster what finds
-// the leader's.
+// decider handles the requests of clients and the actions of operators. It is normally a coordinator.Coordinator. On a
+// node of a Raft cluster it is a lead.Router, which passes each request to the leader's coordinator.
 type decider interface {
 	gateway.Coordinator
 	Operate(ctx context.Context, x string, a operator.Action, from string) error
@@ -56,11 +56,13 @@ type decider interface {
 	Drain(ctx context.Context) error
 }
 
-// coordinatorServer is a running server: its parts in the order in which they
-// were started.
+// coordinatorServer holds the components of a running server, in the order in which they are started. startServer
+// creates it, and stop shuts it down.
 type coordinatorServer struct {
-	cfg     config.Config // at the start
+	cfg config.Config // the configuration at startup
+	// inForce is the current configuration, including changes made at run time.
 	inForce atomic.Pointer[Change]
+	// machine is the state machine with the current settings. The coordinator reads it through this pointer.
 	machine atomic.Pointer[txn.Machine]
 	hazards *hazards.Recorder
 	// origin is Parts.Origin.
@@ -68,59 +70,67 @@ type coordinatorServer struct {
 	// configured is Parts.Warnings.
 	configured func() []operator.Warning
 	// address is where clients and other nodes reach this server.
-	address    string
-	logger     *slog.Logger
-	store      Store
+	address string
+	logger  *slog.Logger
+	store   Store
+	// storePlace describes the store's location in messages.
 	storePlace string
 	peers      *peers.Registry
-	// history is nil where it is turned off. closeHistory is nil unless the server has to close it.
-	history      *history.History
+	// history is nil if the history is disabled.
+	history *history.History
+	// closeHistory is nil unless the server, rather than the embedded store, must close the history.
 	closeHistory func()
-	// certificates are nil where the port speaks no TLS.
+	// certificates is nil if the port does not use TLS.
 	certificates *certs.Source
-	// programs are nil where whoever can connect may register.
+	// programs holds the credentials file. It is nil if every client may register.
 	programs *programs
-	// callbacks end the branches that are enlisted over HTTP. httpNoted: see noteHTTP.
+	// callbacks carries out phase two of the branches that were enlisted over HTTP.
 	callbacks *callback.Client
+	// httpNoted is set once the store records that all nodes serve transactions over HTTP. See noteHTTP.
 	httpNoted atomic.Bool
-	// notes keep accounts and the audit record; nil is a store without.
+	// notes stores the accounts and the audit record. It is nil if the store cannot hold them.
 	notes   accounts.Store
 	decider decider
-	// here takes requests of other nodes, which nodes lists; nil where there are none.
-	here  cluster.Requests
+	// here handles the requests that other nodes forward to this node. It is nil for a single server.
+	here cluster.Requests
+	// nodes lists the nodes of the cluster or shared store. It is nil for a single server.
 	nodes func() []storage.Node
-	// node, earlier, run and resign are a cluster's only.
+	// node is the replicated store. It and the next three fields are set only in a Raft cluster.
 	node    *replica.Store
 	earlier *legacyLeader
-	run     func(context.Context)
-	resign  func(context.Context) error
-	half    atomic.Pointer[error] // the store is half a copy, and this node leads
+	// run runs the lead.Router until the context ends.
+	run func(context.Context)
+	// resign transfers the leadership to another node.
+	resign func(context.Context) error
+	half   atomic.Pointer[error] // half is set while this node leads a store that holds an unfinished copy.
 
 	readiness readiness
-	close     func() // of the decider
-	// mesh is nil where no other coordinator shares the store.
+	close     func() // closes the decider; may be nil
+	// mesh holds the links to the other nodes. It is nil for a single server.
 	mesh *cluster.Mesh
-	// accounts are nil where the store keeps none.
+	// accounts is nil if the store cannot hold accounts.
 	accounts *accounts.Accounts
 	api      *api.Server
 	gateway  *gateway.Server
 	// announcement is nil where no registry is configured.
 	announcement *announcement
 
-	cancel context.CancelFunc // ends work
+	cancel context.CancelFunc // stops the goroutines in work
 	work   sync.WaitGroup
+	// served receives the result of serving each listener.
 	served chan error
 }
 
-// heapFloor makes the garbage collector wait until this much garbage has
-// gathered: a coordinator keeps little and throws away much, and would otherwise
+// heapFloor is the size of a heap ballast, an unused allocation that makes the garbage collector wait until about this
+// much garbage has accumulated. A coordinator has a small live heap but allocates a lot. Without the ballast it would
 // collect a few megabytes many times a second.
 const heapFloor = 64 << 20
 
-// Run serves until ctx ends, and then until what is under way is done. A signal while
-// it waits for that makes it stop at once.
+// Run starts a server and serves until ctx ends, the store fails, or a listener fails. When ctx ends, it waits for the
+// requests in progress before it returns. An interrupt or SIGTERM during that wait makes it stop immediately.
 func Run(ctx context.Context, cfg config.Config, logger *slog.Logger, with Parts) error {
-	floor := make([]byte, min(heapFloor, boundMemory(logger)/floorShare)) // never touched: it takes address space, not memory
+	// The ballast is never written, so it uses address space but no physical memory.
+	floor := make([]byte, min(heapFloor, boundMemory(logger)/floorShare))
 	defer runtime.KeepAlive(floor)
 	cfg, err := ForCluster(cfg, logger)
 	if err != nil {
@@ -170,10 +180,10 @@ func Run(ctx context.Context, cfg config.Config, logger *slog.Logger, with Parts
 	defer done()
 	patience, release := signal.NotifyContext(patience, os.Interrupt, syscall.SIGTERM)
 	defer release()
-	// A third signal kills as it kills any program.
+	// Restore the default handlers after the second signal, so that a third signal kills the process.
 	defer context.AfterFunc(patience, func() { signal.Reset(os.Interrupt, syscall.SIGTERM) })()
 	if failure != nil {
-		done() // nobody can be given an answer
+		done() // Do not drain: no request can be answered any more.
 	}
 	err = s.stop(patience)
 	logger.Info("stopped")
@@ -186,7 +196,7 @@ func Run(ctx context.Context, cfg config.Config, logger *slog.Logger, with Parts
 	return err
 }
 
-// startServer opens the store and starts to serve the listeners.
+// startServer opens the store, creates the other components, and starts serving the listeners.
 func startServer(ctx context.Context, cfg config.Config, logger *slog.Logger, listeners []net.Listener, with Parts) (*coordinatorServer, error) {
 	address, err := advertisedAddress(cfg.Advertise, listeners[0].Addr(), net.InterfaceAddrs)
 	if err != nil {
@@ -247,7 +257,7 @@ func startServer(ctx context.Context, cfg config.Config, logger *slog.Logger, li
 	return s, nil
 }
 
-// openGateway makes the API and the gateway, which call each other.
+// openGateway creates the HTTP API and the gateway. They are created together because each calls the other.
 func (s *coordinatorServer) openGateway() {
 	cfg := s.apiConfig(s.address)
 	cfg.Applications = s.applications()
@@ -258,7 +268,8 @@ func (s *coordinatorServer) openGateway() {
 	}
 }
 
-// decide makes what decides, over the open store.
+// decide creates s.decider on top of the opened store. If there can be other nodes, it also creates the mesh of links
+// to them.
 func (s *coordinatorServer) decide(ctx context.Context, opened Opened, address string) error {
 	cfg := &s.cfg
 	base := coordinator.Config{
@@ -291,14 +302,20 @@ func (s *coordinatorServer) decide(ctx context.Context, opened Opened, address s
 	return nil
 }
 
-// forwardToArbiter is called only after a client's request, so the mesh is set by then if there is one.
+// forwardToArbiter implements coordinator.Config.Arbiter. It forwards a request to the arbiter, the node that keeps the
+// lock queue of a shared store. It returns false if this node is the arbiter.
+//
+// The coordinator is created before the mesh. That is safe, because this method is called only after a client's
+// request, when s.mesh has its final value.
 func (s *coordinatorServer) forwardToArbiter(from coordinator.Caller, m protocol.Message, head map[string]string,
 	done func(protocol.Message, map[string]string, error),
 ) bool {
 	return s.mesh != nil && s.mesh.ForwardToArbiter(from, m, head, done)
 }
 
-// missesKeepAlives is also called only after a client's request.
+// missesKeepAlives reports whether clients may be sending keep-alives that this node does not see: to a Java
+// coordinator on the same tables, or to a node that does not relay them. Like forwardToArbiter, it is called only after
+// a client's request.
 func (s *coordinatorServer) missesKeepAlives() bool {
 	store, ok := s.store.(interface{ BesideJava() bool })
 	return ok && store.BesideJava() || s.mesh != nil && s.mesh.MissesKeepAlives()
@@ -310,8 +327,8 @@ type dispatcher struct {
 	server *coordinatorServer
 }
 
-// Serves implements coordinator.Reacher. As long as a node has no link to this one, it may have
-// any client.
+// Serves implements coordinator.Reacher. It returns true while any node has no link to this node, because the client
+// may be connected to that node.
 func (o dispatcher) Serves(resourceID, clientID string, reach txn.Reach) bool {
 	return o.missesNode() || o.Registry.Serves(resourceID, clientID, reach)
 }
@@ -325,6 +342,7 @@ func (o dispatcher) Inquire(q ext.Inquiry, clientID string) ext.Report {
 	return r
 }
 
+// missesNode reports whether some listed node has no link to this node.
 func (o dispatcher) missesNode() bool {
 	if o.server.mesh == nil {
 		return false
@@ -333,7 +351,8 @@ func (o dispatcher) missesNode() bool {
 	return s.Guests < s.Nodes
 }
 
-// limited takes requests of other nodes as the gateway takes those of clients here.
+// limited applies the gateway's admission control to the requests that other nodes forward, as for the requests of
+// local clients.
 type limited struct {
 	cluster.Requests
 	server *coordinatorServer
@@ -343,11 +362,11 @@ func (l limited) Handle(from coordinator.Caller, m protocol.Message, head map[st
 	return l.server.gateway.Pass(l.Requests.Handle, from, m, head, reply)
 }
 
-// groups are the transaction groups of this server's cluster.
+// groups returns the mapping of Seata's transaction groups to this server's cluster.
 func (s *coordinatorServer) groups() gateway.Groups {
-	store, _ := s.store.(gateway.GroupStore) // nil when the store keeps none
+	store, _ := s.store.(gateway.GroupStore) // nil if the store cannot hold groups
 	if notes, shared := s.notes.(clusterNotes); shared {
-		store = notes // any node takes a change
+		store = notes // This lets a follower accept changes too.
 	}
 	return gateway.Groups{Store: store, Namespace: s.cfg.Namespace, Cluster: s.cfg.NamingCluster}
 }
@@ -390,7 +409,8 @@ func (s *coordinatorServer) gatewayConfig() gateway.Config {
 	return g
 }
 
-// health reports why this server cannot work, for good or now, or nil.
+// health implements the check behind /health. It returns the reason why this server cannot work, temporarily or
+// permanently, or nil.
 func (s *coordinatorServer) health() error {
 	if half := s.half.Load(); half != nil {
 		return *half
@@ -401,7 +421,8 @@ func (s *coordinatorServer) health() error {
 	return s.store.Err()
 }
 
-// start starts the server's goroutines. They work until cancel is called.
+// start starts the server's goroutines and returns their context. That context does not end with ctx, but only when
+// s.cancel is called.
 func (s *coordinatorServer) start(ctx context.Context, listeners []net.Listener) context.Context {
 	var background context.Context
 	background, s.cancel = context.WithCancel(context.WithoutCancel(ctx))

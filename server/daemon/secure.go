@@ -20,7 +20,7 @@ import (
 // dialer connects to another node.
 type dialer func(ctx context.Context, network, address string) (net.Conn, error)
 
-// openCertificates reads the certificates of a configuration; nil is a server without TLS.
+// openCertificates loads the certificates that cfg names. It returns nil if TLS is not configured.
 func openCertificates(cfg *config.Config, logger *slog.Logger) (*certs.Source, error) {
 	if !cfg.TLS.On() {
 		return nil, nil
@@ -28,7 +28,7 @@ func openCertificates(cfg *config.Config, logger *slog.Logger) (*certs.Source, e
 	return certs.Open(certs.Files{Cert: cfg.TLS.CertFile, Key: cfg.TLS.KeyFile, CA: cfg.TLS.CAFile}, logger)
 }
 
-// nodeDialer is how connections to other nodes are made.
+// nodeDialer returns the dialer for connections to other nodes. The dialer uses TLS unless source is nil.
 func nodeDialer(source *certs.Source) dialer {
 	if source == nil {
 		return new(net.Dialer).DialContext
@@ -36,14 +36,16 @@ func nodeDialer(source *certs.Source) dialer {
 	return source.Dial
 }
 
-// securedBy is how the port encrypts; nodes lists the nodes there are now.
+// securedBy returns the gateway's TLS configuration. nodes lists the current nodes, against whose hosts a certificate
+// is checked when a peer claims to be a node. It may be nil.
 func securedBy(cfg *config.Config, source *certs.Source, nodes func() []storage.Node) gateway.TLS {
 	if source == nil {
 		return gateway.TLS{}
 	}
-	plain, _ := cfg.TLS.Plain() // the configuration was validated
+	plain, _ := cfg.TLS.Plain() // The configuration has been validated.
 	t := gateway.TLS{Config: source.Server(cfg.TLS.ClientCertificates), Plain: plain}
-	// The default means this machine, and must not exempt a whole mesh from presenting certificates.
+	// The default of tls.plain-from is meant for clients on this machine. It must not let every client of a service
+	// mesh connect through a local proxy without a certificate.
 	t.NoPlainProxies = cfg.TLS.PlainFrom == config.Default().TLS.PlainFrom && cfg.DistrustLoopback
 	if cfg.TLS.CAFile != "" {
 		t.CheckNode = func(presented *x509.Certificate) error {
@@ -67,8 +69,9 @@ func hostOf(address string) string {
 	return host
 }
 
-// OpenMember opens the log of a node of a cluster that has another duty than to serve, and the
-// port at which the other nodes' stores reach it.
+// OpenMember opens the log of a cluster node without starting a server, for "qiao store copy". duty is the node's role
+// in the copy. OpenMember also returns a listener on the server's address, to which the stores of the other nodes
+// connect.
 func OpenMember(cfg *config.Config, duty replica.Duty, logger *slog.Logger) (*replica.Store, net.Listener, error) {
 	if err := checkCertificate(cfg, nil, logger); err != nil {
 		return nil, nil, err
@@ -94,7 +97,8 @@ func OpenMember(cfg *config.Config, duty replica.Duty, logger *slog.Logger) (*re
 	return store, listener, nil
 }
 
-// onlyNodes refuses connections of others than the nodes in the configuration.
+// onlyNodes wraps l in TLS. If a CA is configured, the listener accepts only certificates of the nodes in the
+// configuration. onlyNodes closes l if it fails.
 func onlyNodes(l net.Listener, cfg *config.Config, source *certs.Source) (net.Listener, error) {
 	members, err := cfg.Cluster.List()
 	if err != nil {

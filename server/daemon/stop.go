@@ -11,12 +11,13 @@ import (
 	"github.com/qiao-tx/qiao/server/peers"
 )
 
-// After the drain has been cut short, the other parts get stopGrace to end before the store is closed under them,
-// and the store then gets storeGrace to close.
+// stopGrace and storeGrace apply after the drain has been cut short. The other components get stopGrace to finish
+// before the store is closed regardless. The store then gets storeGrace to close.
 const stopGrace, storeGrace = time.Second, 4 * time.Second
 
-// stop drains until ctx ends, for drain-timeout at most, and returns soon after that whatever the store does.
-// Abandoning a store is as safe as a crash: only what is durable has been acknowledged.
+// stop shuts the server down. It drains the requests in progress until ctx ends or drain-timeout has passed, and
+// returns soon after that even if the store hangs. Abandoning a store is as safe as a crash, because only durable
+// writes have been acknowledged.
 func (s *coordinatorServer) stop(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.DrainTimeout)
 	defer cancel()
@@ -34,7 +35,8 @@ func (s *coordinatorServer) stop(ctx context.Context) error {
 		return err
 	case <-ctx.Done():
 	}
-	// The coordinator waits for its writes, and closing the store fails those that cannot be committed.
+	// The coordinator waits for its pending writes. Closing the store unblocks it, by failing the writes that cannot be
+	// committed.
 	defer time.AfterFunc(stopGrace, func() { _ = closeStore() }).Stop()
 	select {
 	case err := <-stopped:
@@ -45,11 +47,12 @@ func (s *coordinatorServer) stop(ctx context.Context) error {
 	}
 }
 
-// stalledTimeouts is after how many election time-outs without a commit a stopping leader gives up.
+// stalledTimeouts is the number of election timeouts without a commit after which a stopping leader gives up its drain.
 const stalledTimeouts = 5
 
-// cancelIfStalled ends the drain of a leader that commits nothing: followers that answer heartbeats but take no
-// entries keep it in office, and only its exit lets them elect another.
+// cancelIfStalled calls cancel to end the drain if this node is the leader but cannot commit. That happens, for
+// example, when the followers acknowledge heartbeats but accept no entries. The node then remains the leader, and the
+// followers can elect another one only after it has exited.
 func (s *coordinatorServer) cancelIfStalled(ctx context.Context, cancel func()) {
 	applied := s.node.Role().Applied
 	for stalled := 0; stalled < stalledTimeouts; {
@@ -67,9 +70,12 @@ func (s *coordinatorServer) cancelIfStalled(ctx context.Context, cancel func()) 
 	cancel()
 }
 
-// handOver has another node lead. Java clients with registry.type=raft send only to the leader that they last heard of,
-// and repeat neither a begin nor a registration, so this node forwards their requests until they have had time to
-// switch. They watch the followers, so it cannot tell them from other Java clients.
+// handOver transfers the leadership to another node, if this node has it.
+//
+// Java clients with registry.type=raft send requests only to the last leader that they heard of, and retry neither a
+// begin nor a branch registration. So this node keeps forwarding their requests until they have had time to switch.
+// These clients send their watch requests to the followers, so this node cannot recognize them. It therefore waits if
+// any Java client of version 2.0 or later is connected.
 func (s *coordinatorServer) handOver(ctx context.Context) {
 	if s.node == nil {
 		return
@@ -83,21 +89,21 @@ func (s *coordinatorServer) handOver(ctx context.Context) {
 	}
 	wait := s.cfg.RegistryLeaveWait
 	if deadline, ok := ctx.Deadline(); ok {
-		wait = min(wait, time.Until(deadline)/2) // the rest is for the drain
+		wait = min(wait, time.Until(deadline)/2) // Leave half of the time for the drain.
 	}
 	if sleep.For(ctx, wait) == nil {
-		s.resignLeadership(ctx) // it may have been elected again
+		s.resignLeadership(ctx) // This node may have been elected again.
 	}
 }
 
-// stopServing ends all parts but the store, in reverse order. When ctx ends first it does not
-// wait for requests under way; what they decided is durable all the same.
+// stopServing stops all components except the store, in reverse order of their start. If ctx ends first, it does not
+// wait for the requests in progress. Decisions that those requests have made are durable all the same.
 func (s *coordinatorServer) stopServing(ctx context.Context) {
 	s.readiness.stopping.Store(true)
 	if s.announcement != nil {
 		s.announcement.withdraw(ctx, s.cfg.RegistryLeaveWait)
 	}
-	s.handOver(ctx) // while the next leader can still connect
+	s.handOver(ctx) // This must happen while the next leader can still connect.
 	s.gateway.Stop()
 	if err := s.decider.Drain(ctx); err != nil {
 		s.logger.Warn("stopping although requests are under way; their clients will ask again", "error", err)

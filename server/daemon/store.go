@@ -17,52 +17,54 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// Store is a store that can fail for good.
+// Store is a storage.Store that reports permanent failure. The server stops when its store fails.
 type Store interface {
 	storage.Store
-	// Failed is closed at the first storage error, Err then tells which.
+	// Failed returns a channel that is closed at the first storage error. Err then returns that error.
 	Failed() <-chan struct{}
 	Err() error
 }
 
-// Opened is a store with what a coordinator has to know of it.
+// Opened holds an open store, and the facts about it that the server needs.
 type Opened struct {
-	Store    Store
+	Store Store
+	// WorkerID distinguishes the ids that this node generates from those of other nodes.
 	WorkerID int
-	// Worker is asked instead where the worker id may change.
+	// Worker, if not nil, is used instead of WorkerID. It is for stores in which the worker id can change.
 	Worker func() int
-	// Sole: no other coordinator uses it.
+	// Sole is true if no other coordinator uses the store.
 	Sole bool
-	// Node is the store of a node of a cluster, or nil.
+	// Node is the replicated store if this server is a node of a Raft cluster, and otherwise nil.
 	Node *replica.Store
-	// Place names it for people.
+	// Place describes the store's location in messages, for example by its data directory.
 	Place string
-	// Archive, if not nil, returns the place for the history in a store that servers share.
+	// Archive, if not nil, returns the archive in which a shared store keeps the history of finished transactions.
 	Archive func() archive.Store
 
-	// history is that of the embedded store.
+	// history is the history that the embedded store maintains, or nil.
 	history *history.History
-	// certificates are those that the store of a cluster uses, for the rest of the server.
+	// certificates are the certificates that a cluster's store has loaded. The rest of the server reuses them.
 	certificates *certs.Source
 }
 
-// Parts are what a program chooses for its servers: it links no store and no registry
-// that it does not name.
+// Parts holds the pluggable parts of a server, which the main program supplies to [Run]. This way a program links only
+// the stores and registries that it uses. Only OpenStore is required.
 type Parts struct {
-	// OpenStore opens the store of a configuration for the coordinator at an address.
+	// OpenStore opens the store that cfg describes. address is the server's advertised address.
 	OpenStore func(ctx context.Context, cfg *config.Config, address string, logger *slog.Logger) (Opened, error)
-	// OpenRegistry makes the registry of a configuration, or returns nil. Nil: there is
-	// none.
+	// OpenRegistry opens the service registry that cfg describes, or returns nil if cfg has none. If OpenRegistry is
+	// nil, the server uses no registry.
 	OpenRegistry func(cfg *config.Config, logger *slog.Logger) (Registry, error)
-	// Origin reports who set a key of the configuration, for people who ask the server. Nil: that is not known.
+	// Origin reports where the setting with the given key came from, for display to operators. If Origin is nil, no
+	// source is shown.
 	Origin func(key string) string
 	// Follow, when not nil, calls change with each new configuration until ctx ends, and then returns.
 	Follow func(ctx context.Context, change func(Change))
-	// Warnings are what somebody has to do about the configuration before the next start. Nil: there are none.
+	// Warnings, if not nil, lists the problems of the configuration that an operator must fix before the next start.
 	Warnings func() []operator.Warning
 }
 
-// OpenEmbedded opens the default store, for Parts.
+// OpenEmbedded opens the default store, the embedded log in the data directory. It can be used as [Parts.OpenStore].
 func OpenEmbedded(_ context.Context, cfg *config.Config, _ string, logger *slog.Logger) (Opened, error) {
 	var source *certs.Source
 	if cfg.Cluster.Nodes != "" {
@@ -87,11 +89,11 @@ func OpenEmbedded(_ context.Context, cfg *config.Config, _ string, logger *slog.
 	return opened, nil
 }
 
-// openLog opens the embedded log; the duty and the certificates are a cluster's.
+// openLog opens the embedded log. duty and source are used only in a cluster.
 func openLog(cfg *config.Config, duty replica.Duty, source *certs.Source, observer replica.Observer, logger *slog.Logger) (*replica.Store, error) {
 	reserve := int64(cfg.DiskReserveMiB) << 20
 	if reserve == 0 {
-		reserve = -1 // none, for package replica
+		reserve = -1 // In package replica, a negative value means no reserve.
 	}
 	of, err := clusterOf(cfg, source)
 	if err != nil {
@@ -104,12 +106,14 @@ func openLog(cfg *config.Config, duty replica.Duty, source *certs.Source, observ
 }
 
 const (
-	// storePatience is how long a starting server waits for a store that is open and does not answer,
-	// such as a database under load, before it gives up.
+	// storePatience is how long a starting server waits for a store that was opened but does not respond, such as an
+	// overloaded database.
 	storePatience = time.Minute
 	storePause    = time.Second
 )
 
+// startWhenStoreAnswers starts the coordinator. While the store is unavailable, it retries every storePause, for up to
+// storePatience.
 func (s *coordinatorServer) startWhenStoreAnswers(ctx context.Context, c *coordinator.Coordinator) error {
 	for began := time.Now(); ; {
 		err := c.Start(ctx)

@@ -2,7 +2,8 @@ package daemon
 
 import "github.com/qiao-tx/qiao/server/gateway"
 
-// topology returns the servers that clients may use, from memory.
+// topology returns the servers that clients may use, and their leader. It reads only memory, because
+// gateway.Config.Topology must not block.
 func (s *coordinatorServer) topology() gateway.Topology {
 	t := gateway.Topology{Self: s.address, Term: 1}
 	switch {

@@ -12,12 +12,16 @@ import (
 	"github.com/qiao-tx/qiao/storage/move"
 )
 
-// undoDays is from how many days on this server's resource managers may delete undo records. Each node of a cluster tells its own
-// clients, as a resource may have none at the leader.
+// undoDays returns the age in days above which resource managers may delete undo records. told is false if the age
+// could not be determined, and no deletion must be requested.
+//
+// Every node of a cluster sends the deletion request to its own clients, because a resource may have no client that is
+// connected to the leader.
 func (s *coordinatorServer) undoDays(ctx context.Context) (days int16, told bool) {
 	scan, asked := s.store.Scan, time.Now()
 	if s.node != nil {
-		// A follower that lags, or half a copy, may lack an old transaction that is still open.
+		// A lagging follower, or a store with an unfinished copy, may be missing an old transaction that is still open.
+		// So wait until the local state is complete.
 		leader, err := s.awaitLeadersLog(ctx, func() bool { return move.Unfinished(ctx, s.node) == nil })
 		if err != nil {
 			return 0, false
@@ -32,11 +36,14 @@ func (s *coordinatorServer) undoDays(ctx context.Context) (days int16, told bool
 // scanner lists the open transactions, as storage.Store's Scan does.
 type scanner func(ctx context.Context, after int64, f func(storage.State) bool) error
 
-// undoDaysOf is as many days as the setting says, but more than the age of each transaction that has not ended. One that waits for
-// an operator, or for a service that is away, is rolled back by its records; without them it would only seem to be. The scan
-// may lack transactions that began after the time complete. Nothing is told if it fails.
+// undoDaysOf returns the number of days for which undo records must be kept. That is normally setting, but is raised to
+// exceed the age of every open transaction. A transaction may wait a long time for an operator or for a stopped
+// service. If its undo records were deleted, its rollback would seem to succeed without undoing anything.
+//
+// The scan may miss transactions that began after the time complete, so that time counts as the start of a transaction
+// too. told is false if the scan fails.
 func undoDaysOf(ctx context.Context, scan scanner, setting int, complete time.Time) (days int16, told bool) {
-	oldest := complete.Round(0) // by the wall clock, which goes on while the machine sleeps
+	oldest := complete.Round(0) // Use the wall clock, which keeps running while the machine is suspended.
 	err := scan(ctx, 0, func(s storage.State) bool {
 		if began := time.UnixMilli(s.Global.BeganAt); began.Before(oldest) && mayHaveUndoRecords(&s) {
 			oldest = began
@@ -48,7 +55,8 @@ func undoDaysOf(ctx context.Context, scan scanner, setting int, complete time.Ti
 	return int16(min(max(setting, age), math.MaxInt16)), err == nil
 }
 
-// mayHaveUndoRecords excludes sagas, which may be open for years, unless a branch of AT has joined one.
+// mayHaveUndoRecords reports whether a transaction may depend on undo records. It returns false only for a saga without
+// AT branches. Sagas may stay open for years, and would otherwise prevent all deletion.
 func mayHaveUndoRecords(s *storage.State) bool {
 	return !txn.IsSaga(s) || slices.ContainsFunc(s.Branches, func(b storage.Branch) bool { return b.Type == protocol.TypeAT })
 }

@@ -13,10 +13,11 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// MakeRoom is the remedy for a full disk. It names what must stay, because the files of the store look like old logs that can be deleted.
+// MakeRoom is the remedy that is shown for a full disk. It warns against deleting files in the data directory, because
+// the store's files look like old, disposable logs.
 const MakeRoom = "make the disk larger, or delete or move other files on it: those in the data directory hold the open transactions"
 
-// overloadRemedy says how to add capacity to a kind of store.
+// overloadRemedy returns advice on how to add capacity to a server with the given store mode.
 func overloadRemedy(storeMode string) string {
 	switch strings.ToLower(storeMode) {
 	case "db":
@@ -30,7 +31,8 @@ func overloadRemedy(storeMode string) string {
 		"and a separate server shares no row locks, so it may only serve other databases (docs/capacity.md)"
 }
 
-// warnings are what somebody has to do at this server before it is too late.
+// warnings lists the problems of this server that an operator must fix soon, such as a filling disk or an expiring
+// certificate. "qiao doctor" shows them, and the metric qiao_warnings counts them.
 func (s *coordinatorServer) warnings() (all []operator.Warning) {
 	warn := func(remedy, found string, args ...any) {
 		all = append(all, operator.Warning{Node: s.address, Found: fmt.Sprintf(found, args...), Remedy: remedy})
@@ -43,7 +45,7 @@ func (s *coordinatorServer) warnings() (all []operator.Warning) {
 	if reserve := int64(s.cfg.DiskReserveMiB); s.cfg.StoreMode == "raft" && reserve > 0 {
 		free, err := disk.FreeBytes(s.cfg.Data)
 		switch free >>= 20; {
-		case err != nil: // a disk that does not answer is found out by the next write
+		case err != nil: // The next write will detect a failing disk.
 		case free < reserve:
 			warn(MakeRoom, "%d MiB are free at %s: new transactions and branches are refused below %d MiB", free, s.cfg.Data, reserve)
 		case free < disk.NearReserve*reserve:
@@ -83,8 +85,9 @@ func (s *coordinatorServer) warnings() (all []operator.Warning) {
 	return all
 }
 
-// notices are faults with which transactions may all succeed. Unlike warnings they raise no alert and do not fail qiao doctor,
-// so that an upgrade needs no new table, privilege or name.
+// notices lists minor problems, despite which all transactions may succeed. Unlike warnings, notices raise no alert and
+// do not make "qiao doctor" fail. So an upgrade never forces operators to add a table, grant a privilege or rename a
+// resource.
 func (s *coordinatorServer) notices() (all []operator.Warning) {
 	namesakes := s.peers.Namesakes()
 	for _, n := range namesakes[:min(len(namesakes), maxDoubles)] {
@@ -102,7 +105,8 @@ func (s *coordinatorServer) notices() (all []operator.Warning) {
 	return all
 }
 
-// refused lists the programs that the gateway refuses, which is there from the start of a server on.
+// refused lists the applications whose registrations the gateway refuses. It returns nil during startup, before the
+// gateway exists.
 func (s *coordinatorServer) refused() []gateway.Refused {
 	if s.gateway == nil {
 		return nil
@@ -110,10 +114,11 @@ func (s *coordinatorServer) refused() []gateway.Refused {
 	return s.gateway.Refused()
 }
 
-// maxDoubles caps the databases with several names that are told about.
+// maxDoubles is the maximum number of warnings about databases with several names. It also limits the notices about
+// names that several databases share.
 const maxDoubles = 10
 
-// aliasWarning warns of a database that services name differently.
+// aliasWarning builds the warning about one database that services register under two different resource ids.
 func aliasWarning(d peers.Double) operator.Warning {
 	verb := "look like"
 	risk := "under AT these services may not see each other's row locks, and may overwrite each other's changes"
@@ -128,7 +133,7 @@ func aliasWarning(d peers.Double) operator.Warning {
 	}
 }
 
-// namesakeNotice tells of different databases that services name alike.
+// namesakeNotice builds the notice about two different databases that services register under the same resource id.
 func namesakeNotice(n peers.Namesakes) operator.Warning {
 	return operator.Warning{
 		Found: fmt.Sprintf("%s seems to be the name of two databases, one used by %s and one by %s: "+

@@ -11,37 +11,43 @@ import (
 	"strings"
 )
 
-// Wait is one global transaction that waits for a row of another.
+// Wait is an edge of the wait-for graph: one global transaction waits for a row that another one holds.
 type Wait struct {
+	// Waiter and Holder are the XIDs of the two transactions.
 	Waiter, Holder string
-	// Row names the row, for people.
+	// Row is the row's human-readable name, for messages.
 	Row string
-	// Key is the row for programs.
+	// Key identifies the row in calls of [Graph.End].
 	Key string
-	// Since is when the wait began, in milliseconds. Add sets it.
+	// Since is the time at which the wait began, in milliseconds. Add sets it.
 	Since int64
-	// Optional means that the waiter can go on without the row. Only another optional wait closes a cycle through it, so
-	// no transaction fails because of it.
+	// Optional means that the waiter can continue without the row. A cycle that contains an optional wait is detected
+	// only when another optional wait closes it. So an optional wait never makes a transaction fail.
 	Optional bool
 }
 
-// Graph remembers waits for as long as each is said to last. The zero Graph is empty.
+// Graph is a wait-for graph whose edges expire. All times are in milliseconds, and are supplied by the caller. The zero
+// Graph is empty and ready to use. It is not safe for concurrent use.
 type Graph struct {
-	// waits of each waiter, the oldest first.
+	// waits maps each waiter to its waits, oldest first.
 	waits map[string][]timed
-	// waiters of each holder. Some may have ended their waits since the last Expire.
+	// waiters maps each holder to its waiters, as an index for Release. It may contain waiters whose waits have ended
+	// since the last Expire.
 	waiters map[string][]string
 }
 
+// timed is a Wait with its expiry time.
 type timed struct {
 	Wait
-	// until is when the wait is over, in milliseconds, whatever became of it.
+	// until is the time at which the wait expires, unless it is ended earlier.
 	until int64
 }
 
-// Add remembers a wait until a moment. If it closes a cycle it returns the cycle, which
-// begins with w, and does not remember w: the caller must end it, and the other
-// transactions of the cycle then go on waiting, each for the next.
+// Add records that w lasts until the given time, and returns nil. It replaces an earlier wait of the same waiter for
+// the same row.
+//
+// If w would close a cycle, Add does not record w, and returns the cycle with w as its first element. The caller must
+// then end that wait. The other transactions in the cycle keep waiting, each for the next one.
 func (g *Graph) Add(w Wait, now, until int64) []Wait {
 	if path := g.path(w.Holder, w.Waiter, now, w.Optional); path != nil {
 		g.remove(w.Waiter, w.Row)
@@ -73,12 +79,13 @@ func (g *Graph) Add(w Wait, now, until int64) []Wait {
 
 func (g *Graph) index(w Wait) { g.waiters[w.Holder] = append(g.waiters[w.Holder], w.Waiter) }
 
-// path returns the shortest chain of waits that leads from one transaction to another.
+// path returns the shortest chain of unexpired waits that leads from one transaction to another, or nil if there is
+// none. It follows optional waits only if withOptional is set.
 func (g *Graph) path(from, to string, now int64, withOptional bool) []Wait {
 	if len(g.waits[from]) == 0 {
 		return nil
 	}
-	// came is the wait by which the search first reached a transaction.
+	// This is a breadth-first search. came maps each transaction to the wait through which the search first reached it.
 	came := map[string]Wait{from: {}}
 	for next := []string{from}; len(next) > 0; next = next[1:] {
 		for _, w := range g.waits[next[0]] {
@@ -95,6 +102,7 @@ func (g *Graph) path(from, to string, now int64, withOptional bool) []Wait {
 	return nil
 }
 
+// chain reconstructs the path that the search in path has found, by following came backwards.
 func chain(came map[string]Wait, from, to string) []Wait {
 	var back []Wait
 	for at := to; at != from; at = came[at].Waiter {
@@ -108,7 +116,7 @@ func (g *Graph) remove(waiter, row string) {
 	g.keep(waiter, func(w timed) bool { return w.Row != row })
 }
 
-// keep drops the waits of a transaction that are not wanted.
+// keep removes the waits of waiter for which wanted returns false.
 func (g *Graph) keep(waiter string, wanted func(timed) bool) {
 	waits := slices.DeleteFunc(g.waits[waiter], func(w timed) bool { return !wanted(w) })
 	if len(waits) == 0 {
@@ -118,16 +126,17 @@ func (g *Graph) keep(waiter string, wanted func(timed) bool) {
 	}
 }
 
-// End ends the wait of a transaction for the row with that Key.
+// End removes the wait of waiter for the row with the given Key.
 func (g *Graph) End(waiter, key string) {
 	g.keep(waiter, func(w timed) bool { return w.Key != key })
 }
 
-// Forget ends all waits of a transaction, which has got its rows or is decided.
+// Forget removes all waits of waiter. Call it when the transaction has obtained its rows or has been decided.
 func (g *Graph) Forget(waiter string) { delete(g.waits, waiter) }
 
-// Release ends all waits for a transaction, which has let go of its rows. It looks at no others: every commit comes here, however
-// many transactions wait for some busy row.
+// Release removes all waits for holder, a transaction that has released its rows. It visits only the waiters of that
+// holder. Every commit calls Release, so its cost must not grow with the number of transactions that wait for unrelated
+// rows.
 func (g *Graph) Release(holder string) {
 	for _, waiter := range g.waiters[holder] {
 		g.keep(waiter, func(w timed) bool { return w.Holder != holder })
@@ -135,7 +144,7 @@ func (g *Graph) Release(holder string) {
 	delete(g.waiters, holder)
 }
 
-// Expire drops the waits whose time is over.
+// Expire removes the waits that have expired, and rebuilds the index of waiters.
 func (g *Graph) Expire(now int64) {
 	for waiter := range g.waits {
 		g.keep(waiter, func(w timed) bool { return w.until > now })
@@ -148,7 +157,7 @@ func (g *Graph) Expire(now int64) {
 	}
 }
 
-// Waits lists the waits that last, in the order of their waiters.
+// Waits returns the unexpired waits, sorted by waiter.
 func (g *Graph) Waits(now int64) (all []Wait) {
 	for _, waiter := range slices.Sorted(maps.Keys(g.waits)) {
 		for _, w := range g.waits[waiter] {
@@ -160,13 +169,14 @@ func (g *Graph) Waits(now int64) (all []Wait) {
 	return all
 }
 
-// Empty reports whether no wait is remembered.
+// Empty reports whether the graph contains no waits. Expired waits count until they are removed.
 func (g *Graph) Empty() bool { return len(g.waits) == 0 }
 
-// maxTold caps the waits that Describe lists.
+// maxTold is the maximum number of waits that Describe lists.
 const maxTold = 8
 
-// Describe tells the first transaction of a cycle what happened and what to do.
+// Describe returns the error message for the first transaction of a cycle. The message lists the waits, and advises
+// rolling that transaction back and running it again.
 func Describe(cycle []Wait) string {
 	var text strings.Builder
 	text.WriteString("deadlock: ")

@@ -9,99 +9,108 @@ import (
 const (
 	// admitInterval is how often waiting begins are admitted.
 	admitInterval = 5 * time.Millisecond
-	// The target delay is the bound divided by targetDelayDivisor: the queueing delay of a server that is busy but
-	// not overloaded. While some begins are refused, the others wait about as long.
+	// The target delay is admissionControl.bound divided by targetDelayDivisor, for example 12.5 ms for a bound of 150
+	// ms. It is the queueing delay of a server that is busy but not overloaded. While some begins are being refused,
+	// the admitted begins wait about this long.
 	targetDelayDivisor = 12
-	// overloadCooldown is how long after the last refusal begins may wait for the whole bound again.
+	// overloadCooldown is the time after the last refusal at which begins may again wait for the full bound.
 	overloadCooldown = 200 * time.Millisecond
-	// overloadLogInterval is how long after the last refusal the next one is logged as a new overload.
+	// overloadLogInterval is the time without refusals after which the next refusal is logged as a new overload.
 	overloadLogInterval = 10 * time.Second
-	// minAdmitRate begins a second, or peakRateShare of the peak throughput, are always admitted: that is no overload.
+	// The server always admits minAdmitRate begins per second, or peakRateShare of its peak throughput if that is more.
+	// Such a load cannot be an overload.
 	minAdmitRate  = 50
 	peakRateShare = 0.75
 	// maxSavedTokens caps the unused tokens that carry over to the next tick.
 	maxSavedTokens = 10
-	// maxStall is the longest stall after which the server catches up without refusals. A client that has waited
-	// longer has given up, or the clock has jumped.
+	// maxStall is the longest stall, a period in which the server made no progress, from which it catches up without
+	// refusing begins. After a longer wait, either the client has given up or the clock has jumped.
 	maxStall = 5 * time.Second
 	// rateWindow is the time over which throughput is averaged.
 	rateWindow = 100 * time.Millisecond
-	// The peak throughput decays by peakDecay a second, or by overloadedPeakDecay while the delay exceeds half the bound.
+	// The peak throughput decays by the fraction peakDecay per second, or by overloadedPeakDecay while the delay
+	// exceeds half the bound.
 	peakDecay, overloadedPeakDecay = 0.01, 0.3
-	// A begin that its client does not retry may wait for burstFactor times the bound, but no longer than longestBurst,
-	// which is well below the time-outs of Seata's clients.
+	// A begin that its client would not retry may wait for burstFactor times the bound, but no longer than
+	// longestBurst. That is well below the timeouts of Seata's clients.
 	burstFactor  = 40
 	longestBurst = 10 * time.Second
-	// burstQuiet is how long after the last refusal of such a begin an overload is over.
+	// burstQuiet is how long an overload is considered to last after the latest refusal of a begin that is not retried.
 	burstQuiet = time.Second
 )
 
-// admissionControl keeps the server's queues short, so that the transactions it admits under overload are about as fast
-// as on a busy server. Requests of open transactions always pass: their work would be lost.
+// admissionControl decides whether a "begin", a request for a new global transaction, runs now, waits or is refused. It
+// keeps the server's queues short, so that the transactions that it admits under overload are about as fast as on a
+// merely busy server. Requests of open transactions always pass, because refusing them would waste the work already
+// done.
 //
-// The signal is queueing delay. Below the target delay, transactions begin at once. Above it, begins wait for tokens,
-// in a queue for each application. Each finished transaction yields about one token: more while the delay is low, fewer
-// while it is high. A begin that would wait too long is refused.
+// The load signal is queueing delay. Below the target delay (see targetDelayDivisor), transactions begin immediately.
+// Above it, begins wait for tokens, in one queue per application. Each finished transaction yields about one token:
+// more while the delay is low, and fewer while it is high. A begin that would wait too long is refused.
 //
-// The queues are served by start-time fair queueing: an application that begins few transactions does not wait for one that
-// begins many.
+// The queues are served by start-time fair queueing, so an application that begins few transactions does not wait
+// behind an application that begins many.
 //
-// Seata's clients do not retry a refused begin, so a refusal fails their user's request. Their begins wait out a burst or a
-// stall, and are refused like the others only once the overload has proved to last: see absorbs.
+// Seata's clients do not retry a refused begin, so a refusal fails their user's request. Their begins may therefore
+// wait out a burst or a stall, and are refused only once the overload has proved to last. See absorbs.
 type admissionControl struct {
-	// storeDelay is how long the store's queue is, nil where it has none.
+	// storeDelay returns the queueing delay in the store. It is nil if the store has no queue.
 	storeDelay func() time.Duration
 
-	// Since the last sample:
-	reads   atomic.Int64 // of connections
-	waited  atomic.Int64 // how long what was read had waited, together, in nanoseconds
-	ended   atomic.Int64 // transactions
-	stalled atomic.Int64 // for how long the server or its store stood still, in nanoseconds
+	// Measurements since the last call of sample:
+	reads   atomic.Int64 // number of timed reads from connections
+	waited  atomic.Int64 // total time that their data had waited to be read, in nanoseconds
+	ended   atomic.Int64 // number of transactions that ended
+	stalled atomic.Int64 // longest time without progress in the server or store, in nanoseconds
 
-	lastRead, lastAnswer atomic.Int64 // Unix nanoseconds
-	inFlight             atomic.Int64 // requests under way of transactions that have begun
+	lastRead, lastAnswer atomic.Int64 // for detectStall, in Unix nanoseconds
+	inFlight             atomic.Int64 // requests in progress, other than begins
 
+	// mu guards the fields below.
 	mu        sync.Mutex
-	bound     time.Duration // 0 lets all begin at once
-	backlog   int           // how many begins may wait out a burst
+	bound     time.Duration // Config.OverloadLatency; 0 admits every begin immediately
+	backlog   int           // maximum number of begins that may wait out a burst
 	sampledAt time.Time
-	delay     time.Duration // the current queueing delay
-	stall     time.Duration // for how long the server stood still lately
-	refused   time.Time     // the last refusal
-	// reported is the last refusal of one that had waited.
+	delay     time.Duration // smoothed queueing delay
+	stall     time.Duration // length of the recent stall; decays over time
+	refused   time.Time     // time of the last refusal
+	// reported is the time of the last refusal of a queued begin. It limits logging.
 	reported time.Time
-	// shed is the last refusal of a begin that is not retried.
+	// shed is the time of the last refusal of a begin that its client does not retry.
 	shed       time.Time
-	rate       float64 // how many transactions end a second
-	steadyRate float64 // the same, of a longer time
-	peakRate   float64 // the highest steadyRate lately
+	rate       float64 // transactions ended per second, averaged over rateWindow
+	steadyRate float64 // the same, averaged over ten times as long
+	peakRate   float64 // highest recent steadyRate; decays over time
 
 	queues   map[origin]*beginQueue
-	queued   int           // in all queues
-	since    time.Time     // when the first came who had to wait
-	served   float64       // the tag of the last that began
-	tickedAt time.Time     // the last tick
-	late     time.Duration // how late that tick was: it waited for a processor
-	freed    float64       // transactions that have ended since then
-	tokens   float64       // how many more may begin
-	probe    float64       // how many may begin a second although none ends
+	queued   int           // number of begins in all queues
+	since    time.Time     // when begins started to queue
+	served   float64       // fair queueing tag of the begin admitted last
+	tickedAt time.Time     // time of the last tick
+	late     time.Duration // how late that tick ran, a measure of the wait for a CPU
+	freed    float64       // transactions that have ended since that tick
+	tokens   float64       // number of begins that may be admitted now
+	probe    float64       // tokens added per second even if no transaction ends
 }
 
-// origin is who asks for a new transaction.
+// origin identifies the sender of a begin. Each origin has a separate queue.
 type origin struct {
 	application string
-	retries     bool // after a refusal
+	retries     bool // the client retries a refused begin
 }
 
 // beginQueue holds the waiting begins of one application.
 type beginQueue struct {
 	waiting []pendingBegin
-	tag     float64 // of the first; each has one more than the one before it, and the lowest of all queues is next
+	// tag is the fair queueing tag of the first waiting begin. It grows by one with each admitted begin. The queue with
+	// the lowest tag is served next.
+	tag float64
 }
 
-// pendingBegin is a new transaction that waits. Its function begins it, or refuses it.
+// pendingBegin is a begin that waits for admission.
 type pendingBegin struct {
 	since time.Time
+	// begin starts the transaction if now is true, and otherwise sends the refusal.
 	begin func(now bool)
 }
 
@@ -116,25 +125,29 @@ func (p *admissionControl) set(bound time.Duration, backlog int) {
 	p.bound, p.backlog = bound, backlog
 }
 
+// latency returns the current bound.
 func (p *admissionControl) latency() time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.bound
 }
 
-// read records how long something had waited that was read from a connection.
+// read records that data had waited for the given time before the server read it from a connection.
 func (p *admissionControl) read(waited time.Duration, now time.Time) {
 	p.reads.Add(1)
 	p.waited.Add(int64(waited))
 	p.detectStall(waited, &p.lastRead, now)
 }
 
-// requestStarted records a request of a transaction that has begun.
+// requestStarted records the start of a request other than a begin.
 func (p *admissionControl) requestStarted() { p.inFlight.Add(1) }
 
-// requestDone records how long that request took; ends, whether it ended the transaction.
+// requestDone records that a request reported to requestStarted has finished after the duration d. ends says whether
+// the request ended its transaction.
 func (p *admissionControl) requestDone(d time.Duration, now time.Time, ends bool) {
-	if p.inFlight.Add(-1) < maxSavedTokens { // the few may have waited for a row, or for the services that take part
+	if p.inFlight.Add(-1) < maxSavedTokens {
+		// With few requests in progress, a long duration is no sign of a stall. They may have waited for a row lock or
+		// for a participating service.
 		d = 0
 	}
 	p.detectStall(d, &p.lastAnswer, now)
@@ -143,20 +156,23 @@ func (p *admissionControl) requestDone(d time.Duration, now time.Time, ends bool
 	}
 }
 
-// detectStall counts a wait during which nothing else was served as a stall of the server.
+// detectStall measures a stall: the part of a wait during which the server served nothing else. last holds the time of
+// the previous event of the same kind, and is updated.
 func (p *admissionControl) detectStall(waited time.Duration, last *atomic.Int64, now time.Time) {
 	moment := now.UnixNano()
 	if stood := min(int64(waited), moment-last.Swap(moment)); stood > p.stalled.Load() {
-		p.stalled.Store(stood) // another one may get lost, which is about as long
+		p.stalled.Store(stood) // This may overwrite a concurrent measurement, but that one is about as long.
 	}
 }
 
-// noRecentRefusal reports whether nobody was refused lately.
+// noRecentRefusal reports whether no begin has been refused within overloadCooldown.
 func (p *admissionControl) noRecentRefusal(now time.Time) bool {
 	return now.Sub(p.refused) > overloadCooldown
 }
 
-// absorbs reports whether the begins in a queue are still taken for a burst, of which none is refused.
+// absorbs reports whether the begins in queue l are treated as a temporary burst, and so must not be refused. This
+// applies only to clients that do not retry. It stops applying when the backlog is full or the oldest begin has waited
+// too long. It also does not apply for burstQuiet after a refusal of a non-retrying client.
 func (p *admissionControl) absorbs(from origin, l *beginQueue, now time.Time) bool {
 	if from.retries || now.Sub(p.shed) <= burstQuiet || p.queued > p.backlog {
 		return false
@@ -172,17 +188,18 @@ func (p *admissionControl) noteRefusal(from origin, now time.Time) {
 	}
 }
 
-// admitResult is what becomes of a new transaction.
+// admitResult is the outcome of admit for one begin.
 type admitResult int
 
 const (
-	begins     admitResult = iota // at once
-	waits                         // its function is called later
-	waitsFirst                    // the same, and it is the only one: tick must be called until none waits
+	begins     admitResult = iota // the caller must begin the transaction now
+	waits                         // queued; a later tick decides
+	waitsFirst                    // queued as the only begin; the caller must call tick until no begin waits
 	isRefused
 )
 
-// admit decides what becomes of a new transaction.
+// admit decides whether a new transaction begins now, is queued or is refused. It never calls begin itself. A queued
+// begin is returned by a later call of tick.
 func (p *admissionControl) admit(from origin, now time.Time, begin func(now bool)) admitResult {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -214,7 +231,7 @@ func (p *admissionControl) admit(from origin, now time.Time, begin func(now bool
 	return waitsFirst
 }
 
-// endsIn is about how many transactions end in a time.
+// endsIn estimates how many transactions end within the duration d.
 func (p *admissionControl) endsIn(d time.Duration) float64 {
 	return maxSavedTokens + max(p.rate, p.peakRate)*d.Seconds()
 }
@@ -246,14 +263,15 @@ func (p *admissionControl) sample(now time.Time) {
 	p.peakRate = max(p.steadyRate, p.peakRate*(1-fade*seconds))
 }
 
-// decision is what becomes of the transactions that wait.
+// decision is the result of a tick. It lists the queued begins to admit and the begins to refuse.
 type decision struct {
 	begin, refuse []pendingBegin
-	more          bool // others still wait
-	overload      bool // it is the first refusal for a while
+	more          bool // some begins are still queued
+	overload      bool // these are the first refusals within overloadLogInterval
 }
 
-// tick decides which transactions begin now and which are refused.
+// tick removes begins from the queues, and returns them for the caller to start or refuse. It must be called every
+// admitInterval while begins are queued.
 func (p *admissionControl) tick(now time.Time) (d decision) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -270,12 +288,16 @@ func (p *admissionControl) tick(now time.Time) (d decision) {
 	}
 	if d.more = p.queued > 0; !d.more {
 		clear(p.queues)
-		p.late = 0 // nobody measures it any more
+		p.late = 0 // Without ticks, this value would become stale.
 	}
 	return d
 }
 
-// refill adds the tokens for the seconds since the last tick.
+// refill adds the tokens for the time since the last tick, which is given in seconds.
+//
+// Each transaction that ended yields two tokens at zero delay, one token at the target delay, and none at twice the
+// target. The probe rate is added to that, and grows exponentially while the delay stays within the target. The total
+// is at least peakRateShare of the peak throughput.
 func (p *admissionControl) refill(since float64) {
 	aim := p.bound / targetDelayDivisor
 	if p.delay <= aim {
@@ -288,7 +310,8 @@ func (p *admissionControl) refill(since float64) {
 	p.freed = 0
 }
 
-// next takes the transaction whose turn it is.
+// next removes and returns the first begin of the queue with the lowest tag. Of queues with equal tags, it picks the
+// queue that has waited longest. At least one begin must be queued.
 func (p *admissionControl) next() pendingBegin {
 	var first *beginQueue
 	for _, l := range p.queues {
@@ -304,12 +327,12 @@ func (p *admissionControl) next() pendingBegin {
 	return b
 }
 
-// refuse removes the begins that have waited too long and, under overload, the oldest of each queue that exceeds its
-// limit.
+// refuse removes and returns the begins that have waited too long. Under overload it also removes the oldest begins of
+// each queue that exceeds queueLimit.
 func (p *admissionControl) refuse(now time.Time) (refused []pendingBegin) {
 	patience, share := p.bound, p.queued
 	switch {
-	case p.noRecentRefusal(now) && p.stall > p.bound: // it catches up
+	case p.noRecentRefusal(now) && p.stall > p.bound: // The server is catching up after a stall.
 		patience = 2 * p.stall
 	case !p.noRecentRefusal(now), p.backlogExceedsBound(now):
 		share = p.queueLimit()
@@ -330,13 +353,13 @@ func (p *admissionControl) refuse(now time.Time) (refused []pendingBegin) {
 	return refused
 }
 
-// queueLimit is the length of each queue under overload: together they hold as many begins as transactions end within
-// the target delay.
+// queueLimit returns the maximum length of each queue under overload. Together, the queues hold as many begins as
+// transactions end within the target delay.
 func (p *admissionControl) queueLimit() int {
 	return max(3, int(p.endsIn(p.bound/targetDelayDivisor))/max(1, len(p.queues)))
 }
 
-// backlogExceedsBound reports whether so many wait that the last would wait for longer than the bound.
+// backlogExceedsBound reports whether so many begins are queued that the last one would wait longer than the bound.
 func (p *admissionControl) backlogExceedsBound(now time.Time) bool {
 	return now.Sub(p.since) > p.bound/3 && float64(p.queued) > p.endsIn(p.bound)
 }

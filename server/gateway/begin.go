@@ -7,11 +7,14 @@ import (
 	"github.com/qiao-tx/qiao/server/coordinator"
 )
 
-// handler is the method of Coordinator.
+// handler is the type of Coordinator.Handle.
 type handler func(from coordinator.Caller, m protocol.Message, head map[string]string, reply coordinator.Replier) bool
 
-// Pass has a request carried out, of a client here or at a node that forwards it. A new transaction begins when there is
-// room for it, or is refused.
+// Pass runs a request through admission control and hands it to handle. It is used for the requests of local clients,
+// and for requests that other nodes forward.
+//
+// A request to begin a transaction may be delayed or refused under overload. Any other request passes immediately, and
+// is only measured. Pass returns false, without replying, if handle does not recognize m as a request.
 func (s *Server) Pass(handle handler, from coordinator.Caller, m protocol.Message, head map[string]string, reply coordinator.Replier) bool {
 	admission := s.limits.begins
 	if _, new := m.(*protocol.GlobalBegin); !new {
@@ -55,7 +58,7 @@ func ends(m protocol.Message) bool {
 	return false
 }
 
-// runAdmission has new transactions begin, or refuses them, until none waits.
+// runAdmission admits or refuses the queued begins every admitInterval. It returns when the queues are empty.
 func (s *Server) runAdmission() {
 	ticker := time.NewTicker(admitInterval)
 	defer ticker.Stop()

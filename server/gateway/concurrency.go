@@ -10,7 +10,7 @@ type concurrencyLimit struct {
 	limit   atomic.Int64
 	active  atomic.Int64
 	refused atomic.Uint64
-	// full is set from the first refusal until there is room again.
+	// full is set from the first refusal until release has made enough room again.
 	full atomic.Bool
 }
 
@@ -24,7 +24,8 @@ func (a *concurrencyLimit) acquire() (ok, first bool) {
 	return false, a.full.CompareAndSwap(false, true)
 }
 
-// refuse frees a slot and counts a refusal, when another limit rejects the request.
+// refuse frees a slot and counts a refusal. It is called when a request has acquired a slot here, but another limit
+// rejects it.
 func (a *concurrencyLimit) refuse() {
 	a.release()
 	a.refused.Add(1)
@@ -32,8 +33,7 @@ func (a *concurrencyLimit) refuse() {
 
 // release frees a slot.
 func (a *concurrencyLimit) release() {
-	// Below the limit by some, so that a server at its limit does not log each
-	// refusal.
+	// Clear full only at 90% of the limit, so that a server that stays at its limit does not log every refusal.
 	if a.active.Add(-1) <= a.limit.Load()*9/10 && a.full.Load() {
 		a.full.Store(false)
 	}
@@ -42,7 +42,8 @@ func (a *concurrencyLimit) release() {
 // limitedConn is a connection that frees its slot when it is closed.
 type limitedConn struct {
 	net.Conn
-	timed *timedReader // nil where the system does not tell when something arrived
+	timed *timedReader // nil if the system does not report when data arrived
+	// leave frees the slot. It is safe to call more than once.
 	leave func()
 }
 
@@ -58,8 +59,8 @@ func (c *limitedConn) Close() error {
 	return c.Conn.Close()
 }
 
-// CloseWrite lets package http end a connection politely.
+// CloseWrite half-closes the connection, so that net/http can shut it down gracefully.
 func (c *limitedConn) CloseWrite() error { return closeWrite(c.Conn) }
 
-// SetLinger is for setLinger.
+// SetLinger forwards to the underlying connection, so that setLinger works through this wrapper.
 func (c *limitedConn) SetLinger(seconds int) error { return setLinger(c.Conn, seconds) }

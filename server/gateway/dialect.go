@@ -5,18 +5,17 @@ import (
 	"github.com/qiao-tx/qiao/server/peers"
 )
 
-// Versions in which Seata's clients learned to read an answer.
+// Versions in which Seata's Java client changed its behavior.
 var (
-	versionFailFast = peers.NewVersion(1, 5, 0) // brought LockKeyConflictFailFast, as 19
-	versionRaft     = peers.NewVersion(2, 0, 0) // put NotRaftLeader before it
-	versionTimeout  = peers.NewVersion(1, 6, 0) // looks at the answer to a commit, for a time-out alone
-	versionOutcome  = peers.NewVersion(1, 7, 0) // looks at every outcome
+	versionFailFast = peers.NewVersion(1, 5, 0) // added LockKeyConflictFailFast as code 19
+	versionRaft     = peers.NewVersion(2, 0, 0) // inserted NotRaftLeader as 19, and moved LockKeyConflictFailFast to 20
+	versionTimeout  = peers.NewVersion(1, 6, 0) // checks the response to a commit, but only for a timeout
+	versionOutcome  = peers.NewVersion(1, 7, 0) // checks the response to a commit for every outcome
 	versionProvider = peers.NewVersion(2, 1, 0) // registers a TCC branch in the provider, not in the consumer
 )
 
-// forVersion puts an answer into the words of a client's version. A code that
-// the client lacks would not be read as unknown: its decoder throws, and the
-// request waits for an answer until its time-out.
+// forVersion rewrites a response in place, so that a client of version v understands it. A Java client does not
+// tolerate an unknown code: its decoder throws an exception, and the request then waits until it times out.
 func forVersion(v peers.Version, answer protocol.Message) protocol.Message {
 	protocol.Recode(answer, func(code protocol.ExceptionCode) protocol.ExceptionCode { return exceptionFor(v, code) })
 	if m, commits := answer.(*protocol.GlobalCommitResult); commits {
@@ -25,24 +24,26 @@ func forVersion(v peers.Version, answer protocol.Message) protocol.Message {
 	return answer
 }
 
-// exceptionFor is a code of this coordinator as the version numbers it.
+// exceptionFor translates an exception code to the number that a client of version v expects.
 func exceptionFor(v peers.Version, code protocol.ExceptionCode) protocol.ExceptionCode {
 	switch {
-	case code == protocol.ExceptionNotRaftLeader && v < versionRaft: // there it is LockKeyConflictFailFast, if anything
+	case code == protocol.ExceptionNotRaftLeader && v < versionRaft:
+		// Before 2.0, this number is undefined or means LockKeyConflictFailFast.
 		return protocol.ExceptionUnknown
 	case code != protocol.ExceptionLockKeyConflictFailFast || v >= versionRaft:
 		return code
 	case v >= versionFailFast:
 		return code - 1
-	default: // it tries again, as it did with the coordinators of its time
+	default: // The client then retries, as it did with coordinators of its own version.
 		return protocol.ExceptionLockKeyConflict
 	}
 }
 
-// commitFor is an answer to a commit that the version does not take for success
-// unless it is one (invariant I10). The template of 1.6 makes an exception of
-// TimeoutRollbacking and TimeoutRollbacked, and of nothing else. That of an
-// older version looks at no answer, so that none helps.
+// commitFor translates the status in the response to a commit, so that a client of version v does not mistake a failed
+// commit for a success (invariant I10 in ARCHITECTURE.md).
+//
+// Only 1.6 needs this. Its transaction template throws an exception for TimeoutRollbacking and TimeoutRollbacked, and
+// for no other status. The template of older versions ignores the response, so no translation can help them.
 func commitFor(v peers.Version, s protocol.GlobalStatus) protocol.GlobalStatus {
 	if v < versionTimeout || v >= versionOutcome {
 		return s

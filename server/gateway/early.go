@@ -9,28 +9,29 @@ import (
 )
 
 const (
-	// maxEarly caps the requests that wait for the registration of one connection.
+	// maxEarly is the maximum number of requests that may wait for one connection's registration.
 	maxEarly = 16
-	// maxEarlyText caps the bytes of lock keys and data in one of them.
+	// maxEarlyText is the maximum total size of the lock keys and application data in a waiting request, in bytes.
 	maxEarlyText = 64 << 10
 )
 
-// earlyRequests are the requests that came before any registration, as the first ones of a
-// seata-go client may: it registers beside its work.
+// earlyRequests buffers the requests that arrive on a connection before the client has registered. seata-go registers
+// concurrently with its work, so its first requests can overtake the registration.
 type earlyRequests struct {
 	requests []rpc.Request
-	timer    *time.Timer // since the first of them
+	timer    *time.Timer // the deadline for registering; started by the first request
 }
 
-// end gives up what still waits. The connection has ended.
+// end stops the registration timer after the connection has ended. The buffered requests are never handled.
 func (e *earlyRequests) end() {
 	if e.timer != nil {
 		e.timer.Stop()
 	}
 }
 
-// keepEarly keeps a request until its client has registered. A client that does not do
-// so in time is disconnected, as Java's server does at once.
+// keepEarly buffers a request until its client has registered. The client is disconnected if it does not register
+// within Config.RegistrationWait, or exceeds the buffer's limits. Seata's Java server disconnects such a client
+// immediately.
 func (s *session) keepEarly(r rpc.Request) {
 	e := &s.early
 	if len(e.requests) == maxEarly || !isShort(r.Message) {
@@ -47,7 +48,7 @@ func (s *session) keepEarly(r rpc.Request) {
 	}
 }
 
-// isShort reports whether a message is a request that may be kept.
+// isShort reports whether m is a request that is small enough to be buffered.
 func isShort(m protocol.Message) bool {
 	text := 0
 	switch m := m.(type) {
@@ -61,7 +62,7 @@ func isShort(m protocol.Message) bool {
 	return text <= maxEarlyText && coordinator.IsRequest(m)
 }
 
-// handleEarly carries out what came before the registration.
+// handleEarly handles the buffered requests, after the client has registered.
 func (s *session) handleEarly() {
 	kept := s.early.requests
 	s.early.requests = nil

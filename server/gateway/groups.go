@@ -12,17 +12,19 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// GroupStore keeps which cluster serves a transaction group.
+// GroupStore stores, as notes, which cluster serves each transaction group.
 type GroupStore interface {
 	PutNote(ctx context.Context, n storage.Note) error
 	Notes(ctx context.Context, kind string) ([]storage.Note, error)
 }
 
-// Groups are the transaction groups of a cluster.
+// Groups gives access to the mapping of transaction groups to clusters. A transaction group (Seata's "vGroup") is the
+// logical name under which a client looks up its coordinators. Seata's naming server assigns groups to clusters through
+// the endpoints below /vgroup/v1.
 type Groups struct {
-	// Store keeps them; nil answers that there are none to keep.
+	// Store holds the mapping. If it is nil, the endpoints respond with 501 Not Implemented.
 	Store GroupStore
-	// Namespace and Cluster are those of this server.
+	// Namespace and Cluster name the cluster to which this server belongs.
 	Namespace, Cluster string
 }
 
@@ -41,8 +43,8 @@ func (g Groups) Served(ctx context.Context) (names []string, err error) {
 	return names, err
 }
 
-// groupResult is Seata's org.apache.seata.common.result.Result, with a list where
-// one was asked for.
+// groupResult is the JSON form of Seata's org.apache.seata.common.result.Result. Data is added in the response of
+// listGroups.
 type groupResult struct {
 	Code    string         `json:"code"`
 	Message string         `json:"message"`
@@ -57,14 +59,14 @@ type groupMapping struct {
 	Cluster   string `json:"cluster"`
 }
 
-// maxGroupName is the width of the columns of Seata's table.
+// maxGroupName is the maximum length of a group's name, which is the column width in Seata's table.
 const maxGroupName = 255
 
 var errNoGroups = errors.New("this server's store keeps no transaction groups")
 
-// addGroup answers as Seata's VGroupMappingController.addVGroup: its naming server
-// calls it when somebody moves a group to this cluster. Asked twice it does nothing
-// more. The unit, which names this server, is not kept, as in Seata's table.
+// addGroup maps a transaction group to this cluster, like Seata's VGroupMappingController.addVGroup. Seata's naming
+// server calls it when an operator moves a group here. It is idempotent. The parameter "unit", which names this server,
+// is required but not stored, as in Seata's table.
 func (s *Server) addGroup(w http.ResponseWriter, r *http.Request) {
 	if !r.URL.Query().Has("unit") {
 		answerGroups(w, http.StatusBadRequest, nil, errors.New("unit is missing"))
@@ -73,12 +75,14 @@ func (s *Server) addGroup(w http.ResponseWriter, r *http.Request) {
 	s.putGroup(w, r, "add", storage.Group.Note)
 }
 
-// removeGroup answers as VGroupMappingController.removeVGroup. A group that is not
-// there is removed.
+// removeGroup removes a group's mapping, like Seata's VGroupMappingController.removeVGroup. Removing an unknown group
+// succeeds.
 func (s *Server) removeGroup(w http.ResponseWriter, r *http.Request) {
 	s.putGroup(w, r, "remove", storage.Group.Gone)
 }
 
+// putGroup implements addGroup and removeGroup. note builds the note to store, and verb names the operation in
+// messages.
 func (s *Server) putGroup(w http.ResponseWriter, r *http.Request, verb string, note func(storage.Group) storage.Note) {
 	name := r.URL.Query().Get("vGroup")
 	if err := checkGroupName(name); err != nil {
@@ -99,8 +103,8 @@ func (s *Server) putGroup(w http.ResponseWriter, r *http.Request, verb string, n
 	answerGroups(w, http.StatusOK, nil, nil)
 }
 
-// listGroups shows all groups that the store keeps, of other clusters too. Java has
-// nothing like it: it tells only its naming server.
+// listGroups responds with all groups in the store, including those of other clusters. Seata has no such endpoint: it
+// reports its groups only to its naming server.
 func (s *Server) listGroups(w http.ResponseWriter, r *http.Request) {
 	if s.cfg.Groups.Store == nil {
 		answerGroups(w, http.StatusNotImplemented, nil, errNoGroups)

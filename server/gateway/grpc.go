@@ -7,7 +7,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc/grpc"
 )
 
-// serveGRPC serves the channels of a connection that speaks gRPC.
+// serveGRPC serves a gRPC connection until it ends. Each of its streams becomes a separate session.
 func (s *Server) serveGRPC(nc net.Conn) {
 	certificate := certificateOf(nc)
 	c := grpc.NewCarrier(nc, grpc.Options{Accept: func(stream net.Conn) { s.serveStream(stream, certificate) }, Idle: s.cfg.FirstBytesTimeout})
@@ -26,8 +26,8 @@ func (s *Server) serveGRPC(nc net.Conn) {
 	}
 }
 
-// serveStream serves one stream as what it is to Seata, a connection; it counts
-// as one, beside that which carries it.
+// serveStream serves one gRPC stream. Seata treats a stream like a connection, so each stream counts toward the
+// connection limit, in addition to the TCP connection that carries it.
 func (s *Server) serveStream(stream net.Conn, certificate *x509.Certificate) {
 	if !s.enter(stream) {
 		if t, ok := stream.(interface{ CloseCause(error) error }); ok {

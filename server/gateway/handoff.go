@@ -5,7 +5,8 @@ import (
 	"sync"
 )
 
-// handoff is a listener of connections that another listener accepted.
+// handoff is a net.Listener that yields connections that have already been accepted elsewhere. The gateway uses it to
+// pass the connections that it has recognized as HTTP to an http.Server.
 type handoff struct {
 	conns chan net.Conn
 	ended chan struct{}
@@ -18,7 +19,7 @@ func newHandoff() *handoff {
 	return h
 }
 
-// give passes a connection to whoever accepts, or closes it after the end.
+// give blocks until Accept has taken nc. If the listener is closed, it closes nc instead.
 func (h *handoff) give(nc net.Conn) {
 	select {
 	case h.conns <- nc:
@@ -41,5 +42,5 @@ func (h *handoff) Close() error {
 	return nil
 }
 
-// Addr is no particular address: each connection knows its own.
+// Addr returns an empty address, because the connections may come from several listeners.
 func (h *handoff) Addr() net.Addr { return &net.TCPAddr{} }

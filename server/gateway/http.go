@@ -15,22 +15,24 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// endpoint is a path of the port, with the role that it needs once there are accounts.
+// endpoint is an HTTP route, with the role that a caller needs once the server has accounts.
 type endpoint struct {
 	pattern string
 	needs   operator.Role
 	answer  http.Handler
 }
 
+// Pseudo-roles for endpoints that need no account.
 const (
-	// monitored is for everybody, unless the path is one of Config.Protected.
+	// monitored allows every caller, unless the path is listed in Config.Protected. Then the role Read is required.
 	monitored operator.Role = "monitored"
-	// open is for everybody, or has a handler that knows itself what each of its paths needs.
+	// open means that the gateway checks nothing. Either the endpoint is public, or its handler does its own
+	// authorization.
 	open operator.Role = "open"
 )
 
-// endpoints lists what there is. Nodes ask each other for /cluster, and the console's pages have no
-// data.
+// endpoints lists the server's HTTP routes. /cluster is open because the nodes request it from each other. The console
+// is open because its pages contain no data.
 func (s *Server) endpoints() []endpoint {
 	all := []endpoint{
 		{"GET /live", open, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, http.StatusOK, "ok") })},
@@ -54,7 +56,7 @@ func (s *Server) endpoints() []endpoint {
 	return append(all, s.registryEndpoints()...)
 }
 
-// guarded answers only who has the role.
+// guarded returns the handler of e, wrapped in a check of the caller's role if e requires one.
 func (s *Server) guarded(e endpoint) http.Handler {
 	needs := e.needs
 	if _, path, _ := strings.Cut(e.pattern, " "); needs == monitored && slices.Contains(s.cfg.Protected, path) {
@@ -87,7 +89,7 @@ func (s *Server) newHTTPServer() *http.Server {
 	}
 }
 
-// health answers as Seata's server does: a JSON string.
+// health serves /health. Like Seata's server, it responds with the JSON string "ok" or "not_ok".
 func (s *Server) health(w http.ResponseWriter, _ *http.Request) {
 	answer, code := "ok", http.StatusOK
 	if err := s.cfg.Health(); err != nil {
@@ -96,7 +98,7 @@ func (s *Server) health(w http.ResponseWriter, _ *http.Request) {
 	writeJSON(w, code, answer)
 }
 
-// ready answers "ok", or why not.
+// ready serves /ready. It responds with "ok", or with status 503 and the reason why the server is not ready.
 func (s *Server) ready(w http.ResponseWriter, _ *http.Request) {
 	if err := s.cfg.Ready(); err != nil {
 		writeJSON(w, http.StatusServiceUnavailable, err.Error())
@@ -120,6 +122,6 @@ func writeJSON(w http.ResponseWriter, code int, v any) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
-	// A client that has gone misses nothing.
+	// An error means that the client has gone, so there is nobody to report it to.
 	_, _ = w.Write(b)
 }

@@ -20,19 +20,20 @@ import (
 	"github.com/qiao-tx/qiao/server/credentials"
 )
 
-// authenticatedProgram is a program that a connection has registered for.
+// authenticatedProgram is the application (a "program" in the credentials file) as which a connection has registered.
+// The proof is kept so that CheckPrograms can verify it again.
 type authenticatedProgram struct {
 	principal credentials.Principal
 	proof     credentials.Proof
 }
 
-// clientOrigin is where connections of one application come from.
+// clientOrigin identifies the connections of one application from one IP address.
 type clientOrigin struct {
 	application string
 	from        netip.Addr
 }
 
-// certificateOf is what the other end of a connection presented, or nil.
+// certificateOf returns the certificate that the peer of nc presented, or nil.
 func certificateOf(nc net.Conn) *x509.Certificate {
 	if c := secured(nc); c != nil {
 		return certs.Presented(c.ConnectionState())
@@ -40,8 +41,8 @@ func certificateOf(nc net.Conn) *x509.Certificate {
 	return nil
 }
 
-// identify reports why a registration is refused, or nil. What a connection has presented for an application stays good
-// for its further registrations.
+// identify authenticates a registration request, and returns an error if it must be refused. Once a connection is
+// authenticated for an application, its further registrations for that application need no token or signature.
 func (s *session) identify(r rpc.Request, who *protocol.Identity) error {
 	if s.server.cfg.Programs == nil {
 		return nil
@@ -51,7 +52,7 @@ func (s *session) identify(r rpc.Request, who *protocol.Identity) error {
 		Addresses: s.server.ownNames(s.from), Proxied: s.server.proxied(s.from), DistrustProxy: s.server.cfg.DistrustLoopback, At: time.Now(),
 	}
 	if s.relayed {
-		p.Signature = "" // it is bound to an address, which all clients of the relay share
+		p.Signature = "" // A signature is bound to an address, and all clients of a relay share the relay's address.
 	}
 	if now := s.known.Load(); now != nil && now.proof.Application == p.Application && p.Token == "" && p.Signature == "" {
 		return nil
@@ -59,7 +60,12 @@ func (s *session) identify(r rpc.Request, who *protocol.Identity) error {
 	return s.server.admitProgram(s, p)
 }
 
-// admitProgram notes who a session is, or tells why that is not known.
+// admitProgram verifies the proof p and records the session's identity. If the proof is invalid, it records the refusal
+// for Refused and returns the reason.
+//
+// A connection without credentials can be admitted "beside" another connection: one of the same application, from the
+// same address, that did present credentials. Java's resource managers need this, because they send neither a token nor
+// a signature.
 func (s *Server) admitProgram(ses *session, p credentials.Proof) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -85,24 +91,27 @@ func (s *Server) admitProgram(ses *session, p credentials.Proof) error {
 	return nil
 }
 
-// Refused is a program that is not admitted, whose transactions therefore wait.
+// Refused describes an application whose registration was refused because of its credentials. Its transactions cannot
+// proceed until it is admitted.
 type Refused struct {
 	Application string
 	From        netip.Addr
-	Why         error
-	at          time.Time
-	alarm       coordinator.Alarm
+	// Why is the reason for the latest refusal.
+	Why   error
+	at    time.Time
+	alarm coordinator.Alarm
 }
 
 const (
-	// refusedFor is how long a refusal counts. Clients try again each 5 s (Qiao's) or 10 s (Seata's).
+	// refusedFor is how long a refusal counts as recent. Refused clients retry every 5 s (Qiao's) or 10 s (Seata's).
 	refusedFor = 30 * time.Second
-	// maxRefused caps the refusals that are remembered: whoever can connect causes them.
+	// maxRefused is the maximum number of refusals that are remembered. A limit is needed because anyone who can
+	// connect can cause them.
 	maxRefused = 10
 )
 
-// shouldLogRefusal reports whether the log is to say now that a program is refused: it tries again every few seconds
-// until somebody helps it.
+// shouldLogRefusal rate-limits the log messages about a refused application, which retries every few seconds until its
+// credentials are fixed. It reports whether this refusal should be logged.
 func (s *Server) shouldLogRefusal(at clientOrigin) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -115,9 +124,10 @@ func (s *Server) shouldLogRefusal(at clientOrigin) bool {
 	return rings
 }
 
+// past reports whether the refusal is too old to be listed.
 func (r *Refused) past() bool { return time.Since(r.at) > refusedFor }
 
-// Refused lists the programs that try to register and are refused.
+// Refused lists the applications whose registration was recently refused, sorted by name and address.
 func (s *Server) Refused() (all []Refused) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -132,7 +142,8 @@ func (s *Server) Refused() (all []Refused) {
 	return all
 }
 
-// note replaces what is known of a session. The mutex must be held.
+// note sets the identity of a session. If the session presented credentials itself and is not relayed, note also counts
+// it in s.beside. The caller must hold s.mu.
 func (s *Server) note(ses *session, is *authenticatedProgram) {
 	s.uncount(ses)
 	ses.known.Store(is)
@@ -142,7 +153,8 @@ func (s *Server) note(ses *session, is *authenticatedProgram) {
 	}
 }
 
-// uncount ends that others are known beside a session. The mutex must be held.
+// uncount removes a session from s.beside, so that it no longer vouches for other connections from its address. The
+// caller must hold s.mu.
 func (s *Server) uncount(ses *session) {
 	if !ses.counted {
 		return
@@ -154,13 +166,14 @@ func (s *Server) uncount(ses *session) {
 	}
 }
 
-// CheckPrograms closes the connections of programs that are not known any more by what they
-// presented. Their clients connect again, and present what is valid now. It is to be called when
-// Config.Programs has changed.
+// CheckPrograms verifies the credentials of all sessions again, and closes the sessions whose credentials are no longer
+// valid. Their clients then reconnect with their current credentials. Call it whenever the result of Config.Programs
+// has changed.
 func (s *Server) CheckPrograms() {
 	s.mu.Lock()
 	ended := make(map[*session]error)
-	for _, besides := range []bool{false, true} { // those that are known beside another one come last
+	for _, besides := range []bool{false, true} {
+		// Sessions that were admitted beside another session depend on it, so check them last.
 		for ses := range s.sessions {
 			is := ses.known.Load()
 			if is == nil || is.principal.Beside != besides {
@@ -186,8 +199,9 @@ func (s *Server) CheckPrograms() {
 // proxied reports whether a peer is a proxy on this machine.
 func (s *Server) proxied(peer netip.Addr) bool { return loopback.Proxied(peer, s.cfg.DistrustLoopback) }
 
-// warnOfSidecar is for a client that is admitted by its address. Refusing a sidecar's by default would cut running
-// services off at an upgrade.
+// warnOfSidecar is called when a client is admitted because of its address. It logs a warning, once, if that is the
+// address of a service mesh's sidecar proxy, which all clients in the mesh share. Such clients are not refused by
+// default, because an upgrade would then cut off running services.
 func (s *Server) warnOfSidecar(peer netip.Addr) {
 	if s.proxied(peer) && !s.cfg.DistrustLoopback && !s.warnedOfSidecar.Swap(true) {
 		s.cfg.Logger.Warn("a client is admitted by the address of a sidecar, which every pod of the mesh shares", "address", peer,
@@ -195,8 +209,8 @@ func (s *Server) warnOfSidecar(peer netip.Addr) {
 	}
 }
 
-// ownNames are the addresses that a client at one may take for its own: on this machine, those of
-// all network cards.
+// ownNames returns the addresses that a client that connects from the address from may consider its own, for checking
+// its signature. For a client on this machine, these include the addresses of all network interfaces.
 func (s *Server) ownNames(from netip.Addr) []string {
 	names := []string{from.String()}
 	if !from.IsLoopback() {

@@ -13,43 +13,50 @@ import (
 	"github.com/qiao-tx/qiao/server/peers"
 )
 
-// limits decide which requests are carried out. What is refused was not begun, and the
-// refusal asks clients of ours to wait before they ask again.
+// limits protects the server from overload. A refused request has had no effect, and the refusal asks Qiao's clients to
+// back off before they retry.
 type limits struct {
-	all          concurrencyLimit
+	// all limits the total number of requests in progress.
+	all concurrencyLimit
+	// applications limits the requests in progress of each application.
 	applications quotas
-	begins       *admissionControl
+	// begins delays or refuses new transactions.
+	begins *admissionControl
 }
 
-// set changes what is allowed; who is inside stays. The limits are those of Config.
+// set changes the limits. Its arguments are MaxRequests, MaxApplicationRequests and OverloadLatency of Config. Requests
+// in progress are not affected.
 func (l *limits) set(requests, ofApplication int, overload time.Duration) {
 	l.all.limit.Store(int64(requests))
 	l.applications.mu.Lock()
 	l.applications.limit = cmp.Or(ofApplication, requests)
 	l.applications.mu.Unlock()
-	// Waiting begins count as requests, and must not crowd out those of transactions that have begun.
+	// Queued begins count as requests in progress. Give them only half of the limit, so that they cannot crowd out the
+	// requests of open transactions.
 	l.begins.set(overload, min(requests, cmp.Or(ofApplication, requests))/2)
 }
 
-// busyFor is how long clients are asked to wait at least.
+// busyFor is the minimum backoff that a refusal asks of a client.
 const busyFor = 200 * time.Millisecond
 
-// quotas bound the requests under way of each application.
+// quotas limits the number of requests in progress for each application.
 type quotas struct {
 	mu    sync.Mutex
 	limit int
-	of    map[string]*appQuota
-	// most is how many there may be before those without requests go.
+	// of maps an application's id to its counter.
+	of map[string]*appQuota
+	// most is the size of the map at which the entries of idle applications are removed.
 	most int
 }
 
-// appQuota is what an application has under way.
+// appQuota counts the requests in progress of one application. quotas.mu guards it.
 type appQuota struct{ requests int }
 
 // quotaSweepThreshold is the number of quotas up to which unused ones are kept.
 const quotaSweepThreshold = 100
 
-// enter returns nil when the application has as many requests under way as it may.
+// enter counts a new request of application, and returns the counter to pass to leave. The counter is nil if the
+// application has reached the limit, which enter returns too.
 func (s *quotas) enter(application string) (one *appQuota, limit int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -74,25 +81,26 @@ func (s *quotas) leave(one *appQuota) {
 	one.requests--
 }
 
-// admittedRequest is a request that was let in.
+// admittedRequest holds the slots that a request occupies in the total limit and in its application's quota.
 type admittedRequest struct {
 	limits *limits
 	share  *appQuota
 }
 
-// leave is to be called with the answer.
+// leave frees the request's slots. Call it once, when the request is answered.
 func (i admittedRequest) leave() {
 	i.limits.applications.leave(i.share)
 	i.limits.all.release()
 }
 
-// Request has a request of an authenticated client carried out, within the limits. It returns false, and answers
-// nothing, for a message that is no request.
+// Request passes a request of an authenticated client to the coordinator, or replies with a failure if a limit is
+// exceeded. It returns false, without replying, if m is not a request.
 func (s *Server) Request(from coordinator.Caller, m protocol.Message, head map[string]string, reply coordinator.Replier) bool {
 	return s.request(from, m, head, reply, nil)
 }
 
-// request is Request with the answer in the words of a client's version, if it has registered with one.
+// request implements Request. If id is not nil, it also adapts the response to the version with which the client
+// registered.
 func (s *Server) request(from coordinator.Caller, m protocol.Message, head map[string]string, reply coordinator.Replier, id *peers.Identity) bool {
 	if _, begins := m.(*protocol.GlobalBegin); begins {
 		reply = s.beginRefusals.watch(from.ApplicationID, reply)
@@ -114,7 +122,8 @@ func (s *Server) request(from coordinator.Caller, m protocol.Message, head map[s
 	return ok
 }
 
-// admitRequest lets a request in, or answers why not.
+// admitRequest acquires the slots for a request. If a limit is exceeded, it returns the reason in refusal, which is
+// otherwise empty.
 func (s *Server) admitRequest(id *coordinator.Caller) (in admittedRequest, refusal string) {
 	l, log := &s.limits, s.cfg.Logger
 	ok, first := l.all.acquire()
@@ -133,7 +142,8 @@ func (s *Server) admitRequest(id *coordinator.Caller) (in admittedRequest, refus
 	return admittedRequest{l, share}, ""
 }
 
-// busy answers a request that was refused.
+// busy replies to m with a failure that gives why as the reason. If the client is Qiao's, the reply also carries a
+// backoff time. busy returns false, without replying, if m is not a request.
 func busy(qiao bool, m protocol.Message, why string, reply coordinator.Replier) bool {
 	answer := coordinator.Failed(m, why+"; nothing was done, try again later")
 	if answer == nil {

@@ -8,16 +8,17 @@ import (
 	"github.com/qiao-tx/qiao/server/peers"
 )
 
-// Versions from which Seata's clients take other answers to a merged request.
+// Versions from which Seata's clients accept other forms of response to a merged request. See session.merged.
 var (
 	versionBatch  = peers.NewVersion(1, 5, 0)
 	versionSingle = peers.NewVersion(2, 3, 0)
 )
 
-// merged carries out the requests of one frame, all at once. Each client gets
-// the answers in the form it can read: one for each request, since 2.3.0; the same in
-// BatchResults, if the server is told to and the client knows them; else all in
-// a MergedResult, in the order of the requests.
+// merged handles a merged request, a frame in which a Seata client has batched several requests. The requests run
+// concurrently. The form of the responses depends on the client's version:
+//   - From 2.3.0, each request gets a separate response.
+//   - From 1.5.0, if Config.BatchResponses is set, each request gets a separate BatchResult.
+//   - Otherwise one MergedResult carries all responses, in the order of the requests.
 func (s *session) merged(id *peers.Identity, r rpc.Request, m *protocol.Merged) {
 	single := id.Version >= versionSingle
 	if len(m.IDs) == len(m.Messages) && (single || id.Version >= versionBatch && s.server.cfg.BatchResponses) {
@@ -52,8 +53,8 @@ func (s *session) merged(id *peers.Identity, r rpc.Request, m *protocol.Merged) 
 	}
 }
 
-// part has one request of a merged one carried out. It gets nothing of the
-// frame's head map, which is about the frame.
+// part handles one of the requests in a merged request. The frame's head map is not passed on, because it describes the
+// frame rather than this request.
 func (s *session) part(id *peers.Identity, m protocol.Message, reply func(protocol.Message, map[string]string)) {
 	if !s.request(id, m, nil, reply) {
 		s.refuse(errNoRequest, m)

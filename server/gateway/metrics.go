@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// newMetrics returns a registry of the server's own metrics and the process's.
+// newMetrics returns a Prometheus registry with the metrics of the server and of the process.
 func (s *Server) newMetrics() *prometheus.Registry {
 	r := prometheus.NewRegistry()
 	r.MustRegister(
@@ -42,7 +42,7 @@ func (s *Server) hazardCounter(kind ext.HazardKind) prometheus.Collector {
 	return prometheus.NewCounterFunc(opts, func() float64 { return float64(s.cfg.Hazards.Total(kind)) })
 }
 
-// buildInfo is always 1; what it tells is in its labels.
+// buildInfo returns a gauge that is always 1, and whose labels describe the build.
 func buildInfo(b build.Info) prometheus.Collector {
 	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "qiao_build_info", Help: "Always 1; the labels name the version, the commit and the Go version of the server.",
@@ -50,7 +50,7 @@ func buildInfo(b build.Info) prometheus.Collector {
 	}, func() float64 { return 1 })
 }
 
-// snapshot is all counts at one moment.
+// snapshot holds the statistics of all components, read once for each scrape.
 type snapshot struct {
 	coordinator coordinator.Stats
 	store       storage.Stats
@@ -66,7 +66,7 @@ func (s *snapshot) ready() int {
 	return 1
 }
 
-// metric is one number of the server.
+// metric describes one counter or gauge, and how to get its value from a snapshot.
 type metric struct {
 	desc  *prometheus.Desc
 	kind  prometheus.ValueType
@@ -87,7 +87,7 @@ func gauge[N int | int64 | float64](name, help string, value func(*snapshot) N) 
 	}
 }
 
-// metrics lists all.
+// metrics lists the counters and gauges that are computed from a snapshot.
 func metrics() []metric {
 	return []metric{
 		counter("transactions_begun", "Global transactions begun.", func(s *snapshot) uint64 { return s.coordinator.Begun }),
@@ -147,7 +147,7 @@ func metrics() []metric {
 
 var beginSeconds = prometheus.NewDesc("qiao_begin_seconds", "Time to begin a transaction. A begin waits for a database or Redis to store it. It waits for the embedded log only when that log is slow.", nil, nil)
 
-// beginTimes is the one histogram.
+// beginTimes returns the histogram qiao_begin_seconds.
 func (s *snapshot) beginTimes() prometheus.Metric {
 	buckets := make(map[float64]uint64)
 	count := uint64(0)
@@ -160,7 +160,7 @@ func (s *snapshot) beginTimes() prometheus.Metric {
 	return prometheus.MustNewConstHistogram(beginSeconds, count, s.coordinator.BeginTime.Seconds(), buckets)
 }
 
-// collector reads all counts when somebody asks.
+// collector is a prometheus.Collector that takes a snapshot on each scrape.
 type collector struct {
 	server  *Server
 	metrics []metric

@@ -13,28 +13,31 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// This file serves Java clients with registry.type=raft (Seata's RaftRegistryServiceImpl). They wait one second for an
-// answer and never recover from a failed first request, so the answers come from memory and do not wait for a leader.
+// This file implements the HTTP endpoints through which Java clients with registry.type=raft (Seata's
+// RaftRegistryServiceImpl) discover the nodes and the leader. These clients wait only one second for a response, and
+// never recover from a failed first request. So the responses come from memory, and do not wait for a leader.
 
 const (
-	// metadataPath stands for the three paths below in Config.Protected.
+	// metadataPath is the entry in Config.Protected that protects all three paths below.
 	metadataPath = "/metadata"
 	nodesPath    = metadataPath + "/v1/cluster"
 	watchPath    = metadataPath + "/v1/watch"
 	loginPath    = "/api/v1/auth/login"
 
-	// watchTimeout is below the 30 s after which the client gives up.
+	// watchTimeout is the longest duration of a watch. It is below the client's timeout of 30 s.
 	watchTimeout = 25 * time.Second
-	// watchInterval also paces a client that alternates between nodes that disagree: it never pauses by itself.
+	// watchInterval is how often a watch checks for changes. It is also the minimum duration of a watch, which paces a
+	// client that alternates between nodes that disagree. The client never pauses by itself.
 	watchInterval = 200 * time.Millisecond
-	// maxRegistryBody caps the body of a request, in bytes.
+	// maxRegistryBody is the maximum size of a request body, in bytes.
 	maxRegistryBody = 4 << 10
 )
 
 // Topology is one server's view of the servers that clients may use.
 type Topology struct {
-	// Self is this server's host:port, and Nodes are those of all servers.
-	Self  string
+	// Self is this server's host:port.
+	Self string
+	// Nodes lists the host:port of every server.
 	Nodes []string
 	// Shared reports whether the servers share a store, and so have no leader.
 	Shared bool
@@ -56,8 +59,9 @@ func (s *Server) registryEndpoints() []endpoint {
 	}
 }
 
-// isClientLookup reports whether r is a request to the registry from a peer that is admitted as a client. Java's
-// clients speak no TLS here either.
+// isClientLookup reports whether r is a request to a registry endpoint, from a peer that would be allowed to use
+// Seata's protocol on this connection. Such requests are served without TLS, because Java's clients do not use TLS for
+// them either.
 func (s *Server) isClientLookup(r *http.Request) bool {
 	admitted, _ := r.Context().Value(seataAdmitted{}).(bool)
 	return admitted && slices.ContainsFunc(s.registryEndpoints(), func(e endpoint) bool {
@@ -65,16 +69,16 @@ func (s *Server) isClientLookup(r *http.Request) bool {
 	})
 }
 
-// listNodes answers with the nodes and their roles.
+// listNodes responds with the nodes and their roles.
 func (s *Server) listNodes(w http.ResponseWriter, r *http.Request) {
 	if !s.admitToRegistry(w, r) {
 		return
 	}
 	t, group := s.cfg.Topology(), r.URL.Query().Get("group")
 	if t.leaderless() {
-		t.Term = 0 // so that the client's next watch ends as soon as there is a leader
-		// A client keeps its last leader if none is named. A new one, which has no group yet, needs one, and any
-		// node forwards requests.
+		t.Term = 0 // This makes the client's next watch return as soon as there is a leader.
+		// A client keeps its last leader if the response names none. But a new client, which sends no group yet, needs
+		// a leader. Name this node, since any node forwards requests.
 		if group == "" {
 			t.Leader = t.Self
 		}
@@ -84,7 +88,7 @@ func (s *Server) listNodes(w http.ResponseWriter, r *http.Request) {
 	}
 	mode, others := "raft", "FOLLOWER"
 	if t.Shared {
-		mode, others = "db", "MEMBER" // in every mode but raft, clients spread their requests over all nodes
+		mode, others = "db", "MEMBER" // In every mode except raft, clients spread their requests over all nodes.
 	}
 	var nodes []any
 	for _, address := range t.Nodes {
@@ -92,13 +96,15 @@ func (s *Server) listNodes(w http.ResponseWriter, r *http.Request) {
 		if address == t.Leader {
 			role = "LEADER"
 		}
-		// A client that comes from Seata's cluster replaces its old nodes only if the group keeps its name.
+		// Echo the client's group name. A client that migrates from a Seata cluster replaces its old nodes only if that
+		// name stays the same.
 		nodes = append(nodes, seataNode(address, cmp.Or(group, "default"), role))
 	}
 	writeJSON(w, http.StatusOK, map[string]any{"storeMode": mode, "term": t.Term, "nodes": nodes})
 }
 
-// seataNode has only the fields that Seata 2.0.0 knows, because clients reject unknown ones.
+// seataNode returns the JSON description of a node. It has only the fields that Seata 2.0.0 knows, because clients
+// reject unknown fields.
 func seataNode(address, group, role string) any {
 	host, number, _ := net.SplitHostPort(address) // validated when the node started
 	port, _ := strconv.Atoi(number)
@@ -110,8 +116,9 @@ func seataNode(address, group, role string) any {
 	}
 }
 
-// watchNodes is a long poll with a form of group=term. Status 200 makes the client fetch the list, and 304 makes it
-// watch again at a random node.
+// watchNodes serves a long poll for changes of the topology. The request is a form with the term that the client knows,
+// such as default=1 for the group "default". Status 200 makes the client fetch the list of nodes again. Status 304
+// makes it start another watch at a random node.
 func (s *Server) watchNodes(w http.ResponseWriter, r *http.Request) {
 	if !s.admitToRegistry(w, r) {
 		return
@@ -134,7 +141,9 @@ func (s *Server) watchNodes(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		now := s.cfg.Topology()
-		if now.leaderless() { // this node may be cut off, and would then never learn of the next leader
+		if now.leaderless() {
+			// Send the client to another node. This one may be partitioned, and would then never learn of the next
+			// leader.
 			break
 		}
 		if now.Term != term || now.Leader != before.Leader || !slices.Equal(now.Nodes, before.Nodes) {
@@ -155,9 +164,11 @@ func watchedTerm(w http.ResponseWriter, r *http.Request) (term uint64, ok bool) 
 	return term, err == nil && len(r.PostForm) > 0
 }
 
-// registryLogin takes the password as an access token, and returns the Authorization header that presents it. So it
-// grants nothing that the caller did not have. A person's login would not fit: hashing a password and storing a
-// session may take longer than the client waits.
+// registryLogin serves the client's login request. It treats the password as an access token, and returns the
+// Authorization header that presents this token. So it grants no access that the caller did not already have.
+//
+// A login with a user's password is not supported here, because hashing the password and storing a session may take
+// longer than the client waits.
 func (s *Server) registryLogin(w http.ResponseWriter, r *http.Request) {
 	var login struct{ Password string }
 	if json.NewDecoder(http.MaxBytesReader(w, r.Body, maxRegistryBody)).Decode(&login) != nil {
@@ -173,15 +184,16 @@ func (s *Server) registryLogin(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// admitToRegistry reports whether the caller may read the nodes, and answers the request if not.
+// admitToRegistry reports whether the caller may read the list of nodes. If not, it has already written the error
+// response.
 func (s *Server) admitToRegistry(w http.ResponseWriter, r *http.Request) bool {
 	return s.cfg.Admit == nil || !slices.Contains(s.cfg.Protected, metadataPath) ||
 		s.cfg.Admit(abortOnServerError{w}, r, operator.Read)
 }
 
-// abortOnServerError closes the connection instead of answering 5xx, as when accounts cannot be read during an
-// election. The client retries after a broken connection, but takes any error status of a login for a wrong password,
-// and stops following the leader for good.
+// abortOnServerError is a ResponseWriter that closes the connection instead of sending a 5xx status, which can occur
+// when accounts cannot be read during an election. The Java client retries after a broken connection. But it treats any
+// error status of a login as a wrong password, and then permanently stops following the leader.
 type abortOnServerError struct{ http.ResponseWriter }
 
 func (w abortOnServerError) WriteHeader(code int) {

@@ -11,19 +11,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// timedEvery is how many reads of a connection one is timed of: that costs a call of the system.
+// timedEvery is the sampling interval: one in this many reads of a connection is timed, because timing costs an extra
+// system call.
 const timedEvery = 4
 
-// timedReader reads from a TCP connection, and tells of some reads how long what is read had waited since it arrived at this machine.
-// That is how long the server is behind with its work, whether its goroutines wait for a processor or for each other.
+// timedReader wraps a TCP connection, and measures how long incoming data waits in the kernel before the server reads
+// it. Admission control uses this as its queueing delay. It shows how far behind the server is, whether its goroutines
+// wait for a CPU or for each other.
 type timedReader struct {
 	net.Conn
-	raw    syscall.RawConn
+	raw syscall.RawConn
+	// waited is called with each measurement.
 	waited func(d time.Duration, now time.Time)
 	reads  atomic.Uint32
 }
 
-// newTimedReader returns nil if the system does not tell when something arrived.
+// newTimedReader enables receive timestamps on nc and wraps it. It returns nil if nc is not a TCP connection, or if the
+// timestamps cannot be enabled.
 func newTimedReader(nc net.Conn, waited func(d time.Duration, now time.Time)) *timedReader {
 	tcp, ok := nc.(*net.TCPConn)
 	if !ok {
@@ -48,8 +52,8 @@ func (r *timedReader) Read(p []byte) (int, error) {
 	return r.Conn.Read(p)
 }
 
-// look waits until there is something to read, and reports how long that has waited. What is wrong with the connection,
-// Read finds out.
+// look blocks until data is available, peeks at its receive timestamp, and reports the delay to r.waited. It ignores
+// connection errors, and leaves them to the Read that follows.
 func (r *timedReader) look() {
 	var arrived time.Time
 	err := r.raw.Read(func(fd uintptr) (done bool) {
@@ -66,7 +70,7 @@ func (r *timedReader) look() {
 	}
 }
 
-// arrival is when something had arrived, or the zero time if the system does not say so.
+// arrival extracts the receive timestamp from a socket control message. It returns the zero time if there is none.
 func arrival(control []byte) time.Time {
 	if len(control) == 0 {
 		return time.Time{}

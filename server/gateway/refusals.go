@@ -8,15 +8,17 @@ import (
 	"github.com/qiao-tx/qiao/server/coordinator"
 )
 
-// RefusedBegins is a series of begins that this server's clients were refused, with no long pause between two.
+// RefusedBegins summarizes a series of refused requests to begin a transaction, from this server's clients. A series
+// ends after 30 s without a refusal.
 type RefusedBegins struct {
 	Count       int
 	First, Last time.Time
-	// Application and Reason are those of the last one.
+	// Application and Reason describe the latest refusal.
 	Application, Reason string
 }
 
-// beginRefusals watches the answers to begins as they leave, so it sees each refusal whichever part has caused it.
+// beginRefusals counts refused begins, for metrics and warnings. It inspects the outgoing responses, so it sees every
+// refusal, whichever component caused it.
 type beginRefusals struct {
 	mu     sync.Mutex
 	total  uint64

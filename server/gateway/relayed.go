@@ -5,8 +5,11 @@ import (
 	"net"
 )
 
-// relayedConn is a connection that a relay has opened for a client in another network. Its address is the relay's, so
-// no trust follows from it. The relay's preface only takes rights away, and therefore needs no proof.
+// relayedConn marks a connection that qiao-relay has opened for a client in an isolated network. Its remote address is
+// the relay's, so the address must not be used to trust the client.
+//
+// A relay identifies itself only by a preface at the start of the connection. That needs no authentication, because
+// being relayed only takes rights away.
 type relayedConn struct{ net.Conn }
 
 var (
@@ -15,7 +18,8 @@ var (
 	errRelayedProtocol  = errors.New("a relay serves only clients of Seata's protocol over TCP: connect directly")
 )
 
-// secureRelayed is secure for a connection whose relay preface has been read.
+// secureRelayed completes the TLS handshake of a connection whose relay preface has been read. A relayed client must
+// use Seata's protocol inside TLS.
 func (s *Server) secureRelayed(nc net.Conn) (wireProtocol, net.Conn, error) {
 	spoken, c, err := sniff(nc, s.cfg.FirstBytesTimeout)
 	if err != nil {
@@ -31,7 +35,7 @@ func (s *Server) secureRelayed(nc net.Conn) (wireProtocol, net.Conn, error) {
 	return spoken, c, err
 }
 
-// isRelayed reports whether secureRelayed has returned the connection.
+// isRelayed reports whether nc was returned by secureRelayed.
 func isRelayed(nc net.Conn) (relayed bool) {
 	if c := secured(nc); c != nil {
 		_, relayed = c.NetConn().(relayedConn)

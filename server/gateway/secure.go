@@ -20,17 +20,18 @@ import (
 	"github.com/qiao-tx/qiao/server/credentials"
 )
 
-// TLS says how connections are encrypted.
+// TLS configures the encryption of the server's port.
 type TLS struct {
-	// Config is the port's; nil is a port without TLS.
+	// Config is the server's TLS configuration. If it is nil, the port does not use TLS.
 	Config *tls.Config
-	// Plain are the networks whose clients may speak Seata's protocol without TLS, since
-	// Java's clients know none. Everything else needs TLS.
+	// Plain lists the networks whose clients may use Seata's protocol without TLS, because Java's clients do not
+	// support TLS. All other connections need TLS.
 	Plain []netip.Prefix
-	// NoPlainProxies excepts from Plain the addresses of proxies on this machine.
+	// NoPlainProxies requires TLS from proxies on this machine, even if Plain includes their addresses.
 	NoPlainProxies bool
-	// CheckNode reports why the owner of a certificate that was verified, or of none (nil), is not another node. A nil
-	// function takes whoever says so.
+	// CheckNode returns an error unless presented is the certificate of another node. presented has already been
+	// verified, or is nil if the peer sent no certificate. If CheckNode is nil, a peer's claim to be a node is not
+	// checked against its certificate.
 	CheckNode func(presented *x509.Certificate) error
 }
 
@@ -40,11 +41,11 @@ var (
 	errNest  = errors.New("it speaks TLS within TLS")
 )
 
-// secure completes the handshake of a connection that begins with TLS, and finds out what is
-// spoken inside.
+// secure completes the TLS handshake on nc. It returns the protocol that is used inside TLS, and the decrypted
+// connection.
 func (s *Server) secure(nc net.Conn) (wireProtocol, net.Conn, error) {
 	if s.cfg.TLS.Config == nil {
-		turnAwayHTTP(nc, errNoTLS) // whatever is no TLS tells the client the same
+		turnAwayHTTP(nc, errNoTLS) // Any response that is not TLS shows the client that this server has no TLS.
 		return speaksTLS, nil, errNoTLS
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.FirstBytesTimeout)
@@ -83,7 +84,8 @@ func (r *recentFailures) isNew(peer netip.Addr, err error) bool {
 	return !seen
 }
 
-// admits reports why a connection may not speak what it does, if so.
+// admits applies the TLS policy to a connection that uses the protocol what. It returns nil if the connection may be
+// served, and otherwise the reason.
 func (s *Server) admits(what wireProtocol, nc net.Conn) error {
 	if s.cfg.TLS.Config == nil {
 		return nil
@@ -109,8 +111,8 @@ func (s *Server) admits(what wireProtocol, nc net.Conn) error {
 	return nil
 }
 
-// admitsNode reports why a connection may not be another node's, if so. Where programs need credentials, nobody is a
-// node without a certificate: a node speaks for any program.
+// admitsNode returns an error if nc may not act as a connection of another node. If applications need credentials, a
+// node always needs a certificate, because a node can forward requests in the name of any application.
 func (s *Server) admitsNode(nc net.Conn) error {
 	c := secured(nc)
 	switch {
@@ -124,7 +126,7 @@ func (s *Server) admitsNode(nc net.Conn) error {
 	return nil
 }
 
-// secured is the encrypted connection below one that sniff returned, or nil.
+// secured returns the TLS connection underneath a connection that sniff returned, or nil if it is not encrypted.
 func secured(nc net.Conn) *tls.Conn {
 	if r, ok := nc.(*peekedConn); ok {
 		nc = r.Conn
@@ -133,7 +135,7 @@ func secured(nc net.Conn) *tls.Conn {
 	return c
 }
 
-// reject tells a client, in what it speaks, why it is not served, and closes the connection.
+// reject logs why a connection is refused, and closes it. A client of Seata's protocol is sent the reason first.
 func (s *Server) reject(what wireProtocol, nc net.Conn, why error) {
 	s.logEnd("refused a connection", nc, why)
 	switch what {
@@ -144,21 +146,25 @@ func (s *Server) reject(what wireProtocol, nc net.Conn, why error) {
 	}
 }
 
-// refusal is the key, in the context of an HTTP connection, of the reason why it is not admitted.
+// refusal is a key in the context of an HTTP connection. Its value is the error with which admits refused the
+// connection, if it did.
 type refusal struct{}
 
-// seataAdmitted is the key of whether the connection's peer may speak Seata's protocol over such a connection.
+// seataAdmitted is a key in the context of an HTTP connection. Its value is true if admits would allow Seata's protocol
+// on this connection. See isClientLookup.
 type seataAdmitted struct{}
 
-// withRefusal is http.Server.ConnContext.
+// withRefusal implements http.Server.ConnContext. It stores the client's certificate and the results of admits in the
+// connection's context.
 func (s *Server) withRefusal(ctx context.Context, nc net.Conn) context.Context {
 	ctx = context.WithValue(ctx, seataAdmitted{}, s.admits(speaksSeata, nc) == nil)
 	ctx = context.WithValue(ctx, certificateKey{}, certificateOf(nc))
 	return context.WithValue(ctx, refusal{}, s.admits(speaksHTTP, nc))
 }
 
-// admitsProbes answers a connection that is not admitted only whether the server works: probes,
-// such as those of Kubernetes, have no certificate to present.
+// admitsProbes wraps pages to enforce the TLS policy for HTTP. A connection that the policy refuses may still use the
+// health endpoints, because probes such as those of Kubernetes have no certificate. It may also make the registry
+// lookups that isClientLookup allows. Other requests get status 400 with the reason.
 func (s *Server) admitsProbes(pages http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		why, refused := r.Context().Value(refusal{}).(error)
@@ -175,6 +181,7 @@ func (s *Server) admitsProbes(pages http.Handler) http.Handler {
 // rejectLinger is how long a refused client has to read the reason.
 const rejectLinger = 2 * time.Second
 
+// turnAwayHTTP writes a plain HTTP 400 response with the reason, and closes the connection.
 func turnAwayHTTP(nc net.Conn, why error) {
 	defer nc.Close()
 	if err := nc.SetDeadline(time.Now().Add(rejectLinger)); err != nil {
@@ -187,14 +194,15 @@ func turnAwayHTTP(nc net.Conn, why error) {
 	drain(nc)
 }
 
-// drain reads what a refused client still sends: closing before that would make the client lose
-// the reason.
+// drain half-closes the connection of a refused client, and discards up to 1 MiB that the client still sends. Closing
+// with unread data would reset the connection, and the client could lose the reason for the refusal.
 func drain(nc net.Conn) {
 	_ = closeWrite(nc)
 	_, _ = io.Copy(io.Discard, io.LimitReader(nc, 1<<20))
 }
 
-// rejectSeata answers the registration with which every client begins.
+// rejectSeata refuses a client of Seata's protocol. Every client begins with a registration, so it replies to that with
+// a failure that contains the reason. It closes the connection after rejectLinger at the latest.
 func rejectSeata(nc net.Conn, why error) {
 	end := time.AfterFunc(rejectLinger, func() { _ = nc.Close() })
 	defer end.Stop()

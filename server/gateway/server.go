@@ -30,116 +30,125 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Coordinator is what the gateway needs of package coordinator.
+// Coordinator handles the requests that the gateway receives. It is implemented by coordinator.Coordinator, and in a
+// Raft cluster by lead.Router.
 type Coordinator interface {
 	Handle(from coordinator.Caller, m protocol.Message, head map[string]string, reply coordinator.Replier) bool
 	ResourceUp(resourceID string)
-	// ApplicationUp tells that a client of the application has registered that does not name
-	// its resources.
+	// ApplicationUp reports that a client of the application has registered without naming its resources, as seata-go
+	// does.
 	ApplicationUp(applicationID string)
 	Stats() coordinator.Stats
 }
 
-// Config is what a Server works with. All fields are required, but for those
-// with a comment that explains their zero.
+// Config configures a Server. A field is required unless its comment explains its zero value.
 type Config struct {
 	Coordinator Coordinator
 	Peers       *peers.Registry
-	// Mesh takes the connections of other nodes; nil where there are none.
+	// Mesh accepts the links that other coordinator nodes open to this one. It is nil for a single server.
 	Mesh *cluster.Mesh
-	// Store takes the connections of other nodes' stores, from their first byte on; nil
-	// where there are none. It closes what it refuses, and says why.
+	// Store takes over a Raft connection from another node's store, including its first bytes. If it refuses the
+	// connection, it closes it and returns the reason. It is nil unless this server is a node of a Raft cluster.
 	Store func(net.Conn) error
-	// API reports what is asked under /api/; nil where there is none.
+	// API serves the paths below /api/. If it is nil, they are not served.
 	API http.Handler
-	// Console serves the web console at / and below /console; nil where there is none.
+	// Console serves the web console at / and below /console. If it is nil, there is no console.
 	Console http.Handler
-	// Admit reports whether who makes a request has a role, and answers it if not; nil admits all.
+	// Admit reports whether the caller of an HTTP request has the given role. If not, it writes the error response. If
+	// Admit is nil, every caller is allowed.
 	Admit func(w http.ResponseWriter, r *http.Request, needs operator.Role) bool
-	// Protected are the paths for monitoring that need a role, too.
+	// Protected lists the monitoring paths, such as /metrics, that require the role Read. The other monitoring paths
+	// are public.
 	Protected []string
-	// Standing is what /cluster tells; nil where there is no cluster.
+	// Standing returns the node's Raft status, which is served as JSON at /cluster. It is nil unless this server is a
+	// node of a Raft cluster.
 	Standing func() any
-	// Topology is for clients of Seata's raft registry, and must not block; nil serves none.
+	// Topology returns the nodes to report to clients of Seata's raft registry. It must not block. If it is nil, the
+	// registry endpoints are not served.
 	Topology func() Topology
-	// Identify calls done with names that only the nodes of this coordinator give: see ext.Identified. It must not block.
-	// Nil gives no names.
+	// Identify calls done with names that only the nodes of this coordinator return. Clients use them to check that
+	// several servers belong together: see ext.Identified. Identify must not block. If it is nil, the server does not
+	// offer this extension.
 	Identify func(done func(names []string, err error))
-	// OverloadRemedy says in the log how to add capacity, which depends on the store.
+	// OverloadRemedy is the advice on adding capacity that is logged under overload. It depends on the kind of store.
 	OverloadRemedy string
-	// Hazards takes the reports of clients; nil asks for none.
+	// Hazards records the hazards that clients report. If it is nil, clients are not asked to report them.
 	Hazards *hazards.Recorder
-	// Collectors are metrics beside the server's own.
+	// Collectors are additional metrics to serve at /metrics.
 	Collectors []prometheus.Collector
-	// TLS is how connections are encrypted; the zero is a port without TLS.
+	// TLS configures encryption. The zero value means no TLS.
 	TLS TLS
-	// Programs are the applications that may register, with what they are known by; nil admits
-	// whoever can connect. CheckPrograms must be called when the answer changes.
+	// Programs returns the applications that may register, with their credentials. Call [Server.CheckPrograms] whenever
+	// its result changes. If Programs is nil, every client that can connect is admitted.
 	Programs func() *credentials.Book
 	// DistrustLoopback treats peers at loopback addresses as remote, because a proxy on this machine connects from there.
 	DistrustLoopback bool
-	// StoreStats and Health are asked when somebody reads the metrics or the
-	// health. Health answers why the server cannot work, or nil.
+	// StoreStats returns the store's statistics, for the metrics.
 	StoreStats func() storage.Stats
-	Health     func() error
-	// Ready reports why clients had better use another server, and a rolling restart must wait; nil is Health.
+	// Health returns the reason why the server cannot work, or nil. It is called for /health and for the metrics.
+	Health func() error
+	// Ready is called for /ready. It returns an error if clients should use another server and a rolling restart must
+	// wait. It defaults to Health.
 	Ready func() error
-	// Outside reports whether this server is no member of its cluster yet, or cannot take part because its disk hangs.
-	// It takes no clients then: they would wait here while other nodes serve. Nil is never.
+	// Outside reports whether this server cannot take part in its cluster, for example because it is not a member yet
+	// or its disk hangs. The server then turns clients away, because they would wait here while other nodes could serve
+	// them. If Outside is nil, that never happens.
 	Outside func() bool
 	Logger  *slog.Logger
-	// Groups are the transaction groups that this server's cluster serves; the zero
-	// keeps none.
+	// Groups holds the transaction groups that this server's cluster serves. With the zero value, no groups can be
+	// stored.
 	Groups Groups
-	// Build is for /version and the metrics.
+	// Build describes the binary, for /version and the metrics.
 	Build build.Info
-	// MaxConnections bounds the open connections, MaxRequests the requests that
-	// have no answer yet.
+	// MaxConnections limits the open connections. MaxRequests limits the requests in progress.
 	MaxConnections, MaxRequests int
-	// MaxApplicationRequests bounds those of one application; 0 is MaxRequests.
+	// MaxApplicationRequests limits the requests in progress of each application. It defaults to MaxRequests.
 	MaxApplicationRequests int
-	// OverloadLatency is how long new transactions may wait before some are refused; 0 refuses none.
+	// OverloadLatency is how long new transactions may wait before some are refused. Zero disables admission control.
 	OverloadLatency time.Duration
-	// StoreBehind is how long the store needs for what waits in its queue beyond what it is about to write; nil where
-	// it takes all at once.
+	// StoreBehind returns the time that the store needs for the writes in its queue, excluding the batch that it is
+	// about to write. It is nil for a store that has no queue.
 	StoreBehind func() time.Duration
-	// FirstBytesTimeout is how long a connection may take to show its protocol.
+	// FirstBytesTimeout is how long a new connection may take to send the bytes that identify its protocol.
 	FirstBytesTimeout time.Duration
-	// RegistrationWait is how long a request may come before the registration of its
-	// connection; 0 is 3 s.
+	// RegistrationWait is how long a request that arrives before its client's registration waits for that registration.
+	// It defaults to 3 s.
 	RegistrationWait time.Duration
-	// ReadIdleTimeout closes a Seata connection silent for so long; 0 never.
+	// ReadIdleTimeout is how long a Seata connection may be silent before it is closed. Zero means no timeout.
 	ReadIdleTimeout time.Duration
-	// BatchResponses: clients from 1.5.0 and before 2.3.0 get a BatchResult for
-	// each part of a merged request.
+	// BatchResponses makes the server send a separate BatchResult for each part of a merged request. It applies to
+	// clients from version 1.5.0 and before 2.3.0.
 	BatchResponses bool
 }
 
-// Server serves the connections of its listeners.
+// Server accepts connections on one or more listeners, detects the protocol of each, and serves it. Create it with
+// [New], run it with [Server.Serve], and shut it down with [Server.Close].
 type Server struct {
 	cfg             Config
-	handle          handler // cfg.Coordinator's
+	handle          handler // cfg.Coordinator.Handle
 	http            *http.Server
 	warnedOfSidecar atomic.Bool
-	handoff         *handoff // of HTTP's connections
+	handoff         *handoff // passes HTTP connections to http
 	connections     concurrencyLimit
-	beyond          concurrencyLimit // connections beyond that limit, which may be other nodes'
+	beyond          concurrencyLimit // extra slots for other nodes; see admit
 	limits          limits
 	beginRefusals   beginRefusals
 	tlsFailures     recentFailures
-	compressors     compress.Pool // of clients that compress
-	orders          ranges
+	compressors     compress.Pool // for clients that use compression
+	// orders assigns each connection the message ids for its phase-two requests.
+	orders ranges
 
 	mu        sync.Mutex
 	listeners []net.Listener
-	// sniffing are connections whose protocol is not known yet, sessions those
-	// of Seata's, carriers those of gRPC, whose streams are sessions.
+	// sniffing holds the connections whose protocol is not known yet.
 	sniffing map[net.Conn]struct{}
+	// carriers holds the gRPC connections. Each of their streams is a session.
 	carriers map[*grpc.Carrier]struct{}
+	// sessions holds the connections and streams that use Seata's protocol.
 	sessions map[*session]struct{}
-	// beside counts the connections of each application and address that have presented
-	// credentials.
-	beside  map[clientOrigin]int
+	// beside counts, for each application and address, the sessions that have presented credentials. See admitProgram.
+	beside map[clientOrigin]int
+	// refused holds the recently refused registrations.
 	refused map[clientOrigin]Refused
 	stopped bool
 
@@ -147,7 +156,7 @@ type Server struct {
 	work sync.WaitGroup // the goroutines that Serve started
 }
 
-// New prepares a Server; Serve runs it.
+// New returns a Server that is ready for [Server.Serve].
 func New(cfg Config) *Server {
 	if cfg.RegistrationWait == 0 {
 		cfg.RegistrationWait = 3 * time.Second
@@ -177,15 +186,17 @@ func New(cfg Config) *Server {
 	return s
 }
 
-// SetLimits changes the limits while the Server serves: MaxConnections, MaxRequests, MaxApplicationRequests and
-// OverloadLatency of cfg. Nothing that is under way ends for them.
+// SetLimits applies MaxConnections, MaxRequests, MaxApplicationRequests and OverloadLatency from cfg, and ignores the
+// other fields. It may be called while the Server is serving. Lowering a limit does not end existing connections or
+// requests.
 func (s *Server) SetLimits(cfg Config) {
 	s.connections.limit.Store(int64(cfg.MaxConnections))
 	s.limits.set(cfg.MaxRequests, cfg.MaxApplicationRequests, cfg.OverloadLatency)
 }
 
-// SendAway ends the connections of all clients, and reports how many there were: Config.Outside has become true. They
-// ask other nodes then, also for what has no answer yet. The links of other nodes stay.
+// SendAway closes the connections of all registered clients, and returns their number. Call it when Config.Outside has
+// become true. The clients then turn to other nodes, where they also repeat their unanswered requests. Links from other
+// nodes stay open.
 func (s *Server) SendAway() (clients int) {
 	s.mu.Lock()
 	var away []*session
@@ -195,7 +206,7 @@ func (s *Server) SendAway() (clients int) {
 		}
 	}
 	s.mu.Unlock()
-	for _, ses := range away { // without the lock: to end a connection with TLS may take until the client reads
+	for _, ses := range away { // Do not hold the lock here: closing a TLS connection may block until the client reads.
 		ses.endWithReset()
 		ses.conn.Close(errOutside)
 	}
@@ -217,8 +228,8 @@ var (
 	errBothClientAndNode = errors.New("a client's connection cannot become another node's")
 )
 
-// Serve accepts connections of l, which it closes, until Stop. It may be called
-// once for each listener.
+// Serve accepts connections from l until Stop is called, which closes l. It may be called concurrently for several
+// listeners, once for each.
 func (s *Server) Serve(l net.Listener) error {
 	s.mu.Lock()
 	if s.stopped {
@@ -227,7 +238,7 @@ func (s *Server) Serve(l net.Listener) error {
 	}
 	if s.listeners = append(s.listeners, l); len(s.listeners) == 1 {
 		s.work.Go(func() {
-			// It ends with ErrServerClosed, after Close.
+			// Serve returns ErrServerClosed after Close.
 			_ = s.http.Serve(s.handoff)
 		})
 	}
@@ -253,7 +264,7 @@ func (s *Server) accept(l net.Listener) error {
 			if errors.Is(err, net.ErrClosed) {
 				return fmt.Errorf("accept connections: %w", err)
 			}
-			// Such as too many open files: it passes when connections end.
+			// The error is probably temporary. "Too many open files", for example, ends when other connections close.
 			retry := backoff.Delay(failures, 5*time.Millisecond, retryMax)
 			s.cfg.Logger.Error("cannot accept a connection", "error", err, "retry_in", retry)
 			select {
@@ -268,11 +279,13 @@ func (s *Server) accept(l net.Listener) error {
 	}
 }
 
-// maxBeyond is how many connections beyond the limit may show that they are other nodes'. Those stay.
+// maxBeyond is the number of connections that are accepted beyond MaxConnections, to see whether they come from other
+// nodes. Only the connections of nodes are kept.
 const maxBeyond = 100
 
-// admit starts to serve a connection, or closes one too many. However many clients there are, the other nodes must get in: without
-// them the cluster has no majority.
+// admit starts a goroutine that serves nc, or closes nc if there are too many connections. Beyond the limit it still
+// accepts a few, in case they come from other nodes. Those must be able to connect however many clients there are, or
+// the cluster could lose its majority.
 func (s *Server) admit(nc net.Conn) {
 	inside, onlyNode := &s.connections, false
 	if !s.enter(nc) {
@@ -294,7 +307,8 @@ func (s *Server) admit(nc net.Conn) {
 	s.mu.Unlock()
 }
 
-// enter counts a connection in, if there is room for it.
+// enter acquires a slot for nc within the connection limit, and reports whether one was free. It logs the first of a
+// series of refusals.
 func (s *Server) enter(nc net.Conn) bool {
 	ok, first := s.connections.acquire()
 	if first {
@@ -304,7 +318,8 @@ func (s *Server) enter(nc net.Conn) bool {
 	return ok
 }
 
-// serve finds out what a connection speaks and serves it, unless it must be another node's and is not.
+// serve detects the protocol of nc, applies the TLS policy, and hands the connection to that protocol's handler.
+// onlyNode means that nc exceeds the connection limit, and is served only if it comes from another node.
 func (s *Server) serve(nc net.Conn, onlyNode bool) {
 	spoken, c, err := sniff(nc, s.cfg.FirstBytesTimeout)
 	if err == nil && spoken == speaksTLS {
@@ -323,7 +338,7 @@ func (s *Server) serve(nc net.Conn, onlyNode bool) {
 		_ = nc.Close()
 		return
 	}
-	if why := s.admits(spoken, c); why != nil && spoken != speaksHTTP { // HTTP: see admitsProbes
+	if why := s.admits(spoken, c); why != nil && spoken != speaksHTTP { // For HTTP, admitsProbes decides for each request.
 		s.reject(spoken, c, why)
 		return
 	}
@@ -339,7 +354,7 @@ func (s *Server) serve(nc net.Conn, onlyNode bool) {
 	}
 }
 
-// serveStore gives a connection to the store.
+// serveStore passes a Raft connection from another node to the store.
 func (s *Server) serveStore(nc net.Conn) {
 	take := s.cfg.Store
 	if take == nil {
@@ -352,8 +367,8 @@ func (s *Server) serveStore(nc net.Conn) {
 	}
 }
 
-// serveSeata serves a channel; transport is what carries it, in Seata's words, and the
-// certificate what the client presented, if it has.
+// serveSeata runs a session on nc until the connection ends. transport is "seata" for plain TCP or "grpc" for a gRPC
+// stream. certificate is the client's certificate, or nil.
 func (s *Server) serveSeata(nc net.Conn, transport string, certificate *x509.Certificate, onlyNode bool) {
 	ses := &session{server: s, onlyNode: onlyNode, transport: transport, from: remoteOf(nc).Addr().Unmap(), certificate: certificate, admitsNode: func() error { return s.admitsNode(nc) }, endWithReset: func() { _ = setLinger(nc, 0) }, ready: make(chan struct{})}
 	ses.relayed = isRelayed(nc)
@@ -368,7 +383,9 @@ func (s *Server) serveSeata(nc net.Conn, transport string, certificate *x509.Cer
 		ses.conn.Close(errShutdown)
 	}
 	s.mu.Unlock()
-	close(ses.ready) // only now, as a client may answer a phase-two request on another connection, which looks for this one
+	// Handle messages only now that the session is in s.sessions. A client may respond to a phase-two request on
+	// another connection, and session.stray must then find this session.
+	close(ses.ready)
 
 	<-ses.conn.Done()
 	ses.channel.Close()
@@ -392,7 +409,7 @@ func remoteOf(nc net.Conn) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// Stop ends accepting. What is connected stays so.
+// Stop closes the listeners. Existing connections stay open.
 func (s *Server) Stop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -402,7 +419,7 @@ func (s *Server) Stop() {
 	s.stopped = true
 	close(s.stop)
 	for _, l := range s.listeners {
-		// Nothing was promised to who is not accepted yet.
+		// Clients that have not been accepted yet lose nothing.
 		_ = l.Close()
 	}
 }
@@ -410,9 +427,9 @@ func (s *Server) Stop() {
 // closeGrace is how long Close waits for handlers and connections after its context has ended.
 const closeGrace = time.Second
 
-// Close stops, lets the answers that were given leave, closes all connections
-// and waits for everything that Serve started. When ctx ends first, answers are
-// lost and the error says so; a handler that is blocked, in the store for example, is left behind.
+// Close stops accepting, flushes the pending responses, closes all connections, and waits for the goroutines that Serve
+// started. If ctx ends first, responses may be lost, and the error says so. A handler that is still blocked then, for
+// example in the store, is abandoned.
 func (s *Server) Close(ctx context.Context) error {
 	s.Stop()
 	closed := make(chan error, 1)
@@ -457,7 +474,7 @@ func (s *Server) closeConnections(ctx context.Context) error {
 		err = errors.Join(err, s.http.Close())
 	}
 	s.handoff.end()
-	s.limits.begins.set(0, 0) // nobody waits to begin any more
+	s.limits.begins.set(0, 0) // Disable admission control, so that the queued begins are released.
 	s.work.Wait()
 	if lost > 0 {
 		err = errors.Join(err, fmt.Errorf("answers to %d clients may be lost: %w", lost, ctx.Err()))

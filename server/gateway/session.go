@@ -21,41 +21,43 @@ import (
 	"github.com/qiao-tx/qiao/server/peers"
 )
 
-// session is one connection of a Seata client.
+// session is the server's side of one connection, or gRPC stream, that uses Seata's protocol. The peer first registers
+// as a transaction manager, a resource manager or another node. The session then passes its requests on.
 type session struct {
-	server  *Server
-	conn    *rpc.Conn
+	server *Server
+	conn   *rpc.Conn
+	// channel is the session's entry in the registry of clients, through which it receives phase-two requests.
 	channel *peers.Channel
 	// transport is "seata" or "grpc", for the log.
 	transport string
 	from      netip.Addr
-	// relayed: from is the address of a relay.
+	// relayed is true if the client connects through qiao-relay. Then from is the relay's address.
 	relayed bool
-	// certificate is what the client presented, or nil.
+	// certificate is the client's TLS certificate, or nil.
 	certificate *x509.Certificate
-	// known is who has registered; nil while nobody has, and always without Config.Programs.
-	// Server.mu guards its changes.
+	// known is the authenticated application. It is nil before the registration, and always nil without
+	// Config.Programs. Writes must hold Server.mu.
 	known atomic.Pointer[authenticatedProgram]
-	// counted: it is in Server.beside, whose mutex guards it.
+	// counted is true while the session is counted in Server.beside. Server.mu guards it.
 	counted bool
-	// onlyNode: there is no room for it, unless it is another node's.
+	// onlyNode is true if the connection exceeds the connection limit, and may stay only if the peer is another node.
 	onlyNode bool
-	// admitsNode reports why the connection cannot become another node's, or nil.
+	// admitsNode returns an error if the peer may not register as another node.
 	admitsNode func() error
-	// endWithReset makes the connection's end a reset, also when this process is killed. seata-go connects
-	// again only then: an end in order has it give up for good.
+	// endWithReset makes the connection end with a TCP reset, even if this process is killed. seata-go reconnects only
+	// after a reset. After an orderly close it gives up permanently.
 	endWithReset func()
 	ready        chan struct{} // closed when conn and channel are set
-	// guest is set, by the connection's reader, once it is a link of another node.
+	// guest is set once the peer has registered as another node. The connection's reader goroutine owns it and the
+	// fields below.
 	guest *cluster.Guest
-	// early is the reader's, too.
+	// early buffers the requests that arrive before the registration.
 	early earlyRequests
-	// reserver is the client id under which it has reserved rows, if it has. It is the reader's.
+	// reserver is the client id under which this session has reserved rows, or "" if it has not.
 	reserver string
 }
 
-// handle takes one message. It runs on the connection's reader and does not
-// block.
+// handle dispatches one incoming message. It runs on the connection's reader goroutine, and does not block.
 func (s *session) handle(_ *rpc.Conn, r rpc.Request) {
 	<-s.ready
 	if s.guest != nil {
@@ -92,29 +94,29 @@ func (s *session) handle(_ *rpc.Conn, r rpc.Request) {
 	}
 }
 
-// refuse closes the connection because of a message.
+// refuse closes the connection because the message m is not acceptable.
 func (s *session) refuse(why error, m protocol.Message) {
 	s.conn.Close(fmt.Errorf("%w: %T", why, m))
 }
 
-// request has one request carried out. It returns false, and answers nothing,
-// for a message that is none.
+// request handles one request of a registered client. It answers a few of Qiao's extensions itself, and passes the rest
+// to the coordinator. It returns false, without replying, if m is not a request.
 func (s *session) request(id *peers.Identity, m protocol.Message, head map[string]string, reply coordinator.Replier) bool {
 	s.prove(id, m)
 	from := coordinator.Caller{ClientID: id.ClientID, ApplicationID: id.ApplicationID, Group: id.Group, Qiao: id.Qiao}
 	if is := s.known.Load(); is != nil {
 		from.OwnOnly = is.principal.OwnOnly
-	} else if action, ok := actionOfConsumer(id, m); ok { // with credentials, no application may have another's actions ended
+	} else if action, ok := actionOfConsumer(id, m); ok { // Only without credentials. With them, an application must not be able to trigger phase two of another application's actions.
 		from.ClientID = s.channel.Provider(action)
 	}
 	if b, ok := m.(*protocol.BranchRegister); ok && !id.Qiao {
-		ext.MoveRequestKey(b, head) // here, because the leader may be older
+		ext.MoveRequestKey(b, head) // Convert here rather than at the leader, which may run an older release.
 	}
 	if query, ok := m.(*protocol.GlobalLockQuery); ok {
 		switch op := ext.OpOf(head); {
 		case op == ext.OpReserve:
 			s.reserver = from.ClientID
-		case op == ext.OpKeepAlive: // exempt from the limits, or an overload would roll transactions back
+		case op == ext.OpKeepAlive: // Keep-alives bypass the limits. Otherwise an overload would make transactions roll back.
 			if s.server.sharesStore() {
 				s.server.cfg.Mesh.RelayKeepAlive(from, ext.ParseKeepAlive(head))
 			}
@@ -122,7 +124,7 @@ func (s *session) request(id *peers.Identity, m protocol.Message, head map[strin
 		case op == ext.OpIdentify && s.server.cfg.Identify != nil:
 			s.server.identifyCoordinator(reply)
 			return true
-		case op == ext.OpReportHazard && s.server.cfg.Hazards != nil: // it needs neither a leader nor the store
+		case op == ext.OpReportHazard && s.server.cfg.Hazards != nil: // This needs neither a leader nor the store.
 			r := ext.ParseReportHazard(head)
 			s.server.cfg.Hazards.Add(id.ApplicationID, ext.Hazard{
 				Kind: r.Kind, XID: query.XID, Cause: r.Cause,
@@ -135,7 +137,7 @@ func (s *session) request(id *peers.Identity, m protocol.Message, head map[strin
 	return s.server.request(from, m, head, reply, id)
 }
 
-// identifyCoordinator answers ext.Identify.
+// identifyCoordinator replies to an ext.Identify request with the names from Config.Identify.
 func (s *Server) identifyCoordinator(reply coordinator.Replier) {
 	s.cfg.Identify(func(names []string, err error) {
 		if err != nil {
@@ -146,10 +148,12 @@ func (s *Server) identifyCoordinator(reply coordinator.Replier) {
 	})
 }
 
-// sharesStore reports whether there may be other nodes, and no log among them.
+// sharesStore reports whether this server uses a store that other nodes may share, such as a database, rather than the
+// embedded log.
 func (s *Server) sharesStore() bool { return s.cfg.Mesh != nil && s.cfg.Store == nil }
 
-// endReservations releases what the client has reserved, wherever that is kept. The connection has ended.
+// endReservations releases the client's row reservations after its connection has ended. The request goes through the
+// coordinator, because another node may keep the reservations.
 func (s *session) endReservations() {
 	if s.reserver != "" {
 		s.server.handle(coordinator.Caller{ClientID: s.reserver, Qiao: true}, &protocol.GlobalLockQuery{},
@@ -157,8 +161,9 @@ func (s *session) endReservations() {
 	}
 }
 
-// actionOfConsumer returns the action of a TCC branch that may be another application's to end: up to Seata 2.0 the Java consumer
-// of a TCC service registers the branches.
+// actionOfConsumer reports whether m registers a TCC branch whose phase two may belong to another application, and
+// returns the name of the TCC action. Up to Seata 2.0, the Java consumer of a TCC service registers the branch,
+// although the provider implements the action.
 func actionOfConsumer(id *peers.Identity, m protocol.Message) (action string, ok bool) {
 	b, registers := m.(*protocol.BranchRegister)
 	if !registers || b.Type != protocol.TypeTCC || id.Qiao || id.Version >= versionProvider {
@@ -167,8 +172,7 @@ func actionOfConsumer(id *peers.Identity, m protocol.Message) (action string, ok
 	return b.ResourceID, true
 }
 
-// reply sends an answer. A client that cannot be answered is disconnected, so
-// that it asks again instead of waiting.
+// reply sends a response. If that fails, it closes the connection, so that the client retries instead of waiting.
 func (s *session) reply(r rpc.Request, m protocol.Message, head map[string]string) {
 	if err := s.conn.Reply(r, m, head); err != nil && !errors.Is(err, rpc.ErrClosed) {
 		s.conn.Close(err)
@@ -189,14 +193,16 @@ func (s *session) registerTM(r rpc.Request, m *protocol.RegisterTM) {
 		return
 	}
 	can := ext.ParseHello(r.Head).Capabilities
-	if can.Has(ext.SeataUndo) { // Java's transaction manager has a connection of its own, with no RegisterRM
+	if can.Has(ext.SeataUndo) { // Java's transaction manager uses a separate connection, on which it sends no RegisterRM.
 		s.channel.SetCapabilities(can)
 	}
 	qiao := can.GoSDK()
 	if err := s.channel.RegisterTM(&m.Identity, qiao); err != nil {
-		return // the connection has ended
+		return // The connection has ended.
 	}
-	unnamed := r.OneWay && !qiao // only seata-go does not wait for the answer
+	// Only seata-go registers without waiting for the response. It is also treated as a resource manager that does not
+	// name its resources.
+	unnamed := r.OneWay && !qiao
 	if unnamed {
 		if err := s.channel.RegisterUnnamed(&m.Identity); err != nil {
 			return
@@ -213,8 +219,8 @@ func (s *session) registerTM(r rpc.Request, m *protocol.RegisterTM) {
 	s.handleEarly()
 }
 
-// reject ends the connection of a client that had better use another node, and reports whether it did. The client tries
-// again.
+// turnAway closes the connection if Config.Outside says that this node cannot serve clients, and reports whether it did
+// so. The client then reconnects, preferably to another node.
 func (s *session) turnAway() bool {
 	if outside := s.server.cfg.Outside; outside == nil || !outside() {
 		return false
@@ -224,7 +230,7 @@ func (s *session) turnAway() bool {
 	return true
 }
 
-// registerNode makes the session another node's.
+// registerNode turns the session into a link from another node, whose later messages go to the Mesh.
 func (s *session) registerNode(r rpc.Request) {
 	mesh := s.server.cfg.Mesh
 	if s.channel.Identity() != nil || len(s.early.requests) > 0 {
@@ -255,7 +261,8 @@ func (s *session) registerRM(r rpc.Request, m *protocol.RegisterRM) {
 	hello := ext.ParseHello(r.Head)
 	s.channel.SetCapabilities(hello.Capabilities)
 	s.channel.SetPreset(hello.Preset)
-	if hello.Capabilities.Has(ext.CanKeepAlive) { // if its host falls silent, the rollbacks must go to another process
+	if hello.Capabilities.Has(ext.CanKeepAlive) {
+		// Detect a dead host quickly, so that the rollback requests go to another process.
 		s.conn.LimitReadIdle(ext.GoneAfter - time.Second)
 	}
 	added, err := s.channel.RegisterRM(&m.Identity, m.ResourceIDs, hello.Capabilities.GoSDK())
@@ -273,14 +280,15 @@ func (s *session) registerRM(r rpc.Request, m *protocol.RegisterRM) {
 			s.server.cfg.Hazards.Add(m.ApplicationID, h, 1)
 		}
 	}
-	// Phase-two requests go out as the client last introduced itself: whatever it is configured for, that it
-	// understands. (Java's server sends them in the server's own codec, which a client that allows another one alone
-	// drops.)
+	// Send phase-two requests in the codec of the client's latest registration, which the client certainly understands.
+	// (Seata's server uses its own codec, and a client that allows only another codec drops those requests.)
 	s.conn.SpeakAs(r)
-	if len(added) > 0 || hello.Servers+hello.Databases == "" { // otherwise it only has news of a database
+	if len(added) > 0 || hello.Servers+hello.Databases == "" {
+		// Do not log a registration that only updates information about a database.
 		s.logRegistration("a resource manager registered", &m.Identity, "resources", protocol.HideCredentials(m.ResourceIDs))
 	}
-	can := ext.Extended | s.server.capabilities().If(hello.Capabilities.Has(ext.SeataUndo)) // Java sends no RegisterTM on this connection
+	// Java sends no RegisterTM on this connection, so it must learn the capabilities here.
+	can := ext.Extended | s.server.capabilities().If(hello.Capabilities.Has(ext.SeataUndo))
 	s.reply(r, &protocol.RegisterRMResult{Result: succeeded(), Identified: true, Version: protocol.SeataVersion}, welcome(r, can, ""))
 	for _, resource := range added {
 		s.server.cfg.Coordinator.ResourceUp(resource)
@@ -288,9 +296,12 @@ func (s *session) registerRM(r rpc.Request, m *protocol.RegisterRM) {
 	s.handleEarly()
 }
 
-// prove takes a request about a resource for the resource manager's registration there,
-// unless there is one. Our own clients register each, and the branches of a saga name
-// their steps.
+// prove registers the client as a resource manager of the resource that request m names, unless it is registered
+// already. Java's clients need this for a resource id with a comma, which their registration splits (see
+// peers.Channel.Prove).
+//
+// Qiao's clients are skipped, because they register every resource. So are saga branches, whose resource id names a
+// step.
 func (s *session) prove(id *peers.Identity, m protocol.Message) {
 	var of protocol.BranchType
 	var resource string
@@ -316,14 +327,15 @@ func (s *session) unregisterRM(r rpc.Request, m *protocol.UnregisterRM) {
 	s.reply(r, &protocol.UnregisterRMResult{Result: succeeded(), Identified: true, Version: protocol.SeataVersion}, welcome(r, ext.Extended, ""))
 }
 
-// capabilities are those that clients are told.
+// capabilities returns the protocol extensions that the server announces to clients.
 func (s *Server) capabilities() ext.Capabilities {
 	const always = ext.Node | ext.CanWaitLong | ext.CanRevoke | ext.SeataUndo | ext.CanTrackReads
 	const reports = ext.CanReport | ext.CanWarn | ext.CanShowCalls | ext.CanShowHiddenErrors
 	return always | ext.ReserveFirst.If(s.sharesStore()) | reports.If(s.cfg.Hazards != nil) | ext.CanIdentify.If(s.cfg.Identify != nil)
 }
 
-// welcome is the head map of the answer to a registration. Seata's clients get none.
+// welcome returns the head map for the response to the registration r, with the server's capabilities and the reason
+// for a refusal, if any. It returns nil for a client that does not use Qiao's extensions.
 func welcome(r rpc.Request, can ext.Capabilities, refusal string) map[string]string {
 	if !ext.ParseHello(r.Head).Capabilities.SpeaksExtensions() {
 		return nil
@@ -357,8 +369,8 @@ func (s *session) logRegistration(message string, who *protocol.Identity, more .
 		"application", who.ApplicationID, "group", who.Group, "version", who.Version}, more...)...)
 }
 
-// logEnd logs why a connection ended: quietly when the peer went, we shut
-// down or the log knows it already, else so that the peer's operator can be told.
+// logEnd logs why a connection ended. It uses the debug level if the peer closed the connection, the server is shutting
+// down, or the cause has been logged already. Other causes are warnings, so that the peer's operator can be informed.
 func (s *Server) logEnd(message string, nc net.Conn, err error, more ...any) {
 	args := append([]any{"client", nc.RemoteAddr(), "reason", err}, more...)
 	switch {

@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/loopback"
 )
 
-// wireProtocol is what a connection speaks.
+// wireProtocol is the protocol of a connection, as detected from its first bytes.
 type wireProtocol int
 
 const (
@@ -21,12 +21,11 @@ const (
 	speaksHTTP
 	speaksHTTP2
 	speaksTLS
-	speaksNode // the store of another node of the cluster
+	speaksNode // Raft traffic from the store of another node
 	speaksRelay
 )
 
-// prefaces are the first bytes of what may arrive. None is the beginning of
-// another.
+// prefaces maps the first bytes of a connection to its protocol. No entry may be a prefix of another.
 var prefaces = []struct {
 	bytes  string
 	spoken wireProtocol
@@ -35,7 +34,7 @@ var prefaces = []struct {
 	{"PRI * HTTP/2.0\r\n", speaksHTTP2},
 	{"\x16\x03", speaksTLS},
 	{"qiao-raft ", speaksNode},
-	{loopback.RelayPreface, speaksRelay}, // as long as longestPreface, so sniff reads nothing beyond it
+	{loopback.RelayPreface, speaksRelay}, // exactly longestPreface bytes, so sniff reads nothing beyond it
 	{"GET ", speaksHTTP},
 	{"HEAD ", speaksHTTP},
 	{"POST ", speaksHTTP},
@@ -45,7 +44,7 @@ var prefaces = []struct {
 	{"OPTIONS ", speaksHTTP},
 }
 
-// longestPreface is the most that sniff reads.
+// longestPreface is the maximum number of bytes that sniff reads.
 const longestPreface = 16
 
 var (
@@ -53,8 +52,8 @@ var (
 	errSilent  = errors.New("it did not show its protocol in time")
 )
 
-// sniff reads until the protocol is clear, for at most timeout, and returns the
-// connection with what was read put back.
+// sniff reads from nc until it can identify the protocol, for at most timeout. It returns a connection that replays the
+// bytes that were read.
 func sniff(nc net.Conn, timeout time.Duration) (wireProtocol, net.Conn, error) {
 	if err := nc.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 		return speaksUnknown, nil, err
@@ -79,7 +78,8 @@ func sniff(nc net.Conn, timeout time.Duration) (wireProtocol, net.Conn, error) {
 	return speaksUnknown, nil, fmt.Errorf("%w: it begins with %q", errForeign, buf[:n])
 }
 
-// match reports what begins with read, and whether more bytes may tell.
+// match returns the protocol whose preface read begins with. If there is none, open reports whether more bytes could
+// still complete a preface.
 func match(read []byte) (what wireProtocol, open bool) {
 	for _, o := range prefaces {
 		switch {
@@ -92,7 +92,7 @@ func match(read []byte) (what wireProtocol, open bool) {
 	return speaksUnknown, open
 }
 
-// peekedConn is a connection whose first bytes were read already.
+// peekedConn is a connection whose first bytes have been read by sniff. Read returns those bytes first.
 type peekedConn struct {
 	net.Conn
 	read []byte
@@ -118,7 +118,7 @@ func closeWrite(nc net.Conn) error {
 	return nil
 }
 
-// setLinger is net.TCPConn's. Other connections end as they always do.
+// setLinger calls SetLinger, as on a net.TCPConn, if nc has that method. Otherwise it does nothing.
 func setLinger(nc net.Conn, seconds int) error {
 	if c, ok := nc.(interface{ SetLinger(seconds int) error }); ok {
 		return c.SetLinger(seconds)

@@ -7,26 +7,29 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// A client of seata-go can have several connections, after the server went away twice in a moment. It answers a
-// phase-two request on any of them.
+// A seata-go client can end up with several connections, if it loses the server twice in quick succession. It may then
+// send the response to a phase-two request on any of them. This file routes such "stray" responses to the right
+// connection. Identifiers call a phase-two request an "order".
 
 const (
-	// firstOrderID keeps the ids of phase-two requests far from those of a client's own requests: see
+	// firstOrderID keeps the message ids of phase-two requests far from the ids of a client's own requests. See
 	// rpc.Options.IDsAfter.
 	firstOrderID = 1 << 30
-	// ordersApart is how far apart the ids of two connections begin, so that an answer tells its phase-two request.
+	// ordersApart is the distance between the first ids of two connections, so that the id of a response identifies its
+	// request across connections.
 	ordersApart = 1 << 20
 )
 
-// ranges gives each connection ids of its own. They come again after a thousand connections.
+// ranges assigns each connection a separate range of message ids. The ranges are reused after 1,024 connections.
 type ranges struct{ given atomic.Uint32 }
 
 func (r *ranges) next() int32 {
 	return firstOrderID + int32((r.given.Add(1)-1)%(firstOrderID/ordersApart))*ordersApart
 }
 
-// stray gives an answer that no phase-two request of this connection waits for to that connection of the same client
-// whose request it answers.
+// stray handles a response for which no request is pending on this connection. If it is a phase-two response, stray
+// offers it to the other connections of the same application and address, until one of them has a pending request with
+// that id.
 func (s *session) stray(id int32, r rpc.Response) {
 	<-s.ready
 	switch r.Message.(type) {

@@ -1,4 +1,7 @@
-// Package hazards counts and logs the hazards that one node learns of, and keeps recent examples in memory.
+// Package hazards counts and logs the hazards that one node learns of, and keeps recent examples in memory. A hazard is
+// a sign that a transaction may not be atomic, such as a write after the commit.
+//
+// The coordinator and the gateway add hazards to a [Recorder]. The metrics and "qiao doctor" read them from there.
 package hazards
 
 import (
@@ -16,25 +19,28 @@ import (
 )
 
 const (
-	// activeFor equals the range of the alert QiaoHazard.
+	// activeFor is how long a kind of hazard counts as active after its latest occurrence. It equals the time range of
+	// the Prometheus alert QiaoHazard.
 	activeFor = time.Hour
 	keptFor   = 24 * time.Hour
 
 	maxName = 100
 )
 
-// Recorder belongs to a node rather than to its coordinator, which ends with a leadership. It is safe for concurrent use.
+// Recorder collects the hazards of one node. It belongs to the node rather than to the coordinator, because a cluster
+// node replaces its coordinator with each term as leader. It is safe for concurrent use.
 type Recorder struct {
 	log   *slog.Logger
 	now   func() time.Time
 	limit hazard.Limiter
-	// observer may be nil.
+	// observer is set by Observe, and may be nil.
 	observer func(application string, h ext.Hazard)
-	// clientKindOf may be nil.
+	// clientKindOf is set by WordRemediesFor, and may be nil.
 	clientKindOf func(application string) ext.ClientKind
 
 	mu     sync.Mutex
 	totals map[ext.HazardKind]uint64
+	// recent has one entry for each kind of hazard, sorted by kind.
 	recent []operator.Hazards
 }
 
@@ -43,19 +49,19 @@ func New(log *slog.Logger, now func() time.Time) *Recorder {
 	return &Recorder{log: log, now: now, totals: map[ext.HazardKind]uint64{}}
 }
 
-// Observe passes each example on to f, which must not block. Call it before the first Add.
+// Observe makes Add pass each hazard to f, which must not block. Call it before the first Add.
 func (r *Recorder) Observe(f func(application string, h ext.Hazard)) { r.observer = f }
 
-// WordRemediesFor makes remedies use the terms of the kind of client that f returns for an application. Call it before
-// the first Add.
+// WordRemediesFor makes the Recorder phrase each remedy for the kind of client, such as Go or Java, that the
+// application uses. f returns that kind. Call it before the first Add.
 func (r *Recorder) WordRemediesFor(f func(application string) ext.ClientKind) { r.clientKindOf = f }
 
-// addressee returns the kind of client of the service that has to act on the remedy.
+// addressee returns the kind of client used by the service that must apply the remedy for h.
 func (r *Recorder) addressee(application string, h ext.Hazard) ext.ClientKind {
 	if r.clientKindOf == nil {
 		return ""
 	}
-	if h.Kind == ext.HazardLateWrite { // the writer has to change, not the initiator
+	if h.Kind == ext.HazardLateWrite { // The fix belongs in the service that wrote, not in the initiator.
 		application = cmp.Or(h.Service, application)
 	}
 	return r.clientKindOf(application)
@@ -63,12 +69,15 @@ func (r *Recorder) addressee(application string, h ext.Hazard) ext.ClientKind {
 
 // Add records count hazards, of which h is an example.
 func (r *Recorder) Add(application string, h ext.Hazard, count int) {
-	if h.Kind.Remedy() == "" { // clients must not be able to add labels to the metric
+	if h.Kind.Remedy() == "" {
+		// Map unknown kinds to HazardOther, so that clients cannot create new label values in the metric.
 		h.Kind, h.Cause = ext.HazardOther, clip.Ellipsis(string(h.Kind), maxName)+": "+h.Cause
 	}
 	h, application = hazard.Clip(h), clip.Ellipsis(application, maxName)
 	now := r.now().UTC()
-	timelineOnly := h.Kind == ext.HazardUnverifiedCall // healthy systems with Java services report these all the time
+	// Healthy systems with Java services report unverified calls all the time. So these are counted and passed to the
+	// observer, but not logged or listed.
+	timelineOnly := h.Kind == ext.HazardUnverifiedCall
 	var client ext.ClientKind
 	if !timelineOnly {
 		client = r.addressee(application, h)
@@ -94,7 +103,7 @@ func (r *Recorder) Add(application string, h ext.Hazard, count int) {
 	})
 }
 
-// Total counts the hazards of a kind since the start.
+// Total returns the number of hazards of a kind since the Recorder was created.
 func (r *Recorder) Total(kind ext.HazardKind) uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -109,6 +118,7 @@ func (r *Recorder) Recent() []operator.Hazards {
 	return Merge(nil, r.recent...)
 }
 
+// expire updates the Active flags, and drops examples that are older than keptFor. The caller must hold r.mu.
 func (r *Recorder) expire(now time.Time) {
 	for i := range r.recent {
 		h := &r.recent[i]
@@ -118,7 +128,8 @@ func (r *Recorder) expire(now time.Time) {
 	r.recent = slices.DeleteFunc(r.recent, func(h operator.Hazards) bool { return len(h.Examples) == 0 })
 }
 
-// Merge adds copies of more to all, which is sorted by kind, and returns the result as append does.
+// Merge adds copies of the entries in more to all, and returns the result as append does. all must be sorted by kind,
+// and stays sorted. Entries of the same kind are combined: their counts are summed, and the newest examples are kept.
 func Merge(all []operator.Hazards, more ...operator.Hazards) []operator.Hazards {
 	for _, h := range more {
 		i, found := slices.BinarySearchFunc(all, h.Kind, func(h operator.Hazards, kind string) int { return cmp.Compare(h.Kind, kind) })
@@ -131,7 +142,8 @@ func Merge(all []operator.Hazards, more ...operator.Hazards) []operator.Hazards 
 		if sum.Client != h.Client {
 			client := ext.ClientKind(sum.Client).With(ext.ClientKind(h.Client))
 			sum.Client = string(client)
-			sum.Remedy = cmp.Or(ext.HazardKind(h.Kind).RemedyFor(client), sum.Remedy) // a newer node may know more kinds
+			// Keep the old remedy if the kind is unknown here. It may come from a newer node.
+			sum.Remedy = cmp.Or(ext.HazardKind(h.Kind).RemedyFor(client), sum.Remedy)
 		}
 		sum.Count, sum.Active = sum.Count+h.Count, sum.Active || h.Active
 		if h.Since.Before(sum.Since) {

@@ -13,25 +13,27 @@ import (
 )
 
 const (
-	// blockBytes is how many bytes of encoded records fill a block: about 1,200 records.
+	// blockBytes is the uncompressed size at which a block is full: about 1,200 records. A block is the unit of storage
+	// in the archive. It holds compressed records of one class, and a Bloom filter for searches.
 	blockBytes = 128 << 10
-	// blockSpan bounds the milliseconds between a block's first and last record.
+	// blockSpan is the maximum time between a block's first and last record, in milliseconds.
 	blockSpan = int64(time.Hour / time.Millisecond)
 	// blockFormat is the first byte of a block's data. A zstd frame with a checksum follows.
 	blockFormat = 1
-	// rowOverhead is about what a database adds to a block.
+	// rowOverhead estimates the bytes that a database needs for a block, in addition to its content.
 	rowOverhead = 256
 
-	// The id of a block is the time of its last record, followed by serialBits. Ids below firstBlockID are those of
-	// checkpoints.
+	// A block's id has the end time of its latest record in the high bits, and a serial number in the low serialBits.
+	// So ids are ordered by time. Ids below firstBlockID are reserved for checkpoints.
 	serialBits   = 21
 	firstBlockID = 1 << 48
 )
 
+// idAt returns the smallest block id for a time in Unix milliseconds. lastOf is its inverse.
 func idAt(millis int64) int64       { return min(max(millis, 0), 1<<(63-serialBits)-1) << serialBits }
 func lastOf(b *archive.Block) int64 { return b.ID >> serialBits }
 
-// Serial numbers begin at random, to keep the ids of nodes that share a database apart.
+// Serial numbers start at a random value, so that nodes that share a database are unlikely to use the same block id.
 var (
 	firstSerial = rand.Int64()
 	serials     atomic.Int64
@@ -49,20 +51,22 @@ var (
 	})
 )
 
-// chunk is encoded records of one class, before they become a block.
+// chunk collects encoded records of one class, until they are compressed into a block.
 type chunk struct {
-	class       int
-	raw         []byte
-	count       int64
+	class int
+	raw   []byte
+	count int64
+	// first and last are the times of the earliest and the latest record.
 	first, last int64
 }
 
-// accepts reports whether records of these times may be added.
+// accepts reports whether records with times from first to last may be added, without exceeding blockSpan or adding to
+// a full chunk.
 func (c *chunk) accepts(first, last int64) bool {
 	return c.count == 0 || len(c.raw) < blockBytes && max(c.last, last)-min(c.first, first) < blockSpan
 }
 
-// added accounts for records that were appended to raw.
+// added updates the count and the time range, after records have been appended to raw.
 func (c *chunk) added(count, first, last int64) {
 	if c.count == 0 {
 		c.first = first
@@ -70,9 +74,11 @@ func (c *chunk) added(count, first, last int64) {
 	c.count, c.first, c.last = c.count+count, min(c.first, first), max(c.last, last)
 }
 
-// block compresses the records and indexes the texts that are searched for by equality.
+// block compresses the chunk into a block. The block's Bloom filter contains the values that searches match exactly:
+// XIDs, business keys, transaction names and services.
 func (c *chunk) block() archive.Block {
 	terms := make([]archive.Term, 0, 2*c.count+16)
+	// recent is a small cache that drops most repeated terms.
 	var recent [256]archive.Term
 	addTerm := func(t archive.Term) {
 		if recent[byte(t)] != t {
@@ -106,7 +112,7 @@ func (c *chunk) block() archive.Block {
 	return b
 }
 
-// unpack calls f with the records in a block's data, and reports whether that was intact.
+// unpack decompresses a block's data and calls f with each record. It returns false if the data is damaged.
 func unpack(data []byte, f func(*record)) bool {
 	if len(data) < 2 || data[0] != blockFormat {
 		return false

@@ -2,8 +2,8 @@ package history
 
 import "sync"
 
-// maxCallsPerSecond bounds the unverified calls that a node records. Healthy services that call Java report them all the
-// time, and they share the archive's space with failed transactions.
+// maxCallsPerSecond limits how many hazards of the kind ext.HazardUnverifiedCall a node records. Healthy services that
+// call Java services report them all the time, and they would use up the archive space of failed transactions.
 const maxCallsPerSecond = 25
 
 // callLimit counts the unverified calls of the current second. The zero value is ready for concurrent use.
@@ -13,7 +13,7 @@ type callLimit struct {
 	count  int
 }
 
-// admit reports whether a call that is reported at a time, in Unix milliseconds, is recorded.
+// admit reports whether to record a call that is reported at the given time, in Unix milliseconds.
 func (l *callLimit) admit(at int64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -12,26 +12,31 @@ import (
 	"github.com/qiao-tx/qiao/storage/archive"
 )
 
-// heartbeat is after how many milliseconds an idle node of a shared store renews its checkpoint.
+// heartbeat is the interval, in milliseconds, at which an idle node of a shared store renews its checkpoint.
 const heartbeat = 10_000
 
-// checkpoint is what one node knows about the completeness of the archive. It is stored there as JSON.
+// checkpoint describes the completeness of the history as one node knows it, so that a search can report which periods
+// may be missing. Each node stores its checkpoint in the archive, as JSON.
 type checkpoint struct {
 	Node string `json:"node,omitempty"`
-	// Since is from when on each class is complete, but for Gaps.
+	// Since is, for each class, the time from which the history is complete except for Gaps.
 	Since [classes]int64 `json:"since"`
 	Gaps  []operator.Gap `json:"gaps,omitempty"`
-	// Reached is how far the node has written.
+	// Reached is the position up to which the node has written its records.
 	Reached position `json:"reached"`
-	// Running: the node may have queued records that no log would bring back.
+	// Running is true while a node of a shared store runs. It may then have queued records that a crash would lose,
+	// because there is no log to replay.
 	Running bool `json:"running,omitempty"`
 }
 
+// block returns an empty block with the id under which the checkpoint is stored. The id is a hash of the node's
+// address.
 func (c *checkpoint) block() archive.Block {
 	return archive.Block{ID: int64(archive.TermOf(c.Node)%(firstBlockID-1)) + 1}
 }
 
-// absorb adds what another node knows. If that one is gone or has fallen silent, its queue is a gap.
+// absorb merges the other checkpoint into c. alive says whether the other node is still live. If it was running and has
+// died or stopped renewing its checkpoint, the time since its last write becomes a gap.
 func (c *checkpoint) absorb(other *checkpoint, alive bool) {
 	for class, since := range other.Since {
 		c.Since[class] = max(c.Since[class], since)
@@ -52,7 +57,8 @@ func (c *Config) isAlive(node string) bool {
 	return c.Nodes != nil && slices.ContainsFunc(c.Nodes(), func(n storage.Node) bool { return n.Address == node })
 }
 
-// loadCheckpoints returns those of the other nodes, and sets up this node's.
+// loadCheckpoints reads all checkpoints from the archive, and returns those of the other nodes. On its first successful
+// call it also initializes w.own.
 func (w *writer) loadCheckpoints(ctx context.Context) ([]checkpoint, error) {
 	h := w.h
 	list, err := h.cfg.Archive.List(ctx, archive.Range{Before: firstBlockID, Limit: listLimit})
@@ -84,18 +90,20 @@ func (w *writer) loadCheckpoints(ctx context.Context) ([]checkpoint, error) {
 			h.resumed = w.own.Reached
 			h.mu.Unlock()
 		}
-	case len(all) == 0 && w.saved != nil: // the archive was emptied, or replaced after damage
+	case len(all) == 0 && w.saved != nil: // The archive was emptied, or was replaced after damage.
 		w.own.Since, w.saved, w.prunedAt = [classes]int64{now, now}, nil, time.Time{}
 	}
 	return slices.DeleteFunc(all, isOwn), nil
 }
 
+// saveCheckpoint writes w.own to the archive if it has changed.
 func (w *writer) saveCheckpoint(ctx context.Context) (err error) {
 	b := w.own.block()
 	if b.Data, err = json.Marshal(w.own); err != nil || bytes.Equal(b.Data, w.saved) {
 		return err
 	}
-	// Writing to an archive that was emptied meanwhile would claim what it has lost.
+	// If the saved checkpoint has disappeared, the archive may have been emptied. Reload first, so that the new
+	// checkpoint does not claim to cover records that are lost.
 	if old, err := w.h.cfg.Archive.Read(ctx, b.ID); err == nil && old == nil && w.saved != nil {
 		if _, err := w.loadCheckpoints(ctx); err != nil {
 			return err
@@ -109,7 +117,8 @@ func (w *writer) saveCheckpoint(ctx context.Context) (err error) {
 	return err
 }
 
-// adoptCheckpoints takes over those of nodes that are gone, whose addresses may never come back.
+// adoptCheckpoints merges the checkpoints of dead nodes into this node's checkpoint, and deletes them. A dead node's
+// address may never be used again, so nothing else would clean them up.
 func (w *writer) adoptCheckpoints(ctx context.Context) error {
 	others, err := w.loadCheckpoints(ctx)
 	var gone []archive.Block
@@ -119,7 +128,8 @@ func (w *writer) adoptCheckpoints(ctx context.Context) error {
 			gone = append(gone, c.block())
 		}
 	}
-	if len(gone) == 0 || w.saveCheckpoint(ctx) != nil { // pruning has to go on when space is short
+	if len(gone) == 0 || w.saveCheckpoint(ctx) != nil {
+		// Ignore a failed save, because pruning must continue when space is short.
 		return err
 	}
 	return w.delete(ctx, gone)

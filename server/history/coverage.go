@@ -8,7 +8,7 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// maxGaps bounds a list of gaps.
+// maxGaps is the maximum length of a list of gaps. A gap is a period for which records may be missing from the history.
 const maxGaps = 32
 
 func gap(from, to int64, cause operator.GapCause) operator.Gap {
@@ -17,7 +17,8 @@ func gap(from, to int64, cause operator.GapCause) operator.Gap {
 
 func overlap(a, b operator.Gap) bool { return !a.From.After(b.To) && !b.From.After(a.To) }
 
-// addGap widens a nearby gap of the same cause, or appends g. Beyond maxGaps the two oldest become one.
+// addGap adds g to gaps. If a nearby gap has the same cause, it widens that gap instead. If the list would exceed
+// maxGaps, it merges the two oldest gaps.
 func addGap(gaps []operator.Gap, g operator.Gap) []operator.Gap {
 	near := operator.Gap{From: g.From.Add(-heartbeat * time.Millisecond), To: g.To.Add(heartbeat * time.Millisecond)}
 	i := slices.IndexFunc(gaps, func(old operator.Gap) bool { return old.Cause == g.Cause && overlap(old, near) })
@@ -41,7 +42,8 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// coverage writes the queue if it can, so that a search finds what has just ended, and reports what is missing.
+// coverage reports since when the history is complete, and which gaps it has. It first tries to write the queue, so
+// that a search finds the transactions that have just ended.
 func (w *writer) coverage(ctx context.Context) (operator.Coverage, error) {
 	h := w.h
 	others, err := w.loadCheckpoints(ctx)
@@ -59,7 +61,8 @@ func (w *writer) coverage(ctx context.Context) (operator.Coverage, error) {
 	}
 	for _, g := range all.Gaps {
 		for class, since := range all.Since {
-			if g.From.UnixMilli() < since { // it is not within the history, but shortens it
+			if g.From.UnixMilli() < since {
+				// The gap starts before the covered period, so move the start of that period past it.
 				all.Since[class] = max(since, g.To.UnixMilli())
 			}
 		}
@@ -69,7 +72,8 @@ func (w *writer) coverage(ctx context.Context) (operator.Coverage, error) {
 	return c, nil
 }
 
-// union is the coverage of two copies of one history.
+// union returns the combined coverage of two nodes' copies of the history. A gap in one copy remains only if the other
+// copy does not cover that period.
 func union(a, b operator.Coverage) operator.Coverage {
 	both := operator.Coverage{
 		CommittedSince: earlier(a.CommittedSince, b.CommittedSince), FailedSince: earlier(a.FailedSince, b.FailedSince),

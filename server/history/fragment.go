@@ -10,8 +10,11 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// A fragment is a part of one transaction's timeline. It is stored as a record without an end time, which the searches
-// of every release skip, and has its entries in the place of the name.
+// fragment encodes entries as a fragment, which is a part of one transaction's timeline. A fragment is either stored
+// directly before its transaction's record ("attached"), or in a separate block ("loose").
+//
+// A fragment has the form of a record without an end time, so that the searches of every release skip it. Its name
+// field holds the encoded entries.
 func fragment(xid string, entries []entry) record {
 	raw := make([]byte, 0, 96*len(entries))
 	for i := range entries {
@@ -22,7 +25,7 @@ func fragment(xid string, entries []entry) record {
 
 func (r *record) isFragment() bool { return r.ended == 0 }
 
-// These bound a timeline, and each fragment of it.
+// Limits for a timeline, and for each of its fragments. maxName and maxDetail are lengths of texts.
 const (
 	maxEvents  = 200
 	maxHazards = 10
@@ -30,7 +33,7 @@ const (
 	maxDetail  = 500
 )
 
-// Kinds of entry that do not become events.
+// Kinds of entry that carry information about a timeline, but do not appear as events in it.
 const (
 	kindEnd       operator.EventKind = "end"
 	kindSagaEnd   operator.EventKind = "saga end"
@@ -47,16 +50,20 @@ const (
 	extraCall      = "call"
 	extraOffending = "offending"
 	extraService   = "service"
-	// extraBranch is that of a hazard. From entry.branch, earlier releases would infer a branch without an end.
+	// extraBranch is the branch id of a hazard. It is not stored in entry.branch, because earlier releases would then
+	// show a branch that never ended.
 	extraBranch = "branch"
 )
 
-// entry is a stored event. It describes its branch in full, because the other fragments may be lost.
+// entry is the stored form of a timeline event. Each entry repeats the full description of its branch, because the
+// other fragments may be lost.
 type entry struct {
 	kind operator.EventKind
-	// revision is that of the transaction. It orders the entries of one millisecond.
+	// at is the event's time in Unix milliseconds. revision is the transaction's revision, which orders the entries
+	// within one millisecond.
 	at, revision int64
-	// count is the number of omitted entries, or else of the rounds of phase two that had failed.
+	// count is the number of phase-two rounds that had failed so far. For kindOmitted it is the number of omitted
+	// entries.
 	count int64
 
 	branch  int64
@@ -65,9 +72,10 @@ type entry struct {
 	service string
 	// subject is the branch's resource, the kind of a hazard, or an operator's action.
 	subject string
-	// tables has semicolons between the names.
+	// tables is a list of table names, separated by semicolons. detail is a free text, such as an error message.
 	tables, detail string
-	// extra is the compensation of a step that starts. Other entries have storage.Labels here, which earlier releases ignore.
+	// extra is the name of the compensation, in an entry for the start of a saga step. In other entries it holds
+	// storage.Labels, which earlier releases ignore.
 	extra string
 }
 
@@ -80,7 +88,7 @@ func (e *entry) appendTo(dst []byte) []byte {
 	return appendTexts(dst, string(e.kind), e.service, e.subject, e.tables, e.extra, e.detail)
 }
 
-// appendEntries decodes a fragment, as far as it is valid.
+// appendEntries decodes the entries of a fragment and appends them to entries. It stops at the first invalid entry.
 func appendEntries(entries []entry, encoded string) []entry {
 	for in := newReader([]byte(encoded)); in.more(); {
 		e := entry{
@@ -99,7 +107,7 @@ func sortEntries(entries []entry) {
 	slices.SortStableFunc(entries, func(a, b entry) int { return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.revision, b.revision)) })
 }
 
-// shorten removes the middle of a list with more than maxEvents.
+// shorten limits list to maxEvents elements by removing its middle. It also returns the number of elements removed.
 func shorten[T any](list []T) (_ []T, omitted int) {
 	if len(list) <= maxEvents {
 		return list, 0

@@ -1,5 +1,11 @@
-// Package history keeps finished transactions and searches them. Recording one only appends to a bounded queue, so
-// the history never delays or fails a transaction; what it cannot write it reports as a gap. See DESIGN.md.
+// Package history stores finished transactions with their timelines, and searches them for the console and the
+// operators' API.
+//
+// Recording a transaction only appends to a bounded queue, so the history never delays or fails a transaction. A
+// background goroutine writes the queue to an archive.Store in compressed blocks. If records are lost, searches report
+// that period as a gap.
+//
+// Start with [History.Finished] and [History.Search]. DESIGN.md explains records, blocks, traces and fragments.
 package history
 
 import (
@@ -16,74 +22,81 @@ import (
 	"github.com/qiao-tx/qiao/storage/archive"
 )
 
-// Config says where a History is kept, and how much of it.
+// Config specifies where a History is stored, and how much of it is retained.
 type Config struct {
 	Archive archive.Store
-	// Node and Nodes are the address of this server and the live servers, where several share the Archive. Without
-	// them the History follows the log of an embedded store, as its replica.Observer.
+	// Node is this server's address, and Nodes lists the live servers. Both are set only if several servers share the
+	// Archive. Otherwise the History follows the log of an embedded store, as its replica.Observer.
 	Node  string
 	Nodes func() []storage.Node
-	// Keep is how long committed transactions are kept, KeepFailed how long all others.
+	// Keep is the retention of committed transactions. KeepFailed is the retention of all others, which are kept at
+	// least as long as Keep.
 	Keep, KeepFailed time.Duration
-	MaxBytes         int64
-	Logger           *slog.Logger
+	// MaxBytes is the size limit of the archive.
+	MaxBytes int64
+	Logger   *slog.Logger
 }
 
 const (
 	flushEvery = time.Second
-	// flushTimeout bounds one flush, patience how long the server waits for the history when it starts and stops.
+	// flushTimeout is the timeout of one flush. patience is how long Open and Close wait for the archive.
 	flushTimeout = 10 * time.Second
 	patience     = 3 * time.Second
-	// maxQueue bounds the bytes of unwritten records. So does 1/queueShare of the process's memory limit.
+	// maxQueue limits the size of the unwritten records, in bytes. The limit is 1/queueShare of the process's memory
+	// limit if that is less.
 	maxQueue   = 16 << 20
 	queueShare = 64
 )
 
-// Stats describes a History since it was opened.
+// Stats holds the statistics of a History since it was opened.
 type Stats struct {
-	// Written and Dropped count transactions.
+	// Written counts the transactions that were stored. Dropped counts those that were lost because the queue was full.
 	Written, Dropped int64
-	// Bytes is about the size of the archive.
+	// Bytes is the approximate size of the archive.
 	Bytes int64
-	// Err is why the history cannot be written now, or nil.
+	// Err is the error of the latest flush, or nil if it succeeded.
 	Err error
 }
 
-// History is safe for concurrent use.
+// History records finished transactions in an archive, and searches them. It is safe for concurrent use.
 type History struct {
 	cfg      Config
 	maxQueue int
 
 	unverifiedCalls callLimit
-	wake            chan struct{}
-	stop            func()
-	stopped         chan struct{}
+	// wake makes the background goroutine flush before its next tick.
+	wake    chan struct{}
+	stop    func()
+	stopped chan struct{}
 
-	// turn is held by whoever uses the archive or the writer.
+	// turn is a lock that guards the archive and the writer. It is a channel so that the wait for it can be canceled.
+	// See withArchive.
 	turn   chan struct{}
 	writer writer
 
-	// mu is never held during I/O.
-	mu      sync.Mutex
+	// mu guards the fields below. It is never held during I/O.
+	mu sync.Mutex
+	// queue holds the unwritten chunks of each class.
 	queue   [loose + 1][]*chunk
-	queued  int // bytes, including those that are being written
+	queued  int // bytes in queue, plus those being written
 	stats   Stats
 	gaps    []operator.Gap    // not yet passed to the writer
-	seen    position          // of the last record and log entry
-	resumed position          // up to which an earlier process has recorded the log
+	seen    position          // latest log index and end time observed
+	resumed position          // how far an earlier process had recorded the log
 	traces  map[string]*trace // by XID
-	// cleanCount counts the clean commits that ended in cleanSecond.
+	// cleanCount counts the clean commits that ended in the Unix second cleanSecond. See keeps.
 	cleanSecond, cleanCount int64
 }
 
 // position is a place in the stream of finished transactions.
 type position struct {
-	// Index is that of a log entry; 0 without a log.
+	// Index is the index of a log entry, or 0 if the store has no log.
 	Index uint64 `json:"index,omitempty"`
-	Time  int64  `json:"time"`
+	// Time is an end time, in Unix milliseconds.
+	Time int64 `json:"time"`
 }
 
-// New prepares a History. Open starts it.
+// New returns a History that writes nothing until Open is called.
 func New(cfg Config) *History {
 	h := &History{
 		cfg: cfg, maxQueue: int(min(maxQueue, debug.SetMemoryLimit(-1)/queueShare)), traces: map[string]*trace{},
@@ -93,7 +106,8 @@ func New(cfg Config) *History {
 	return h
 }
 
-// Open starts to write. An archive that fails is logged, and retried.
+// Open starts the background writer, and waits briefly for its first flush. Errors of the archive are logged, and the
+// writer retries.
 func (h *History) Open() {
 	life, stop := context.WithCancel(context.Background())
 	h.stop = stop
@@ -117,7 +131,8 @@ func (h *History) Open() {
 	awaitBriefly(loaded)
 }
 
-// Close writes what is queued and closes the archive, but does not wait long for either.
+// Close writes the queued records and closes the archive. If that takes more than a few seconds, it returns without
+// waiting further.
 func (h *History) Close() {
 	h.stop()
 	awaitBriefly(h.stopped)
@@ -130,22 +145,24 @@ func awaitBriefly(done <-chan struct{}) {
 	}
 }
 
-// Finished records the transaction that b has ended. It does not block.
+// Finished queues the record of the transaction that b has ended. before is the transaction's state before b. Finished
+// does not block. If the queue is full, it drops the record and notes a gap.
 func (h *History) Finished(before *storage.State, b *storage.Batch) {
 	r := recordOf(before, b)
-	if r.began == 0 { // only an outcome, copied from another store
+	if r.began == 0 { // This is only an outcome that was copied from another store.
 		return
 	}
 	h.recordActions(b.Notes)
 	h.recordRetry(before, b)
 	class, limit := r.class(), h.maxQueue
 	if class == committed {
-		limit -= limit / 4 // the rest is for failures
+		limit -= limit / 4 // Reserve a quarter of the queue for failed transactions.
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	t := h.takeTrace(before, b)
 	defer t.release()
+	// Skip records that the replay of the log repeats after a restart.
 	if h.seen.Index < h.resumed.Index && r.ended <= h.resumed.Time {
 		return
 	}
@@ -164,21 +181,22 @@ func (h *History) Finished(before *storage.State, b *storage.Batch) {
 	c.added(1, r.ended, r.ended)
 }
 
-// appendTo encodes a record into a chunk of the queue. mu is held.
+// appendTo encodes a record into a chunk of the queue. The caller must hold h.mu.
 func (h *History) appendTo(c *chunk, r *record) {
 	size := len(c.raw)
 	c.raw = r.appendTo(c.raw)
 	h.queued += len(c.raw) - size
 }
 
-// InDoubt implements coordinator.Recorder.
+// InDoubt implements coordinator.Recorder. It notes a gap, because b may have ended a transaction that gets no record.
 func (h *History) InDoubt(b *storage.Batch) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.gaps = addGap(h.gaps, gap(b.At, b.At, operator.GapUnwritten))
 }
 
-// chunkFor returns the chunk that takes the next record. mu is held.
+// chunkFor returns the queued chunk to which the next record of a class is appended, and starts a new chunk if
+// necessary. In that case it wakes the writer if the queue is filling. The caller must hold h.mu.
 func (h *History) chunkFor(class int, ended int64) *chunk {
 	queue, c := h.queue[class], (*chunk)(nil)
 	if len(queue) > 0 {
@@ -206,7 +224,8 @@ func (h *History) Applied(index uint64) {
 	h.seen.Index = index
 }
 
-// Restored implements replica.Observer.
+// Restored implements replica.Observer. If the snapshot replaces log entries that were never recorded here, it notes a
+// gap.
 func (h *History) Restored(index uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -216,7 +235,8 @@ func (h *History) Restored(index uint64) {
 	h.seen.Index = index
 }
 
-// Unseen is the time since the last record, which is a gap if the node has not followed its cluster's log.
+// Unseen returns the period from the last record until now. The caller should treat it as a gap if this node may not
+// have been following its cluster's log.
 func (h *History) Unseen() operator.Gap {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -227,14 +247,15 @@ func (h *History) unseen() operator.Gap {
 	return gap(cmp.Or(max(h.seen.Time, h.resumed.Time), h.writer.opened-1), time.Now().UnixMilli(), operator.GapStopped)
 }
 
-// Stats returns the current figures.
+// Stats returns the current statistics.
 func (h *History) Stats() Stats {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.stats
 }
 
-// withArchive calls f when nobody else uses the archive. Even a panic over damaged data must not end the server.
+// withArchive calls f with exclusive access to the archive and the writer. It converts a panic in f to an error,
+// because damaged history data must not crash the server.
 func (h *History) withArchive(ctx context.Context, f func() error) (err error) {
 	select {
 	case h.turn <- struct{}{}:
@@ -247,21 +268,23 @@ func (h *History) withArchive(ctx context.Context, f func() error) (err error) {
 		}
 		<-h.turn
 	}()
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true)) // SQLite uses unsafe pointers
+	// SQLite uses unsafe pointers, so make memory faults recoverable too.
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	if h.writer.closed {
 		return storage.ErrClosed
 	}
 	return f()
 }
 
-// flush has the writer do its work, and logs when that begins or ceases to fail.
+// flush runs one round of the writer and updates the statistics. It logs when writing starts to fail, and when it
+// recovers. last is true for the final flush, which also closes the archive.
 func (h *History) flush(last bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), flushTimeout)
 	defer cancel()
 	var bytes int64
 	err := h.withArchive(ctx, func() error {
 		defer func() { bytes = h.writer.used }()
-		h.spillTraces(last) // during the turn, so that no search misses what is on its way
+		h.spillTraces(last) // Do this while holding turn, so that no search misses the traces that are being moved.
 		return h.writer.flush(ctx, last)
 	})
 	h.mu.Lock()

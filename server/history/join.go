@@ -12,16 +12,18 @@ import (
 )
 
 const (
-	// Loose fragments are looked for from maxSkew milliseconds before a transaction's begin to maxLate after its end.
+	// The loose fragments of a transaction are searched for from maxSkew milliseconds before it began until maxLate
+	// milliseconds after it ended.
 	maxSkew = 60_000
 	maxLate = 600_000
-	// joinTime bounds that, and maxJoined the bytes that are read for one transaction.
+	// joinTime limits the duration of that search. maxJoined limits the bytes of fragments that are used for one
+	// transaction.
 	joinTime  = 2 * time.Second
 	maxJoined = 512 << 10
 )
 
-// addTimelines gives the transactions of the page their timelines. What cannot be read makes them incomplete, but does
-// not fail the search.
+// addTimelines builds the timeline of each transaction on the page, from its attached and loose fragments. If fragments
+// cannot be read, the timelines are marked as incomplete, but the search does not fail.
 func (s *search) addTimelines(ctx context.Context, h *History) {
 	if len(s.page.Items) == 0 {
 		return
@@ -37,7 +39,8 @@ func (s *search) addTimelines(ctx context.Context, h *History) {
 	s.order.boundEvents(&s.page)
 }
 
-// join returns the entries of transactions by XID: the attached ones, and those of their loose fragments.
+// join collects the timeline entries of items, keyed by XID. It decodes the fragments in attached, and adds the loose
+// fragments from the archive. complete reports whether all loose fragments of a transaction were read.
 func (h *History) join(ctx context.Context, items []operator.Finished, attached map[string]string) (_ map[string][]entry, complete func(xid string) bool) {
 	entries, sizes := map[string][]entry{}, map[string]int{}
 	for i := range items {
@@ -46,7 +49,7 @@ func (h *History) join(ctx context.Context, items []operator.Finished, attached 
 	}
 	readAll := h.eachLoose(ctx, items, func(r *record) {
 		if known, wanted := entries[r.xid]; wanted {
-			xid := strings.Clone(r.xid) // or the maps would keep the whole block
+			xid := strings.Clone(r.xid) // Without a copy, the map keys would keep the whole block in memory.
 			if sizes[xid] += len(r.name); sizes[xid] <= maxJoined {
 				entries[xid] = appendEntries(known, r.name)
 			}
@@ -55,7 +58,8 @@ func (h *History) join(ctx context.Context, items []operator.Finished, attached 
 	return entries, func(xid string) bool { return readAll && sizes[xid] <= maxJoined }
 }
 
-// eachLoose calls f with the loose fragments that may belong to the items, and reports whether it has read them all.
+// eachLoose calls f with each loose fragment that may belong to one of the items. It returns false if it had to skip
+// some, because of an error or the time limit.
 func (h *History) eachLoose(ctx context.Context, items []operator.Finished, f func(*record)) (complete bool) {
 	deadline := time.Now().Add(joinTime)
 	from, until := int64(math.MaxInt64), int64(0)
@@ -83,21 +87,23 @@ func (h *History) eachLoose(ctx context.Context, items []operator.Finished, f fu
 	return complete
 }
 
-// looseScan lists the blocks of loose fragments, the latest first.
+// looseScan iterates over the blocks of loose fragments, newest first. It can be resumed.
 type looseScan struct {
 	h    *History
 	next archive.Range
-	// listed are the blocks of any class that precede next.
+	// listed holds the blocks, of any class, that have been listed but not visited yet.
 	listed    []archive.Block
 	exhausted bool
 }
 
-// looseBlocks begins a scan of those that may have fragments up to a time, and the term unless that is 0.
+// looseBlocks starts a scan of the blocks that may contain loose fragments from the time until or earlier. If term is
+// not 0, the scan skips blocks whose Bloom filter lacks it.
 func (h *History) looseBlocks(until int64, term archive.Term) *looseScan {
 	return &looseScan{h: h, next: archive.Range{Before: idAt(until + blockSpan + 1), Until: until, Limit: listLimit, Term: term}}
 }
 
-// downTo yields the further blocks that reach up to a time, or an error.
+// downTo continues the scan. It yields the blocks whose latest fragment is not older than from, and ends after an
+// error.
 func (s *looseScan) downTo(ctx context.Context, from int64) iter.Seq2[*archive.Block, error] {
 	return func(yield func(*archive.Block, error) bool) {
 		for {
@@ -126,7 +132,8 @@ func (s *looseScan) fill(ctx context.Context) (err error) {
 	return err
 }
 
-// overlaps reports whether a block is from the time of one of the transactions, which may be weeks apart.
+// overlaps reports whether block b overlaps the lifetime of one of the items. The items of a page may be weeks apart,
+// so most blocks between them need not be read.
 func overlaps(b *archive.Block, items []operator.Finished) bool {
 	for i := range items {
 		if f := &items[i]; lastOf(b) >= f.Began.UnixMilli()-maxSkew && b.First <= f.Ended.UnixMilli()+maxLate {

@@ -14,21 +14,24 @@ import (
 )
 
 const (
-	// maxTraces bounds the transactions whose events wait in memory.
+	// maxTraces is the maximum number of transactions whose events are buffered in memory.
 	maxTraces = 50_000
-	// cleanPerSecond bounds the clean commits that get a timeline, which costs several times as much as their record.
+	// cleanPerSecond limits how many clean commits (those without any failure or hazard) get a timeline each second. A
+	// timeline costs several times as much as a record.
 	cleanPerSecond = 100
 )
 
 var spareTraces = sync.Pool{New: func() any { return new(trace) }}
 
-// newTrace starts a trace. That of a decided transaction continues one that has taken long, or was interrupted.
+// newTrace returns an empty trace from the pool. If the transaction has already been decided, the trace is notable: it
+// continues an earlier trace, so the transaction has taken long or was interrupted.
 func newTrace(before *storage.State, b *storage.Batch) *trace {
 	t := spareTraces.Get().(*trace)
 	t.since, t.notable = b.At, before.Global.Status != protocol.StatusBegin
 	return t
 }
 
+// release returns the trace to the pool.
 func (t *trace) release() {
 	clear(t.marks)
 	t.marks = t.marks[:0]
@@ -36,7 +39,8 @@ func (t *trace) release() {
 	spareTraces.Put(t)
 }
 
-// Progressed implements storage.ProgressObserver.
+// Progressed implements storage.ProgressObserver. It adds the events of b, a Batch that does not end its transaction,
+// to that transaction's trace.
 func (h *History) Progressed(before *storage.State, b *storage.Batch) {
 	h.recordActions(b.Notes)
 	h.recordRetry(before, b)
@@ -57,7 +61,8 @@ func (h *History) Progressed(before *storage.State, b *storage.Batch) {
 	t.observe(before, b)
 }
 
-// takeTrace removes the trace of the transaction that b ends. mu is held.
+// takeTrace removes and returns the trace of the transaction that b ends, or returns a new trace if there is none. The
+// caller must hold h.mu.
 func (h *History) takeTrace(before *storage.State, b *storage.Batch) *trace {
 	t := h.traces[b.XID]
 	if t == nil {
@@ -68,7 +73,9 @@ func (h *History) takeTrace(before *storage.State, b *storage.Batch) *trace {
 	return t
 }
 
-// keeps decides whether a timeline is written. Records come first when the queue or the archive fills. mu is held.
+// keeps reports whether to store the timeline of a finished transaction. Notable traces are kept, and clean commits
+// only up to cleanPerSecond. Records take priority: no timeline is kept while the queue is half full, and none of a
+// clean commit once the archive is a quarter full. The caller must hold h.mu.
 func (h *History) keeps(t *trace, ended int64) bool {
 	if h.queued >= h.maxQueue/2 {
 		return false
@@ -76,14 +83,16 @@ func (h *History) keeps(t *trace, ended int64) bool {
 	if t.notable {
 		return true
 	}
-	if second := ended / 1000; second != h.cleanSecond && second != h.cleanSecond-1 { // ends are slightly out of order
+	if second := ended / 1000; second != h.cleanSecond && second != h.cleanSecond-1 {
+		// End times arrive slightly out of order.
 		h.cleanSecond, h.cleanCount = second, 0
 	}
 	h.cleanCount++
 	return h.cleanCount <= cleanPerSecond && h.stats.Bytes < h.cfg.MaxBytes/4
 }
 
-// spillTraces queues the traces that are older than a flush, or all. This process may not see their transactions end.
+// spillTraces queues the traces that are older than one flush interval as loose fragments, because this process may
+// never see their transactions end. If all is true, it queues every trace.
 func (h *History) spillTraces(all bool) {
 	now := time.Now().UnixMilli()
 	old := map[string]*trace{}
@@ -103,7 +112,8 @@ func (h *History) spillTraces(all bool) {
 	}
 }
 
-// queueFragment queues a fragment apart from its record, unless limit bytes are queued.
+// queueFragment queues f as a loose fragment, which is stored separately from its transaction's record. It drops f if
+// the queue already holds limit bytes.
 func (h *History) queueFragment(f record, at int64, limit int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -114,7 +124,8 @@ func (h *History) queueFragment(f record, at int64, limit int) {
 	}
 }
 
-// recordActions adds what operators did, which only the audit records tell.
+// recordActions adds operators' actions to the timelines of their transactions. It takes them from the audit records
+// among notes, because nothing else in a Batch describes them.
 func (h *History) recordActions(notes []storage.Note) {
 	for _, n := range notes {
 		var r operator.Record
@@ -129,7 +140,8 @@ func (h *History) recordActions(notes []storage.Note) {
 	}
 }
 
-// recordRetry links an earlier attempt to the transaction that b begins, if that is a retry.
+// recordRetry checks whether b begins a retry of an earlier transaction. If so, it adds a link to the retry to the
+// earlier transaction's timeline.
 func (h *History) recordRetry(before *storage.State, b *storage.Batch) {
 	if before.Exists() || b.Global == nil {
 		return
@@ -140,7 +152,7 @@ func (h *History) recordRetry(before *storage.State, b *storage.Batch) {
 	}
 }
 
-// Hazard adds a hazard to the timeline of its transaction, which may have ended. It does not block.
+// Hazard adds a hazard to the timeline of its transaction, which may already have ended. It does not block.
 func (h *History) Hazard(application string, found ext.Hazard) {
 	if found.XID == "" {
 		return
@@ -161,7 +173,7 @@ func (h *History) Hazard(application string, found ext.Hazard) {
 	defer h.mu.Unlock()
 	if t := h.traces[found.XID]; t != nil {
 		t.notable = true
-	} else if len(h.traces) < maxTraces { // its decision may be about to come
+	} else if len(h.traces) < maxTraces { // The decision may come soon. Make sure that its timeline is kept.
 		h.traces[found.XID] = &trace{since: e.at, notable: true}
 	}
 }

@@ -10,11 +10,13 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// openJoinTime is short, since an operator needs the transaction itself more than its past.
+// openJoinTime limits the search for an open transaction's fragments. It is short, because an operator needs the
+// transaction's current state more urgently than its timeline.
 const openJoinTime = 500 * time.Millisecond
 
-// Progress returns the timeline so far of a transaction that has not ended. Its state has the present branches; the
-// history, which may be nil, has what was written of the others; and recent has the hazards that may not be written yet.
+// Progress returns the timeline, so far, of a transaction that has not ended. It combines three sources. The state s
+// has the current branches. The history h, which may be nil, has the events that have been written, including those of
+// completed branches. recent has the hazards that may not have been written yet.
 func Progress(ctx context.Context, h *History, s *storage.State, recent []operator.Hazards) *operator.Timeline {
 	var entries []entry
 	incomplete := false
@@ -39,7 +41,8 @@ func Progress(ctx context.Context, h *History, s *storage.State, recent []operat
 	return a.timeline()
 }
 
-// unwritten returns the registrations of a state, unless they are among the written entries. All are written together.
+// unwritten returns entries for the registrations of the branches in s. It returns nil if written already contains a
+// registration, because a transaction's registrations are all written together.
 func unwritten(s *storage.State, written []entry) []entry {
 	if slices.ContainsFunc(written, func(e entry) bool { return e.kind == operator.EventRegistered || e.kind == operator.EventStarted }) {
 		return nil

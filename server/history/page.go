@@ -11,18 +11,19 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// ErrCursor reports a cursor that no page gave.
+// ErrCursor is returned for a cursor that did not come from a page of search results.
 var ErrCursor = errors.New("not a cursor of the history")
 
-// cursor is a place in the order of finished transactions. It means the same at every node.
+// cursor is a position in the order of search results, which is by end time and then XID. A cursor is valid at every
+// node.
 type cursor struct {
-	// demoted places are lower than all others.
+	// demoted cursors compare lower than all others, so their transactions are listed last. See ordering.
 	demoted bool
 	ended   int64
 	xid     string
 }
 
-// endOfTime is after all transactions, and leaves room to add to it.
+// endOfTime is later than every end time, but small enough that adding to it does not overflow.
 const endOfTime = math.MaxInt64 / 2
 
 // demotedPrefix marks the text of a demoted cursor.
@@ -48,8 +49,11 @@ func (c cursor) String() string {
 	return text
 }
 
-// ordering is that of a search's results: the latest first. A search by key demotes the abandoned starts of sagas, which
-// repeat the key of the transaction that is wanted, and may fill any number of pages.
+// ordering defines the order of a search's results: newest first.
+//
+// A search by business key "demotes" the abandoned starts of sagas (see operator.IsAbandoned), which means that it
+// lists them after all other results. They have the same key as the transaction that the user wants, and could
+// otherwise push it back by any number of pages.
 type ordering struct{ demotes bool }
 
 func orderOf(f *operator.HistoryFilter) ordering { return ordering{demotes: f.ByKey()} }
@@ -58,7 +62,7 @@ func (o ordering) cursorOf(f *operator.Finished) cursor {
 	return cursor{o.demotes && f.Abandoned(), f.Ended.UnixMilli(), f.XID}
 }
 
-// parseCursor takes an empty text for the place after all transactions.
+// parseCursor decodes the result of cursor.String. An empty text yields the cursor for the first page.
 func parseCursor(text string) (cursor, error) {
 	if text == "" {
 		return cursor{ended: endOfTime}, nil
@@ -72,7 +76,7 @@ func parseCursor(text string) (cursor, error) {
 	return cursor{demoted, ended, xid}, nil
 }
 
-// arrange sorts a page and removes duplicates. It reports whether it had to cut the page to its limit.
+// arrange sorts a page, merges duplicates, and cuts the page to limit items. It reports whether it had to cut.
 func (o ordering) arrange(page *operator.History, limit int) bool {
 	slices.SortFunc(page.Items, func(a, b operator.Finished) int { return o.cursorOf(&b).compare(o.cursorOf(&a)) })
 	for i := len(page.Items) - 1; i > 0; i-- {
@@ -88,10 +92,10 @@ func (o ordering) arrange(page *operator.History, limit int) bool {
 	return true
 }
 
-// maxPageEvents keeps a page of long timelines within operator.MaxAnswer.
+// maxPageEvents limits the timeline events on a page, so that the response stays below operator.MaxAnswer.
 const maxPageEvents = 7000
 
-// boundEvents ends a sorted page once it has maxPageEvents.
+// boundEvents cuts a sorted page after the item with which it reaches maxPageEvents.
 func (o ordering) boundEvents(page *operator.History) {
 	events := 0
 	for i := range page.Items {
@@ -105,7 +109,8 @@ func (o ordering) boundEvents(page *operator.History) {
 	}
 }
 
-// endAt leaves everything before c to the next page, unless the page ends sooner.
+// endAt ends the page at c: it removes the items that are listed after c, and sets page.Next. If the page already ends
+// earlier, it keeps that end.
 func (o ordering) endAt(page *operator.History, c cursor) {
 	if next, _ := parseCursor(page.Next); page.Next != "" && next.compare(c) > 0 {
 		c = next
@@ -114,7 +119,7 @@ func (o ordering) endAt(page *operator.History, c cursor) {
 	page.Next = c.String()
 }
 
-// Merge combines the answers of several nodes to one search.
+// Merge combines the pages that several nodes have returned for the search f. pages must not be empty.
 func Merge(pages []operator.History, f *operator.HistoryFilter) operator.History {
 	o := orderOf(f)
 	all := operator.History{Items: []operator.Finished{}, Coverage: pages[0].Coverage}

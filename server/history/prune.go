@@ -12,9 +12,10 @@ import (
 
 const (
 	pruneEvery = time.Minute
-	// minBytes stay when space is short: deleting them would not help the store.
+	// minBytes is the size that the history may keep even when space is short. Deleting so little would not help the
+	// store.
 	minBytes = 256 << 10
-	// Pruning frees 1/slack of the budget, so that it is not needed for every block.
+	// Pruning frees an extra 1/slack of the budget, so that it need not run again for every new block.
 	slack = 16
 	// listLimit is how many blocks are listed at once.
 	listLimit = 256
@@ -22,13 +23,15 @@ const (
 
 var errNoSpace = errors.New("the remaining space is left to open transactions; free some on the disk, or in Redis")
 
-// enforceBounds prunes the archive when that is due. It fails if nothing may be written.
+// enforceBounds prunes the archive if it exceeds its budget, has grown considerably, or has not been pruned for
+// pruneEvery. It returns errNoSpace if there is no room to write.
 func (w *writer) enforceBounds(ctx context.Context) error {
 	spare, err := w.h.cfg.Archive.Spare(ctx)
 	if err != nil {
 		return err
 	}
-	// Other nodes may write as well, so growth is a reason to measure.
+	// w.used does not include the recent writes of other nodes. So prune after some growth too, which measures the size
+	// again.
 	if budget := w.budget(spare); w.used > budget || w.used-w.usedAtPrune > budget/slack || time.Since(w.prunedAt) > pruneEvery {
 		if err := w.prune(ctx, spare); err != nil {
 			return err
@@ -41,9 +44,11 @@ func (w *writer) enforceBounds(ctx context.Context) error {
 	return nil
 }
 
+// budget returns the size that the archive may have. spare is the result of archive.Store.Spare.
 func (w *writer) budget(spare int64) int64 { return min(w.h.cfg.MaxBytes, max(w.used+spare, minBytes)) }
 
-// prune deletes the blocks that are too old or too many.
+// prune deletes the blocks that are past their retention, and then the oldest blocks until the archive is within its
+// budget.
 func (w *writer) prune(ctx context.Context, spare int64) error {
 	if err := w.adoptCheckpoints(ctx); err != nil {
 		return err
@@ -64,7 +69,8 @@ func (w *writer) prune(ctx context.Context, spare int64) error {
 			evict(class)
 		}
 	}
-	// A failure never goes before an older success, and failures leave a quarter of the space to successes.
+	// Delete commits first, and never delete a block of failures before an older block of commits. But let the commits
+	// keep a quarter of the budget.
 	for budget := w.budget(spare); sizes[committed]+sizes[failed] > budget-budget/slack; {
 		good, bad := blocks[committed], blocks[failed]
 		if len(bad) == 0 || len(good) > 0 && (sizes[committed] > budget/4 || good[0].ID < bad[0].ID) {
@@ -76,11 +82,12 @@ func (w *writer) prune(ctx context.Context, spare int64) error {
 	if len(victims) == 0 {
 		return nil
 	}
-	// The checkpoint comes first, so that it never claims what is gone. It may fail for lack of space.
+	// Save the checkpoint first, so that it never claims to cover deleted blocks. Delete even if the save fails,
+	// because it may fail for lack of space.
 	return errors.Join(w.saveCheckpoint(ctx), w.delete(ctx, victims))
 }
 
-// inventory lists the blocks of each class, the oldest first, with their total size.
+// inventory lists the blocks of each class, oldest first, and their total sizes. Loose blocks count as failures.
 func (w *writer) inventory(ctx context.Context) (blocks [classes][]archive.Block, sizes [classes]int64, err error) {
 	for r := (archive.Range{Before: math.MaxInt64, Until: math.MaxInt64, Limit: listLimit}); ; {
 		list, err := w.h.cfg.Archive.List(ctx, r)
@@ -101,7 +108,7 @@ func (w *writer) inventory(ctx context.Context) (blocks [classes][]archive.Block
 	}
 }
 
-// oldest is the earliest time that each class may still have.
+// oldest returns, for each class, the earliest end time that is still within its retention.
 func (c *Config) oldest() [classes]int64 {
 	now := time.Now()
 	return [classes]int64{now.Add(-c.Keep).UnixMilli(), now.Add(-max(c.Keep, c.KeepFailed)).UnixMilli()}

@@ -12,17 +12,18 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// record is one finished transaction. Times are milliseconds since the Unix epoch.
+// record is the stored summary of one finished transaction. Times are milliseconds since the Unix epoch. The same
+// encoding also carries timeline fragments: see fragment.
 type record struct {
 	began, ended, timeout         int64
 	outcome                       protocol.GlobalStatus
 	xid, application, group, name string
 	labels                        storage.Labels
-	// participants are those of storage.State.Participants.
+	// participants is the result of storage.State.Participants.
 	participants string
 }
 
-// maxText bounds the names in a record.
+// maxText is the maximum length of the application, group and name in a record.
 const maxText = 1024
 
 func clip(text string) string {
@@ -32,14 +33,16 @@ func clip(text string) string {
 	return protocol.Truncate(text, maxText)
 }
 
-// recordOf describes the transaction that b finishes.
+// recordOf returns the record of the transaction that b finishes.
 func recordOf(before *storage.State, b *storage.Batch) record {
 	s := withRemoved(before, b)
 	g := &s.Global
-	if before.Global.Status == protocol.StatusBegin { // it ends with its decision
+	if before.Global.Status == protocol.StatusBegin {
+		// The decision and the end are in one Batch, so the resources are not in the labels yet.
 		g.Labels = g.Labels.WithResources(s.Branches)
 	}
-	for _, name := range [...]string{storage.LabelCalls, storage.LabelOffenders} { // the timeline has them
+	for _, name := range [...]string{storage.LabelCalls, storage.LabelOffenders} {
+		// These labels are stored in the timeline instead.
 		if g.Labels.Get(name) != "" {
 			g.Labels = g.Labels.Without(name)
 		}
@@ -51,14 +54,16 @@ func recordOf(before *storage.State, b *storage.Batch) record {
 	}
 }
 
-// The classes of blocks.
+// The classes of blocks. Committed transactions and all others are stored in separate blocks, so that they can have
+// different retentions. classes is the number of these classes.
 const (
 	committed = iota
 	failed
 	classes
 )
 
-// loose is the class of the blocks with fragments that are apart from their records. They are deleted like failures.
+// loose is the class of the blocks with loose fragments, which are stored separately from their records. These blocks
+// are pruned like those of failed transactions.
 const loose = classes
 
 func (r *record) class() int {
@@ -68,7 +73,8 @@ func (r *record) class() int {
 	return failed
 }
 
-// appendTo encodes the record. What rarely differs between records is adjacent, which compresses best.
+// appendTo appends the record's encoding to dst. Fields that rarely differ between records are adjacent, which
+// compresses best.
 func (r *record) appendTo(dst []byte) []byte {
 	for _, n := range [...]int64{r.ended - r.began, r.ended, r.timeout, int64(r.outcome)} {
 		dst = binary.AppendVarint(dst, n)
@@ -83,7 +89,8 @@ func appendTexts(dst []byte, texts ...string) []byte {
 	return dst
 }
 
-// reader decodes numbers and texts. The texts share one copy of raw.
+// reader decodes varints and length-prefixed strings. The strings are all slices of one copy of raw, so clone any that
+// must outlive the block. valid becomes false at the first error.
 type reader struct {
 	raw   []byte
 	texts string
@@ -110,7 +117,8 @@ func (in *reader) text() string {
 	return in.texts[in.at-int(n) : in.at]
 }
 
-// eachRecord decodes records, and reports whether all of raw was valid.
+// eachRecord calls f with each record in raw, and reports whether all of raw was valid. The record is reused between
+// calls.
 func eachRecord(raw []byte, f func(*record)) (valid bool) {
 	in := newReader(raw)
 	var r record
@@ -127,6 +135,8 @@ func eachRecord(raw []byte, f func(*record)) (valid bool) {
 
 func (r *record) key() string { return r.labels.Get(storage.LabelKey) }
 
+// uncertain reports whether the transaction was rolled back after a backup was restored. It may have been committed
+// after that backup was taken.
 func (r *record) uncertain() bool {
 	return r.class() == failed && r.labels.Get(storage.LabelRestored) != ""
 }
@@ -139,10 +149,11 @@ func (r *record) services() iter.Seq[string] {
 	return storage.SplitParticipants(r.participants)
 }
 
+// cause returns the explanation of why the transaction did not commit, or "" if there is none.
 func (r *record) cause() string {
 	cause := r.labels.Get(storage.LabelCause)
 	switch {
-	case r.class() == committed: // a saga may have failed for a while
+	case r.class() == committed: // A committed saga may still have the cause of a temporary failure.
 		return ""
 	case r.uncertain():
 		return "it was undecided in the restored backup of " + r.labels.Get(storage.LabelRestored) +
@@ -154,7 +165,8 @@ func (r *record) cause() string {
 	return cause
 }
 
-// export copies the texts, so that the result does not keep a whole block in memory.
+// export converts the record to the API's type. It copies the strings, so that the result does not keep a whole block
+// in memory.
 func (r *record) export() operator.Finished {
 	f := operator.Finished{
 		XID: strings.Clone(r.xid), Status: r.outcome.String(), Uncertain: r.uncertain(),

@@ -20,12 +20,13 @@ import (
 const (
 	// A summary stops after the block in which it reaches maxSummarized rollbacks.
 	maxSummarized = 50_000
-	// maxCauses bounds the causes that a summary tells apart, and listedCauses those that it returns.
+	// maxCauses is the maximum number of causes that a summary distinguishes. It returns the listedCauses most frequent
+	// ones, each with up to listedNames transaction names.
 	maxCauses    = 1000
 	listedCauses = 10
 	listedNames  = 3
-	// significantBytes is how much of a message's words decides its cause. Long messages are truncated at a place that
-	// depends on the length of their ids, so their ends must not count.
+	// significantBytes is how many bytes of a message's words determine its cause. The end of a long message must not
+	// count, because the message was truncated at a point that depends on the length of the ids in it.
 	significantBytes = 400
 )
 
@@ -34,13 +35,13 @@ type summary struct {
 	operator.Rollbacks
 	// oldest is the earliest end time that counts.
 	oldest int64
-	// seen has the hashes of the counted XIDs, because several blocks can have the same record.
+	// seen holds the hashes of the XIDs counted so far, because a record can occur in several blocks.
 	seen   map[archive.Term]bool
 	causes map[string]*operator.RollbackCause
 }
 
-// Rollbacks groups the transactions that have ended without a commit since a time by their cause. The result is
-// partial if there are too many, or if reading them takes longer than budget.
+// Rollbacks summarizes the transactions that have ended without a commit since the given time, grouped by cause. The
+// result is marked as partial if there are too many, or if reading them takes longer than budget.
 func (h *History) Rollbacks(ctx context.Context, since time.Time, budget time.Duration) (operator.Rollbacks, error) {
 	s := summary{
 		Rollbacks: operator.Rollbacks{Since: since.UTC(), Causes: []operator.RollbackCause{}},
@@ -63,7 +64,7 @@ func (h *History) Rollbacks(ctx context.Context, since time.Time, budget time.Du
 	return s.Rollbacks, nil
 }
 
-// scan reads the blocks of failures, the latest first.
+// scan reads the blocks of failed transactions, newest first, and counts their records.
 func (s *summary) scan(ctx context.Context, h *History, budget time.Duration) error {
 	began := time.Now()
 	r := archive.Range{Before: idAt(endOfTime), Until: endOfTime, Limit: listLimit}
@@ -95,7 +96,8 @@ func (s *summary) scan(ctx context.Context, h *History, budget time.Duration) er
 	}
 }
 
-// add counts a record. It copies the texts that it keeps, which would otherwise keep their whole block in memory.
+// add counts a record. It copies the strings that it keeps, because they would otherwise keep their whole block in
+// memory.
 func (s *summary) add(r *record) {
 	hash := archive.TermOf(r.xid)
 	if r.isFragment() || r.ended < s.oldest || s.seen[hash] {
@@ -133,7 +135,7 @@ func (s *summary) listCauses() {
 	})
 	for _, c := range sorted[:min(len(sorted), listedCauses)] {
 		slices.Sort(c.Names)
-		// A record does not store the ids of its resources, so any word may be a DSN.
+		// A record does not store its resource ids, so treat every word as a possible DSN with a password.
 		c.Message = nonSpace.ReplaceAllStringFunc(c.Message, protocol.HideCredentials)
 		s.Causes = append(s.Causes, *c)
 	}
@@ -141,13 +143,14 @@ func (s *summary) listCauses() {
 
 var nonSpace = regexp.MustCompile(`[^\s"]+`)
 
-// causeID hashes the words of a message without its ids, numbers and ASCII punctuation. So "order A7 lacks 2.50" and
-// "order B12 lacks 30" have the same ID. Status codes count, or declined cards would hide an outage.
+// causeID returns a hash that groups similar error messages. It ignores ids, numbers and ASCII punctuation, so "order
+// A7 lacks 2.50" and "order B12 lacks 30" have the same ID. HTTP status codes do count. Otherwise an outage (503) could
+// hide among declined cards (402).
 func causeID(message string) string {
 	if message == "" {
 		return "none"
 	}
-	message = strings.ReplaceAll(message, "µs", "us") // so that the unit belongs to its number
+	message = strings.ReplaceAll(message, "µs", "us") // An ASCII unit stays part of its number, as in "12us".
 	words := make([]byte, 0, significantBytes)
 	previous := ""
 	for i := 0; i < len(message) && len(words) < significantBytes; i++ {
@@ -160,7 +163,8 @@ func causeID(message string) string {
 			words = append(words, word...)
 		}
 		previous = cmp.Or(word, previous)
-		if i < len(message) && message[i] >= utf8.RuneSelf { // Chinese has no spaces around its numbers
+		if i < len(message) && message[i] >= utf8.RuneSelf {
+			// Keep non-ASCII text byte by byte, because Chinese has no spaces around numbers.
 			words = append(words, message[i])
 		}
 	}
@@ -178,7 +182,7 @@ func isVariable(word string) bool {
 	return strings.ContainsAny(word, "0123456789") || len(word) >= 4 && strings.TrimLeft(word, "abcdefABCDEF") == ""
 }
 
-// wordsBeforeStatus introduce an HTTP status in a message.
+// wordsBeforeStatus are the words that typically precede an HTTP status code in a message.
 var wordsBeforeStatus = []string{"status", "statuscode", "code", "http", "returned", "answered"}
 
 func isStatusCode(previous, word string) bool {

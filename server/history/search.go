@@ -13,25 +13,29 @@ import (
 	"github.com/qiao-tx/qiao/storage/archive"
 )
 
-// A search returns an incomplete page after pageTime, and fails after searchTimeout.
+// After pageTime, a search returns the results so far with a cursor to continue from. After searchTimeout, it fails.
 const (
 	pageTime      = 500 * time.Millisecond
 	searchTimeout = 10 * time.Second
 )
 
-// search is the state of one call of Search.
+// search is the state of one call of Search. A search makes one "run" over the blocks, from newest to oldest. A search
+// by business key may make a second run, for the demoted records (see ordering).
 type search struct {
 	operator.HistoryFilter
 	order ordering
-	// from is the cursor: only what is before it matches, and is demoted if it is.
+	// from is where the current run starts. A record matches only if its cursor is lower, and has the same value of
+	// demoted.
 	from cursor
-	// floor is the last of a full page: only what is after it can enter the page.
+	// floor is the cursor of the last item, once the page is full. Only records with a higher cursor can still enter
+	// the page.
 	floor cursor
-	// passedDemoted: a record has been left to the run over the demoted ones.
+	// passedDemoted is true if a matching record was skipped because it is demoted, and so belongs to the second run.
 	passedDemoted bool
-	oldest        [classes]int64
-	page          operator.History
-	// attached has the fragments that precede the matching records, by XID.
+	// oldest is the earliest end time that can match, for each class.
+	oldest [classes]int64
+	page   operator.History
+	// attached maps the XID of each matching record to the fragment that is stored directly before it.
 	attached map[string]string
 	// warned is nil unless the search is by warning.
 	warned *warned
@@ -77,7 +81,7 @@ func newSearch(f operator.HistoryFilter, oldest [classes]int64) (*search, error)
 	return s, err
 }
 
-// startAt sets where the next run begins.
+// startAt sets the cursor at which the next run starts, limited by the filter's Until.
 func (s *search) startAt(from cursor) {
 	if !s.Until.IsZero() && s.Until.UnixMilli() <= from.ended {
 		from = cursor{demoted: from.demoted, ended: s.Until.UnixMilli()}
@@ -88,13 +92,13 @@ func (s *search) startAt(from cursor) {
 	}
 }
 
-// continuesWithDemoted reports whether a run has exhausted the other records, and this page or an earlier one may have
-// passed over demoted ones.
+// continuesWithDemoted reports whether the second run is needed. That is so if the first run has reached the end of the
+// history, and this page or an earlier page may have skipped demoted records.
 func (s *search) continuesWithDemoted() bool {
 	return s.order.demotes && !s.from.demoted && s.page.Next == "" && (s.passedDemoted || s.Cursor != "")
 }
 
-// run reads blocks, those with the latest records first, until no further one can change the page.
+// run reads blocks, newest first, until no older block can change the page or pageTime has passed.
 func (s *search) run(ctx context.Context, h *History) error {
 	r := archive.Range{Before: idAt(s.from.ended + blockSpan + 1), Until: s.from.ended, Limit: listLimit}
 	if text := cmp.Or(s.XID, s.Key, s.Name, s.Service, s.Application); text != "" {
@@ -141,7 +145,8 @@ func (h *History) read(ctx context.Context, b *archive.Block) (data []byte, err 
 	return data, err
 }
 
-// mayMatch reports whether a block has to be read. term is the one that it was listed for.
+// mayMatch reports whether block b may contain a match, and so must be read. term is the Bloom filter term with which
+// the blocks were listed.
 func (s *search) mayMatch(ctx context.Context, b *archive.Block, term archive.Term) (bool, error) {
 	if s.warned == nil {
 		return b.Filter.MayHave(term), nil
@@ -185,7 +190,8 @@ func (s *search) read(ctx context.Context, h *History, b *archive.Block, term ar
 	return err
 }
 
-// unpack calls f with the records of a block. Damage becomes a gap of the coverage.
+// unpack reads block b and calls f with each of its records. A damaged block is not an error, but is added to c as a
+// gap.
 func (h *History) unpack(ctx context.Context, b *archive.Block, c *operator.Coverage, f func(*record)) error {
 	data, err := h.read(ctx, b)
 	if err == nil && data != nil && !unpack(data, f) {

@@ -23,37 +23,41 @@ var failureOf = map[operator.EventKind]operator.EventKind{
 	operator.EventSucceeded: operator.EventFailed, operator.EventCompensated: operator.EventCompensationFailed,
 }
 
-// assembly makes a timeline of entries.
+// assembly builds the timeline of one transaction from its stored entries. It removes duplicates, folds repeated
+// failures into one event with a count of attempts, and marks the parts that are missing.
 type assembly struct {
 	operator.Timeline
-	// uncertain is that of operator.Finished.
-	uncertain        bool
-	decided, ended   bool
+	// uncertain has the meaning of operator.Finished.Uncertain.
+	uncertain bool
+	// decided and ended say whether entries for the decision and the end have been seen.
+	decided, ended bool
+	// rounds is the highest count of failed phase-two rounds in any entry. failures counts the failure entries.
 	rounds, failures int64
-	// branches also has the whole transaction, as 0.
+	// branches is keyed by branch id. The id 0 stands for the whole transaction.
 	branches map[int64]*progress
-	// order has them by their first entries.
+	// order lists the values of branches in the order of their first entries.
 	order []*progress
 }
 
-// progress is what the entries so far say of a branch.
+// progress is the state of one branch, according to the entries processed so far.
 type progress struct {
-	// first is its registration, or else its first entry.
+	// first is the branch's registration, or its first entry if the registration is missing.
 	first entry
-	// last is the kind of its latest event after the registration, and place that event's index.
+	// last is the kind of the branch's latest event after its registration. place is that event's index in the
+	// timeline.
 	last  operator.EventKind
 	place int
-	// failures counts those of the kind last.
+	// failures counts the consecutive failures of the kind last.
 	failures int
-	// resolved: an operator has resolved it since its last event.
+	// resolved is true if an operator has resolved the branch since its last event.
 	resolved bool
 }
 
-// assemble returns the timeline of one transaction. Its entries may be in any order, repeated or missing.
+// assemble returns the timeline of a finished transaction. The entries may be unordered, duplicated or incomplete.
 func assemble(entries []entry, uncertain bool) *operator.Timeline {
 	a := newAssembly(entries, uncertain)
 	a.Incomplete = !a.ended
-	if a.Omitted == 0 { // else anything may be among those
+	if a.Omitted == 0 { // If entries were omitted, any entry that seems lost may be among them.
 		a.Incomplete = !a.ended || !a.decided && !a.Saga
 		for _, p := range a.order {
 			a.addLostEnd(p)
@@ -62,7 +66,7 @@ func assemble(entries []entry, uncertain bool) *operator.Timeline {
 	return a.timeline()
 }
 
-// newAssembly adds the entries in their order, each once.
+// newAssembly sorts the entries, and adds each distinct entry to a new assembly.
 func newAssembly(entries []entry, uncertain bool) *assembly {
 	a := &assembly{Timeline: operator.Timeline{Events: []operator.Event{}}, uncertain: uncertain, branches: map[int64]*progress{}}
 	seen := map[entry]bool{}
@@ -83,7 +87,7 @@ func newAssembly(entries []entry, uncertain bool) *assembly {
 }
 
 func (a *assembly) timeline() *operator.Timeline {
-	// The rounds of a saga also count its engine's own reports.
+	// A saga's count of rounds includes its engine's own reports, so it cannot be compared with the failures.
 	a.MoreAttempts = a.rounds >= maxRounds || !a.Saga && a.rounds > a.failures
 	events, omitted := shorten(a.Events)
 	a.Events, a.Omitted = events, a.Omitted+omitted
@@ -100,7 +104,7 @@ func (a *assembly) add(e entry) {
 	switch p := a.branches[e.branch]; e.kind {
 	case kindEnd, kindSagaEnd:
 		a.ended, a.Saga = true, e.kind == kindSagaEnd
-	case kindMaxRounds: // it only keeps the count, which an operator's retry resets
+	case kindMaxRounds: // This entry only preserves the count of rounds, which an operator's retry resets.
 	case kindHazard:
 		branch, _ := strconv.ParseInt(e.label(extraBranch), 10, 64)
 		addReport(&a.Timeline, e.subject, operator.Hazard{
@@ -120,13 +124,14 @@ func (a *assembly) add(e entry) {
 		a.decided, a.Events = true, append(a.Events, p.event(e))
 	case operator.EventRegistered, operator.EventStarted:
 		p.first = e
-		// Engines leave out successes by default. But the report of a failure can be lost, so this proves no success.
+		// By default, saga engines do not report successful steps. But the report of a failure can be lost, so the
+		// absence of a report does not prove success.
 		if e.kind == operator.EventStarted && e.status == protocol.BranchRegistered {
 			e.detail = "no failure was reported"
 		}
 		a.Events = append(a.Events, p.event(e))
 	case operator.EventRetryFailed:
-		for _, step := range a.branches { // the engine would have reported a resolution that it accepted
+		for _, step := range a.branches { // If the engine had accepted an operator's resolution, it would have reported that.
 			step.resolved = false
 		}
 		a.addResult(p, e)
@@ -135,7 +140,8 @@ func (a *assembly) add(e entry) {
 	}
 }
 
-// addResult adds how an attempt has ended.
+// addResult adds the result of one attempt on a branch. A failure that repeats the branch's previous event is folded
+// into that event.
 func (a *assembly) addResult(p *progress, e entry) {
 	event, resolved := p.event(e), p.resolved
 	if p.resolved = false; p.last != e.kind && p.last != failureOf[e.kind] {
@@ -152,9 +158,10 @@ func (a *assembly) addResult(p *progress, e entry) {
 		event.Attempts = 1
 	case resolved:
 		event.Kind = operator.EventResolved
-	case a.uncertain && e.kind == operator.EventRolledBack: // a committed branch answers the same
+	case a.uncertain && e.kind == operator.EventRolledBack: // A branch that had already committed gives the same response.
 		event.Kind = operator.EventUnknown
-	case e.kind == operator.EventCommitted && e.status == protocol.BranchPhaseOneFailed: // AT only deletes any undo record
+	case e.kind == operator.EventCommitted && e.status == protocol.BranchPhaseOneFailed:
+		// After a failed phase one, an AT commit only deletes the undo record, if there is one.
 		event.Kind, event.Detail = operator.EventUnknown, "its service reported that the local commit failed"
 	case failureOf[e.kind] != "" && e.at > 0:
 		event.Attempts = p.failures + 1
@@ -162,7 +169,9 @@ func (a *assembly) addResult(p *progress, e entry) {
 	p.last, p.place, a.Events = e.kind, len(a.Events), append(a.Events, event)
 }
 
-// addLostEnd adds the end of a branch whose entry is missing. Of a step only the time is lost, as it keeps its status.
+// addLostEnd adds a final event for a branch whose last entry is missing, and marks the timeline as incomplete. The
+// outcome is normally unknown. For a saga step only the time is unknown, because the step's start entry has its final
+// status.
 func (a *assembly) addLostEnd(p *progress) {
 	e := p.first
 	e.at, e.detail = 0, ""
@@ -170,7 +179,7 @@ func (a *assembly) addLostEnd(p *progress) {
 	case e.kind == operator.EventStarted && reported != "" && reported != p.last:
 		e.kind = reported
 	case !a.Saga && e.branch != 0 && (p.last == "" || isFailure(p.last)),
-		p.last == operator.EventCompensationFailed: // the saga has ended, so this cannot have been the last attempt
+		p.last == operator.EventCompensationFailed: // The saga has ended, so this cannot have been the last attempt.
 		e.kind = operator.EventUnknown
 	default:
 		return
@@ -201,7 +210,7 @@ func (p *progress) event(e entry) operator.Event {
 	return event
 }
 
-// addReport adds a hazard of a kind to a timeline, unless that has it or is full.
+// addReport adds a reported hazard of the given kind to a timeline, unless it is a duplicate or the timeline is full.
 func addReport(t *operator.Timeline, kind string, h operator.Hazard) {
 	addHazard(t, operator.TimelineHazard{
 		At: h.At, Kind: kind, Application: h.Application, Cause: protocol.Truncate(h.Cause, maxDetail), HazardSubject: h.HazardSubject,
@@ -220,7 +229,8 @@ func isUnverifiedCall(h operator.TimelineHazard) bool {
 	return h.Kind == string(ext.HazardUnverifiedCall)
 }
 
-// addHazard keeps unverified calls last, so that calls to Java cannot displace a more serious hazard.
+// addHazard adds h to a timeline, unless it is a duplicate or the timeline already has maxHazards. Unverified calls are
+// kept last and are dropped first, so that routine calls to Java cannot displace a more serious hazard.
 func addHazard(t *operator.Timeline, h operator.TimelineHazard) {
 	firstCall := slices.IndexFunc(t.Hazards, isUnverifiedCall)
 	switch {
@@ -236,7 +246,8 @@ func addHazard(t *operator.Timeline, h operator.TimelineHazard) {
 	}
 }
 
-// markLostBranches corrects the commits of branches that their database had lost, which only a hazard tells.
+// markLostBranches changes the event "committed" to "unknown" for each branch that its database had lost. Only a hazard
+// reveals such a loss.
 func markLostBranches(t *operator.Timeline) {
 	for _, h := range t.Hazards {
 		for i := range t.Events {
@@ -247,7 +258,8 @@ func markLostBranches(t *operator.Timeline) {
 	}
 }
 
-// combine returns the better of two nodes' timelines, with the hazards of both: only one node learns of each.
+// combine merges two nodes' timelines of one transaction. It takes the events from the more complete timeline, and the
+// hazards from both, because each hazard is known to only one node. Either argument may be nil.
 func combine(a, b *operator.Timeline) *operator.Timeline {
 	if a == nil || b != nil && (a.Incomplete && !b.Incomplete || a.Incomplete == b.Incomplete && len(b.Events) > len(a.Events)) {
 		a, b = b, a

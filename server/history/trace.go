@@ -12,24 +12,28 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// maxRounds is after how many failed rounds of phase two a repeated failure is left out. Retries have no end.
+// maxRounds is the number of failed phase-two rounds after which repeated failures are no longer recorded. A limit is
+// needed because phase two is retried forever.
 const maxRounds = 16
 
-// manyBranches is above how many a mark copies its branch. A pointer keeps all branches of its revision in memory.
+// manyBranches is the number of branches above which a mark copies its branch instead of pointing into the state. A
+// pointer keeps all branches of that revision in memory.
 const manyBranches = 16
 
-// trace has the unwritten events of one transaction, which it derives from the Batches.
+// trace collects the timeline events of one transaction in memory, until they are written as a fragment. It derives the
+// events by comparing each Batch with the state before it.
 type trace struct {
-	// since is the time of its first Batch.
+	// since is the time of the first Batch in the trace.
 	since int64
-	// notable: the transaction is no clean commit, so its timeline must be kept.
+	// notable is true if the transaction is anything but a clean commit, so that its timeline should be kept.
 	notable bool
 	marks   []mark
-	// labels are the transaction's latest.
+	// labels are the transaction's latest labels.
 	labels storage.Labels
 }
 
-// mark is an event before it is encoded. Most are thrown away, so it only points into the immutable state.
+// mark is an event that has not been encoded yet. Most marks are discarded, so a mark copies nothing, and only points
+// into the transaction's immutable state.
 type mark struct {
 	kind                 operator.EventKind
 	at, revision, rounds int64
@@ -37,13 +41,15 @@ type mark struct {
 	detail               string
 }
 
-// eventful reports whether a Batch may have events. Registrations have none, as a branch keeps its own time.
+// eventful reports whether a Batch may contain timeline events. A branch registration does not count: the branch stores
+// its registration time, so that event is added later.
 func eventful(before *storage.State, b *storage.Batch) bool {
 	return before.Exists() && (before.Global.Status != protocol.StatusBegin ||
 		b.Global != nil && b.Global.Status != protocol.StatusBegin || len(b.Change) > 0 && txn.IsSaga(before))
 }
 
-// isNotable reports whether a Batch that is eventful or final departs from a clean commit.
+// isNotable reports whether b shows that the transaction is not a clean commit. b must be eventful, or end the
+// transaction.
 func isNotable(before *storage.State, b *storage.Batch) bool {
 	switch g := b.Global; {
 	case len(b.Change) > 0, b.Finish != nil && b.Finish.Outcome != protocol.StatusCommitted:
@@ -60,7 +66,7 @@ func isNotable(before *storage.State, b *storage.Batch) bool {
 	})
 }
 
-// observe adds the events of a Batch.
+// observe adds the events of b to the trace.
 func (t *trace) observe(before *storage.State, b *storage.Batch) {
 	after, known := withRemoved(before, b), len(t.marks)
 	t.labels = after.Global.Labels
@@ -82,7 +88,7 @@ func (t *trace) observe(before *storage.State, b *storage.Batch) {
 	}
 }
 
-// withRemoved returns the state after b, but still with the branches that b removes.
+// withRemoved returns the state after b, except that it still contains the branches that b removes.
 func withRemoved(before *storage.State, b *storage.Batch) storage.State {
 	s := *before
 	if b.Global != nil {
@@ -116,7 +122,8 @@ func (t *trace) addRegistrations(s *storage.State) {
 	}
 }
 
-// registrationOf returns the event that a stored branch begins with. A claim has none, unless a handler has failed.
+// registrationOf returns the kind of a stored branch's first event. It returns "" for a claim (see txn.IsClaim), which
+// is only stored in the form of a branch, unless that claim records the failure of a handler.
 func registrationOf(b *storage.Branch) operator.EventKind {
 	switch r, revokes := txn.RevocationOf(b); {
 	case revokes && r.Scope != 0:
@@ -159,7 +166,7 @@ func (t *trace) observeBranches(before, after *storage.State, b *storage.Batch, 
 	}
 }
 
-// stepEvents are what the statuses mean that a saga's engine reports.
+// stepEvents maps the branch statuses that a saga engine reports to timeline events.
 var stepEvents = map[protocol.BranchStatus]operator.EventKind{
 	protocol.BranchPhaseTwoCommitted:                 operator.EventSucceeded,
 	protocol.BranchPhaseOneFailed:                    operator.EventFailed,
@@ -178,15 +185,16 @@ func (t *trace) observeSaga(before, after *storage.State, b *storage.Batch, now 
 		}
 	}
 	t.addFailures(before, after, now, operator.EventRetryFailed)
-	if b.Finish != nil { // a saga keeps all its branches to the end
+	if b.Finish != nil { // A saga keeps all its branches until it ends, so their starts can be added now.
 		t.addRegistrations(after)
 		t.add(now, kindSagaEnd, nil)
 	}
 }
 
-// addFailures adds the failed phase-two requests that a Batch has stored.
+// addFailures adds an event for each failed phase-two request that is new in the state after.
 func (t *trace) addFailures(before, after *storage.State, now mark, kind operator.EventKind) {
-	// The evidence has whole seconds, so a quick repetition leaves it as it was.
+	// The evidence stores times in whole seconds, so a quick retry may leave it unchanged. Detect such a retry from the
+	// state.
 	repeated := txn.Attempts(after) > txn.Attempts(before) || txn.Parked(after) && !txn.Parked(before) && !txn.IsStopped(after)
 	if after.Global.Evidence == before.Global.Evidence && (!repeated || txn.IsSaga(after)) {
 		return
@@ -218,7 +226,7 @@ func hideCredentials(text string, s *storage.State) string {
 // encode returns the events as a fragment.
 func (t *trace) encode(xid string) record { return fragment(xid, t.entries()) }
 
-// entries returns the events. They have no argument, header or row key of a branch.
+// entries converts the marks to entries. The entries contain none of a branch's arguments, headers or row keys.
 func (t *trace) entries() []entry {
 	slices.SortStableFunc(t.marks, func(a, b mark) int { return cmp.Compare(a.at, b.at) })
 	marks, omitted := shorten(t.marks)
@@ -233,13 +241,14 @@ func (t *trace) entries() []entry {
 		if m.kind == operator.EventRegistered || m.kind == operator.EventHandlerFailed {
 			e.extra = string(t.origin(b).With(extraAccess, string(accessOf(b))))
 		}
-		if m.kind == operator.EventHandlerFailed { // it is only stored as a branch
+		if m.kind == operator.EventHandlerFailed { // This is not a real branch, although it is stored like one.
 			e.service = protocol.Truncate(b.Service(), maxName)
 			continue
 		}
 		e.branch, e.mode, e.status = b.ID, b.Type, b.Status
 		e.service, e.subject, e.tables = protocol.Truncate(b.Service(), maxName), b.ResourceID, tablesOf(b)
-		if b.Type != protocol.TypeSaga { // "order@1#pay" is no address
+		if b.Type != protocol.TypeSaga {
+			// A saga step's name, such as "order@1#pay", would be mistaken for an address with credentials.
 			e.subject = protocol.HideCredentials(e.subject)
 		}
 		e.subject = protocol.Truncate(e.subject, maxName)
@@ -254,7 +263,8 @@ func (t *trace) entries() []entry {
 	return entries
 }
 
-// origin returns what the commit request has said about a branch.
+// origin returns labels with two facts from the commit request: the call that led to branch b, and whether b is missing
+// from the commit's receipt.
 func (t *trace) origin(b *storage.Branch) storage.Labels {
 	labels := storage.Labels("").With(extraCall, txn.CallOf(t.labels, b))
 	if txn.Offends(t.labels, b) {
@@ -273,10 +283,11 @@ func accessOf(b *storage.Branch) operator.Access {
 	case b.Type == protocol.TypeAT:
 		return operator.AccessWrite
 	}
-	return "" // an XA branch registers before its statements, and not every client reports that it has only read
+	return "" // An XA branch registers before its statements run, and not every client reports that it has only read.
 }
 
-// addCompensations maps the resources of a machine's steps to their compensations. Its first step has the outline.
+// addCompensations adds to the map the name of each saga step's compensation, keyed by the step's resource id. It reads
+// them from the outline of the state machine, which only the machine's first step carries.
 func addCompensations(to map[string]string, step *storage.Branch) {
 	if step.ApplicationData == "" {
 		return
@@ -293,7 +304,7 @@ func addCompensations(to map[string]string, step *storage.Branch) {
 
 func tablesOf(b *storage.Branch) string {
 	var tables []string
-	_ = storage.EachRow(b.LockKey, func(table, _ string) error { // the registration has checked the key
+	_ = storage.EachRow(b.LockKey, func(table, _ string) error { // The key was validated when the branch registered.
 		if len(tables) < maxName && !slices.Contains(tables, table) {
 			tables = append(tables, table)
 		}

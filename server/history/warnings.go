@@ -10,16 +10,19 @@ import (
 	"github.com/qiao-tx/qiao/storage/archive"
 )
 
-// A record does not say whether its transaction has a hazard, which may come later, and to another node. So a search
-// by warning reads the loose fragments alongside the records, from maxLate after each to the begin of its transaction.
+// This file implements the search by warning, which finds the transactions that have a hazard. A record does not say
+// whether its transaction has one, because the hazard may be reported later, or to another node. So the search reads
+// the loose fragments alongside the records. For each record it covers the time from the transaction's begin until
+// maxLate after its end.
 
 const (
-	// maxShort is the milliseconds that a transaction may last without being a long one.
+	// maxShort is the duration in milliseconds above which a transaction counts as long.
 	maxShort = 600_000
 	minute   = 60_000
 )
 
-// The terms of the blocks that have a hazard, and of those that have a long transaction. They let a search skip the others.
+// Special Bloom filter terms, for blocks that contain a hazard and for blocks that contain a long transaction. They let
+// a search skip the other blocks.
 var (
 	hazardTerm = archive.TermOf("\x00hazard")
 	longTerm   = archive.TermOf("\x00long")
@@ -27,13 +30,14 @@ var (
 
 func (r *record) isLong() bool { return r.ended-r.began > maxShort }
 
-// hasHazard reports whether a loose fragment is that of a hazard which warning selects.
+// hasHazard reports whether a fragment contains a hazard that matches the filter value warning, and returns the
+// hazard's time.
 func (r *record) hasHazard(warning string) (at int64, ok bool) {
-	if !strings.Contains(r.name, string(kindHazard)) { // most need no decoding
+	if !strings.Contains(r.name, string(kindHazard)) { // This avoids decoding most fragments.
 		return 0, false
 	}
 	for _, e := range appendEntries(nil, r.name) {
-		// Every call to Java is unverified, so these calls would bury the real damage.
+		// Every call to Java is unverified. Count such calls as harmless, or they would bury the real damage.
 		harmless := ext.HazardKind(e.subject).Harmless() || e.subject == string(ext.HazardUnverifiedCall)
 		if e.kind == kindHazard && (warning == operator.AnyWarning || warning == e.subject || warning == operator.PossibleDamage && !harmless) {
 			return e.at, true
@@ -51,13 +55,15 @@ func WarningFilters() []string {
 	return all
 }
 
-// warned has the transactions with a selected hazard, as far back as a search has come.
+// warned collects the transactions that have a matching hazard. It reads the loose fragments backwards in time, only as
+// far as the search needs them.
 type warned struct {
 	search *search
-	// near reads every block, because those of earlier releases lack hazardTerm. far is for long transactions.
+	// near finds the hazards of short transactions. It reads every loose block, because the blocks of earlier releases
+	// lack hazardTerm. far reaches further back for long transactions, and reads only the blocks with hazardTerm.
 	near, far *looseScan
 	xids      map[string]bool
-	// minutes has the times of the hazards.
+	// minutes is the set of Unix minutes in which a matching hazard occurred.
 	minutes map[int64]bool
 }
 
@@ -69,7 +75,8 @@ func newWarned(s *search, h *History) *warned {
 	}
 }
 
-// mayBeIn reads the hazards of the short transactions of a block of records, and reports whether there can be any.
+// mayBeIn reports whether a short transaction in b, a block of records, may have a matching hazard. It first reads the
+// loose fragments back to the earliest time at which such a transaction can have begun.
 func (w *warned) mayBeIn(ctx context.Context, b *archive.Block) (bool, error) {
 	from := b.First - maxShort - maxSkew
 	err := w.read(ctx, w.near, from)
@@ -81,7 +88,8 @@ func (w *warned) mayBeIn(ctx context.Context, b *archive.Block) (bool, error) {
 	return false, err
 }
 
-// keep returns the records that have a hazard. They are of a block that mayBeIn has seen.
+// keep filters records in place, and returns those with a matching hazard. mayBeIn must have been called for their
+// block.
 func (w *warned) keep(ctx context.Context, records []record) ([]record, error) {
 	for i := range records {
 		if r := &records[i]; r.isLong() {

@@ -10,40 +10,46 @@ import (
 )
 
 const (
-	// maxParts is how many small blocks are merged into one at the latest.
+	// maxParts is the number of small blocks at which they are merged, even if they do not fill a block.
 	maxParts = 256
-	// mergeGrace is how long merged blocks stay for the searches that have listed them.
+	// mergeGrace is how long small blocks are kept after a merge, because a running search may have listed them.
 	mergeGrace = 2 * searchTimeout
 )
 
-// writer moves the queue into the archive.
+// writer moves the queued records into the archive, and maintains the archive. It may be used only while holding
+// History.turn.
 type writer struct {
-	h      *History
+	h *History
+	// opened is when the History was created, in Unix milliseconds. It never changes, and may be read without the lock.
 	opened int64
 	closed bool
-	// own is this node's checkpoint, nil until it has been loaded; saved is its encoding in the archive.
+	// own is this node's checkpoint, or nil until it has been loaded. saved is the encoding that was last written to
+	// the archive.
 	own   *checkpoint
 	saved []byte
 	tails [loose + 1]tail
-	// merged are the small blocks that a large one has replaced, the oldest first.
+	// merged lists the small blocks that a merged block has replaced and that await deletion, oldest first.
 	merged []replaced
-	// used is the size of the archive; usedAtPrune what it was after the last pruning, at prunedAt.
+	// used is the estimated size of the archive. usedAtPrune is its size after the last pruning, at the time prunedAt.
 	used, usedAtPrune int64
 	prunedAt          time.Time
 }
 
-// tail has the records of the latest small blocks. Without merging, a quiet server would have a block per record.
+// tail keeps a copy of the records in the latest small blocks (parts) of one class, so that these can be merged into
+// one block. Without merging, a quiet server would have one block per record.
 type tail struct {
 	chunk
 	parts []archive.Block
 }
 
+// replaced is a set of small blocks that were merged at the given time.
 type replaced struct {
 	parts []archive.Block
 	at    time.Time
 }
 
-// flush writes the queue and then the checkpoint, and keeps the archive within its bounds.
+// flush prunes the archive if necessary, writes the queue, and then saves the checkpoint. If last is true, it also
+// closes the archive.
 func (w *writer) flush(ctx context.Context, last bool) (err error) {
 	if last {
 		defer func() { w.closed, err = true, errors.Join(err, w.h.cfg.Archive.Close()) }()
@@ -69,7 +75,7 @@ func (w *writer) flush(ctx context.Context, last bool) (err error) {
 	return w.saveCheckpoint(ctx)
 }
 
-// drain writes the queue. What it cannot write stays queued.
+// drain writes the queued chunks to the archive. After an error, the unwritten chunks stay in the queue.
 func (w *writer) drain(ctx context.Context) (err error) {
 	h := w.h
 	h.mu.Lock()
@@ -107,6 +113,8 @@ func (w *writer) drain(ctx context.Context) (err error) {
 	return nil
 }
 
+// write stores c as a block, and adds it to its class's tail if it is small. If the tail is full, write first merges it
+// into one block.
 func (w *writer) write(ctx context.Context, c *chunk) error {
 	t := &w.tails[c.class]
 	if len(t.parts) >= maxParts || !t.accepts(c.first, c.last) {
@@ -126,7 +134,7 @@ func (w *writer) write(ctx context.Context, c *chunk) error {
 	return err
 }
 
-// put stores a chunk, and returns its block without the content.
+// put stores a chunk as a block, and returns that block without its filter and data.
 func (w *writer) put(ctx context.Context, c *chunk) (archive.Block, error) {
 	b := c.block()
 	err := w.h.cfg.Archive.Put(ctx, &b)
@@ -137,7 +145,7 @@ func (w *writer) put(ctx context.Context, c *chunk) (archive.Block, error) {
 	return b, err
 }
 
-// delete removes a few blocks at a time, so that it never holds up the database.
+// delete removes blocks in small batches, so that it never keeps the database busy for long.
 func (w *writer) delete(ctx context.Context, blocks []archive.Block) error {
 	for some := range slices.Chunk(blocks, 32) {
 		if err := w.h.cfg.Archive.Delete(ctx, some); err != nil {

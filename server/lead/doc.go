@@ -1,5 +1,8 @@
-// Package lead routes requests to the leader of a cluster, whichever node a client is connected to.
+// Package lead routes requests to the leader of a Raft cluster, so that a client can connect to any node.
 //
-// While this node leads, it runs a coordinator, a new one for each leadership. Otherwise it forwards requests, holds
-// them for a while if there is no leader, and retries those for which that is safe. The store elects the leader.
+// Each node has a [Router] between its gateway and the coordinator. While the node is the leader, the Router runs a
+// coordinator, a new one for each term. Otherwise it forwards requests to the leader, holds them for a while if there
+// is no leader, and retries those for which that is safe. The election itself is the store's job.
+//
+// Start with [Router.Handle] and [Router.Run] in router.go.
 package lead

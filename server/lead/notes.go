@@ -13,19 +13,20 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// A note that a node wants to write goes to the leader in the registration of a branch: of all
-// requests that has the longest text. No transaction has its XID, so a leader of an earlier version
-// refuses it.
+// This file forwards the writes of notes, the store's small records such as accounts, to the leader. A note travels
+// inside a BranchRegister request, because that request has the longest text field. Its XID matches no transaction, so
+// a leader of an earlier version refuses it.
 
-// swapRequest is a note as one node sends it to another.
+// swapRequest is the JSON form of a forwarded SwapNote call.
 type swapRequest struct {
 	storage.Note
 	Old string
 }
 
+// swapTimeout limits how long the leader works on a forwarded note.
 const swapTimeout = 5 * time.Second
 
-// SwapNote has the leader replace a note of the store: see storage.Movable.
+// SwapNote asks the leader to store the note n if its current value is old. See storage.Movable.
 func (r *Router) SwapNote(ctx context.Context, old string, n storage.Note) error {
 	if c := r.local.Load(); c != nil {
 		return c.SwapNote(ctx, old, n)
@@ -49,7 +50,7 @@ func (r *Router) SwapNote(ctx context.Context, old string, n storage.Note) error
 	}
 }
 
-// swapped reads the leader's answer.
+// swapped converts the leader's response to the error that SwapNote returns.
 func (r *Router) swapped(leader string, head map[string]string, err error) error {
 	answer := ext.ParseNote(head)
 	switch {
@@ -71,7 +72,7 @@ func (r *Router) swapped(leader string, head map[string]string, err error) error
 	return fmt.Errorf("%w: the leader is of a version without accounts: upgrade all nodes of the cluster first", storage.ErrUnavailable)
 }
 
-// swap carries out what another node has sent.
+// swap runs on the leader. It executes a forwarded swapRequest and replies with the result.
 func swap(c *coordinator.Coordinator, text string, reply coordinator.Replier) {
 	ctx, cancel := context.WithTimeout(context.Background(), swapTimeout)
 	defer cancel()

@@ -13,16 +13,18 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// operation is an action as one node sends it to another: see ext.Operate.
+// operation is the JSON form of an operator's action that is forwarded to the leader. See ext.Operate.
 type operation struct {
 	operator.Action
 	From string `json:"from"`
 }
 
-// resolveWithResult makes an earlier leader refuse the action. It would drop the result, and resume the retries.
+// resolveWithResult replaces operator.Resolve on the wire if the action has a result, so that a leader of an earlier
+// version refuses it. That leader would otherwise drop the result and resume the retries.
 const resolveWithResult operator.Kind = "resolve with a result"
 
-// Operate has the leader do to a transaction what a person asks for: see coordinator.Operate.
+// Operate carries out an operator's action on transaction x, and forwards it to the leader if necessary. See
+// coordinator.Coordinator.Operate.
 func (r *Router) Operate(ctx context.Context, x string, a operator.Action, from string) error {
 	if c := r.local.Load(); c != nil {
 		return c.Operate(ctx, x, a, from)
@@ -50,7 +52,7 @@ func (r *Router) Operate(ctx context.Context, x string, a operator.Action, from 
 	}
 }
 
-// operated reads the leader's answer.
+// operated converts the leader's response to the error that Operate returns.
 func (r *Router) operated(leader string, head map[string]string, err error) error {
 	switch {
 	case err != nil && r.cfg.Unsent(err):
@@ -78,7 +80,7 @@ func failure(message, remedy string) error {
 	return &operator.Error{Code: operator.CodeUnavailable, Message: message, Remedy: remedy}
 }
 
-// operate carries out an action that another node has sent.
+// operate runs on the leader. It carries out a forwarded action and replies with the result.
 func operate(c *coordinator.Coordinator, x, text string, reply coordinator.Replier) {
 	outcome := func(err error) {
 		answer := ""
@@ -87,7 +89,7 @@ func operate(c *coordinator.Coordinator, x, text string, reply coordinator.Repli
 			if !errors.As(err, &e) {
 				e = &operator.Error{Code: operator.CodeUnavailable, Message: err.Error(), Remedy: "look at the transaction, and try again"}
 			}
-			encoded, _ := json.Marshal(e) // it has only texts
+			encoded, _ := json.Marshal(e) // This cannot fail, because e contains only strings.
 			answer = string(encoded)
 		}
 		reply(&protocol.GlobalStatusResult{TxResult: protocol.OK()}, ext.Operate{JSON: answer}.Head())
@@ -103,7 +105,8 @@ func operate(c *coordinator.Coordinator, x, text string, reply coordinator.Repli
 	c.Act(x, o.Action, o.From, outcome)
 }
 
-// Trouble is the coordinator's while this node leads. Others know of none.
+// Trouble returns the coordinator's list of problems while this node is the leader. On other nodes it returns the zero
+// value.
 func (r *Router) Trouble() coordinator.Trouble {
 	if c := r.local.Load(); c != nil {
 		return c.Trouble()
@@ -111,7 +114,8 @@ func (r *Router) Trouble() coordinator.Trouble {
 	return coordinator.Trouble{}
 }
 
-// Examine is the coordinator's while this node leads.
+// Examine calls the coordinator's Examine while this node is the leader. On other nodes it returns a report with Busy
+// set.
 func (r *Router) Examine(ctx context.Context, s *storage.State) ext.Report {
 	if c := r.local.Load(); c != nil {
 		return c.Examine(ctx, s)

@@ -17,87 +17,88 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Term is the store of a cluster while this node leads it.
+// Term is the cluster's store during one term in which this node is the leader.
 type Term interface {
 	storage.Store
-	// Check answers nil if no other node can lead yet.
+	// Check returns nil as long as no other node can have become the leader.
 	Check() error
-	// Ended is closed when the leadership is over.
+	// Ended returns a channel that is closed when the term is over.
 	Ended() <-chan struct{}
 }
 
-// Election reports who leads.
+// Election gives access to the cluster's leader election.
 type Election interface {
-	// Lead waits until this node leads, and returns the same as long as it does.
+	// Lead blocks until this node is the leader. It returns the same Term for as long as that lasts.
 	Lead(ctx context.Context) (Term, error)
-	// Leader returns the address of the node that leads, "" when none is known to, and
-	// a channel that is closed when that changes.
+	// Leader returns the leader's address, or "" if no leader is known. The channel is closed when the leader changes.
 	Leader() (address string, changed <-chan struct{})
 }
 
-// Config is what a Router works with. Fields without a default are required.
+// Config configures a Router. Fields without a default are required.
 type Config struct {
-	// Address is this node's, as Election names it.
+	// Address is this node's address, in the form that Election.Leader returns.
 	Address  string
 	Election Election
-	// Coordinator makes the coordinator of one leadership. What it sends out, it must
-	// send through Fenced.
+	// Coordinator creates and starts the coordinator for one term. The coordinator's Dispatcher must be wrapped with
+	// [Fenced].
 	Coordinator func(ctx context.Context, t Term) (*coordinator.Coordinator, error)
-	// Forward has another node carry out a request; done is called once. Unsent tells
-	// of an error that the request did not leave.
+	// Forward sends a request to another node, and calls done once with the response or an error.
 	Forward func(node string, from coordinator.Caller, m protocol.Message, head map[string]string,
 		done func(protocol.Message, map[string]string, error))
+	// Unsent reports whether an error from Forward means that the request was never sent.
 	Unsent func(error) bool
 	Logger *slog.Logger
-	// Patience is how long a request waits for a leader (8 s), or an eighth of that when
-	// there has been none for so long. Clients wait longer.
+	// Patience is how long a request waits for a leader. The wait shrinks to an eighth of that once there has been no
+	// leader for so long. The default is 8 s, which is less than the clients' timeouts.
 	Patience time.Duration
-	// RetryEvery is how often what waits is tried again (20 ms).
+	// RetryEvery is how often waiting requests are retried. The default is 20 ms.
 	RetryEvery time.Duration
-	// Farewell is how long a node that another one has followed as the leader has to
-	// answer what it was sent before (500 ms).
+	// Farewell is how long after a change of leader the former leader may still respond to the requests that it was
+	// sent. The default is 500 ms.
 	Farewell time.Duration
-	// Parting is how long a node that drains waits for a moment without a request (1 s).
+	// Parting is how long Drain waits for a moment with no request in progress, before it moves on to the next stage.
+	// The default is 1 s.
 	Parting time.Duration
 }
 
-// Router is the coordinator of a node of a cluster, as its clients see it. It
-// implements gateway.Coordinator.
+// Router stands in for the coordinator on a node of a Raft cluster. It passes each request to the local coordinator if
+// this node is the leader, and forwards it to the leader otherwise. It implements gateway.Coordinator.
 type Router struct {
 	cfg     Config
-	local   atomic.Pointer[coordinator.Coordinator] // while this node leads
-	stage   atomic.Int32                            // of stopping
-	pending [parted + 1]atomic.Int64                // requests under way, by the stage at which they came
+	local   atomic.Pointer[coordinator.Coordinator] // nil unless this node is the leader
+	stage   atomic.Int32                            // serving, parting or parted
+	pending [parted + 1]atomic.Int64                // requests in progress, by the stage at which they arrived
 
-	leader leader // of Run
-	// leaderless is since when no leader is known, unlinked since when the one that is
-	// known cannot be sent anything; nil when it is otherwise.
+	leader leader // used only by Run's goroutine
+	// leaderless is the time since which no leader has been known. unlinked is the time since which the known leader
+	// has been unreachable. Each is nil if its condition does not hold.
 	leaderless, unlinked atomic.Pointer[time.Time]
 
-	mu      sync.Mutex
+	mu sync.Mutex
+	// waiting holds the requests that wait for their next attempt.
 	waiting []*request
-	// away are the requests that other nodes have, by the nodes' addresses.
+	// away holds the forwarded requests that await a response, keyed by the address of the node that they were sent to.
 	away   map[string]map[*request]struct{}
 	closed bool
-	// counted is the coordinator whose counts past, those of earlier leaderships, lacks.
+	// counted is the current coordinator, whose statistics are not in past yet. past is the sum over all earlier terms.
 	counted *coordinator.Coordinator
 	past    coordinator.Stats
 }
 
-// Stages of stopping.
+// The stages of shutdown. See Drain.
 const (
 	serving = iota
-	parting // nothing waits for a leader any more
-	parted  // nothing that comes is carried out
+	parting // requests no longer wait for a leader
+	parted  // new requests are refused
 )
 
-// leader is who leads, and since when.
+// leader is the leader's address, and the time at which the Router first saw it.
 type leader struct {
 	address string
 	since   time.Time
 }
 
-// New prepares a Router; Run sets it going.
+// New returns a Router. The caller must also call [Router.Run].
 func New(cfg Config) *Router {
 	if cfg.Patience == 0 {
 		cfg.Patience = 8 * time.Second
@@ -114,23 +115,23 @@ func New(cfg Config) *Router {
 	return &Router{cfg: cfg, away: make(map[string]map[*request]struct{})}
 }
 
-// request is one of a client that is connected here.
+// request is a request of a locally connected client, with the state of its retries.
 type request struct {
 	from  coordinator.Caller
 	m     protocol.Message
 	head  map[string]string
 	reply coordinator.Replier
-	until time.Time // it waits at most, since it first had to
-	why   error     // it waits
-	// doubtful: it may have been carried out.
+	until time.Time // deadline for waiting; set at the first wait
+	why   error     // reason for the latest wait
+	// doubtful is true if an earlier attempt may have been carried out, so the outcome is unknown.
 	doubtful bool
-	// attempts counts how often it was sent to another node. The Router's mu guards it.
+	// attempts counts how often the request was forwarded. Router.mu guards it.
 	attempts int
-	stage    int32 // of stopping, at which it came
+	stage    int32 // the Router's stage when the request arrived
 }
 
-// Handle carries out a request of a client that is connected here, wherever the
-// leader is. It does not block; see coordinator.Coordinator.
+// Handle routes a request of a locally connected client to the leader, which may be this node. Like
+// coordinator.Coordinator.Handle, it does not block, and returns false if m is not a request.
 func (r *Router) Handle(from coordinator.Caller, m protocol.Message, head map[string]string, reply coordinator.Replier) bool {
 	if !coordinator.IsRequest(m) {
 		return false
@@ -150,16 +151,16 @@ func (r *Router) Handle(from coordinator.Caller, m protocol.Message, head map[st
 	return true
 }
 
-// isKeepAlive reports a request that a stopping node passes on to the end, without waiting for it: its client may have
-// no other connection.
+// isKeepAlive reports whether m is a keep-alive. A stopping node forwards keep-alives until the very end, because their
+// client may have no other connection. Drain does not wait for keep-alives that arrive in the last stage.
 func isKeepAlive(m protocol.Message, head ext.Head) bool {
 	_, query := m.(*protocol.GlobalLockQuery)
 	return query && ext.OpOf(head) == ext.OpKeepAlive
 }
 
-// waitDeadline is until when a request waits that begins to wait now for a leader. Where there has
-// been none for long, or none that can be reached, as at a node that is cut off, its
-// client had better ask another.
+// waitDeadline returns the deadline for a request that starts to wait for a leader now. That is normally Patience from
+// now. If the leader has already been unknown or unreachable for some time, the wait is shorter by that time, but at
+// least Patience/8. This node may then be partitioned, and the client should try another node.
 func (r *Router) waitDeadline() time.Time {
 	now := time.Now()
 	until := now.Add(r.cfg.Patience)
@@ -174,7 +175,8 @@ func (r *Router) waitDeadline() time.Time {
 	return until
 }
 
-// route gives a request to who leads.
+// route makes one attempt to deliver q: to the local coordinator if this node is the leader, and otherwise to the
+// leader's node. If there is no leader, q waits.
 func (r *Router) route(q *request) {
 	if c := r.local.Load(); c != nil {
 		c.Handle(q.from, q.m, q.head, func(m protocol.Message, head map[string]string) { r.answered(q, m, head) })
@@ -188,7 +190,7 @@ func (r *Router) route(q *request) {
 	attempt := r.sendAway(q, leader)
 	r.cfg.Forward(leader, q.from, q.m, q.head, func(m protocol.Message, head map[string]string, err error) {
 		if !r.isBack(q, leader, attempt) {
-			return // it was recalled
+			return // The Router has stopped waiting for this attempt.
 		}
 		switch {
 		case err == nil:
@@ -206,7 +208,7 @@ func (r *Router) route(q *request) {
 
 var errNoLeader = errors.New("this node knows of no leader of the cluster")
 
-// sendAway notes that another node has a request, and numbers the attempt.
+// sendAway records that q is being forwarded to node, and returns the number of this attempt.
 func (r *Router) sendAway(q *request, node string) (attempt int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -218,7 +220,8 @@ func (r *Router) sendAway(q *request, node string) (attempt int) {
 	return q.attempts
 }
 
-// isBack notes that a node has answered. It is false for an attempt that was recalled.
+// isBack removes q from the requests that await a response from node. It returns false if the attempt was already
+// abandoned or completed. The caller must then ignore the response.
 func (r *Router) isBack(q *request, node string, attempt int) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -231,8 +234,11 @@ func (r *Router) isBack(q *request, node string, attempt int) bool {
 
 var errSilent = errors.New("it no longer leads, and does not answer")
 
-// abandonStale gives up the answers of nodes that lead no longer. One that lives says so itself; one that stalls, or
-// whose machine is gone, would be waited for until its connection is given up, long after another leads.
+// abandonStale tracks changes of the leader. Once a new leader has been known for Farewell, it treats the requests that
+// former leaders have not answered as lost.
+//
+// A former leader that is alive responds by itself that it no longer leads. But if it has stalled or its machine is
+// gone, its requests would wait until the connection times out, long after the election.
 func (r *Router) abandonStale() {
 	now := time.Now()
 	if address, _ := r.cfg.Election.Leader(); address != r.leader.address || r.leader.since.IsZero() {
@@ -263,8 +269,8 @@ func (r *Router) abandonStale() {
 	}
 }
 
-// answered passes an answer on, unless it says that the leader is one no more and
-// the request may be asked again.
+// answered handles a coordinator's response to q. Normally it passes the response to the client. If the response asks
+// for a retry, as after a change of leader, and a retry is safe, q waits for another attempt instead.
 func (r *Router) answered(q *request, m protocol.Message, head map[string]string) {
 	again := ext.ParseFailure(head).Again
 	q.doubtful = q.doubtful || again != "" && again != protocol.Unwritten
@@ -276,7 +282,8 @@ func (r *Router) answered(q *request, m protocol.Message, head map[string]string
 	r.finish(q, m, ext.StripAnswer(head, q.doubtful))
 }
 
-// lost is for a request that the leader may have carried out, and did not answer.
+// lost handles a request that the leader did not answer, but may have carried out. It retries the request if that is
+// safe, and otherwise reports the unknown outcome to the client.
 func (r *Router) lost(q *request, err error) {
 	q.doubtful = true
 	if coordinator.Repeatable(q.m, q.head) {
@@ -286,10 +293,12 @@ func (r *Router) lost(q *request, err error) {
 	r.finish(q, coordinator.Failed(q.m, fmt.Sprintf("the leader of the cluster has not answered, and may have carried out the request: %v", err)), q.unknownOutcomeHead())
 }
 
-// wait keeps a request for the next attempt, or gives it up when its time is over.
+// wait queues q for another attempt. It fails q instead if its deadline has passed or the node is stopping.
 func (r *Router) wait(q *request, why error) {
 	q.why = why
-	if q.until.IsZero() { // a leader may have had it for long, as a commit whose resource managers take their time
+	if q.until.IsZero() {
+		// Start the deadline only now. The request may already have spent a long time at a leader, like a commit with
+		// slow resource managers.
 		q.until = r.waitDeadline()
 	}
 	r.mu.Lock()
@@ -303,6 +312,7 @@ func (r *Router) wait(q *request, why error) {
 	}
 }
 
+// giveUp fails q with an error that says whether it may have been carried out.
 func (r *Router) giveUp(q *request) {
 	why, answer := "nothing was done; ask again, or another node", coordinator.Elsewhere
 	if q.doubtful {
@@ -311,8 +321,8 @@ func (r *Router) giveUp(q *request) {
 	r.finish(q, answer(q.m, fmt.Sprintf("%s: %v", why, q.why)), q.unknownOutcomeHead())
 }
 
-// unknownOutcomeHead is the head map that tells one of our clients that its request may have been
-// carried out, if so.
+// unknownOutcomeHead returns the head map that informs a Qiao client that its request may have been carried out. It
+// returns nil for other clients, or if the request was certainly not carried out.
 func (q *request) unknownOutcomeHead() map[string]string {
 	if !q.doubtful || !q.from.Qiao {
 		return nil
@@ -325,7 +335,7 @@ func (r *Router) finish(q *request, m protocol.Message, head map[string]string) 
 	r.pending[q.stage].Add(-1)
 }
 
-// retry tries again what waits.
+// retry routes the waiting requests again, and fails those whose deadline has passed.
 func (r *Router) retry() {
 	r.mu.Lock()
 	waiting := r.waiting
@@ -341,7 +351,8 @@ func (r *Router) retry() {
 	}
 }
 
-// Run leads when this node is elected, and tries what waits again, until ctx ends.
+// Run does the Router's background work until ctx ends. It runs a coordinator whenever this node is the leader, and
+// retries the waiting requests.
 func (r *Router) Run(ctx context.Context) {
 	var leading sync.WaitGroup
 	defer leading.Wait()
@@ -365,12 +376,12 @@ func (r *Router) Run(ctx context.Context) {
 	}
 }
 
-// lead runs a coordinator for each leadership of this node, until ctx ends.
+// lead runs a new coordinator for each term in which this node is the leader, until ctx ends.
 func (r *Router) lead(ctx context.Context) {
 	for ctx.Err() == nil {
 		t, err := r.cfg.Election.Lead(ctx)
 		if err != nil {
-			return // ctx has ended, or the store
+			return // ctx has ended, or the store has stopped.
 		}
 		c := r.take(ctx, t)
 		if c == nil {
@@ -393,9 +404,9 @@ func (r *Router) lead(ctx context.Context) {
 	}
 }
 
-// take makes the coordinator of a leadership. It is nil if that has ended before. What
-// keeps it from beginning mostly passes with the change of leader; the log is told of what
-// lasts, once.
+// take creates the coordinator for term t, and retries until that succeeds. It returns nil if t or ctx ends first. Most
+// errors disappear once the change of leader is complete, so it logs only an error that lasts for logAfter, and only
+// once.
 func (r *Router) take(ctx context.Context, t Term) *coordinator.Coordinator {
 	began, told := time.Now(), false
 	for {
@@ -417,17 +428,19 @@ func (r *Router) take(ctx context.Context, t Term) *coordinator.Coordinator {
 	}
 }
 
-// logAfter is how long a change of leader may take before the log is told.
+// logAfter is how long take retries before it logs an error.
 const logAfter = 2 * time.Second
 
-// Here is what other nodes' requests are given to: they are not forwarded again.
-// It implements cluster.Requests.
+// Here returns the handler for the requests that other nodes forward to this node.
 func (r *Router) Here() Here { return Here{r} }
 
-// Here carries out requests at this node, or not at all.
+// Here handles forwarded requests with this node's coordinator, and never forwards them again. It implements
+// cluster.Requests.
 type Here struct{ router *Router }
 
-// Handle carries out a request if this node leads; see coordinator.Coordinator.
+// Handle carries out a forwarded request if this node is the leader. Otherwise it replies that nothing was done and
+// that the sender should retry. It also recognizes forwarded operators' actions and writes of notes. See
+// coordinator.Coordinator.Handle.
 func (h Here) Handle(from coordinator.Caller, m protocol.Message, head map[string]string, reply coordinator.Replier) bool {
 	if c := h.router.local.Load(); c != nil {
 		action, _ := ext.ParseOperate(head)
@@ -436,7 +449,7 @@ func (h Here) Handle(from coordinator.Caller, m protocol.Message, head map[strin
 			return true
 		}
 		if carries, is := m.(*protocol.BranchRegister); is && ext.ParseNote(head).State != "" {
-			go swap(c, carries.ApplicationData, reply) // which ends by swapTimeout
+			go swap(c, carries.ApplicationData, reply) // ends within swapTimeout
 			return true
 		}
 		return c.Handle(from, m, head, reply)
@@ -452,7 +465,8 @@ func (h Here) Handle(from coordinator.Caller, m protocol.Message, head map[strin
 // ResourceUp implements cluster.Requests.
 func (h Here) ResourceUp(resourceID string) { h.router.ResourceUp(resourceID) }
 
-// ResourceUp tells that a channel for the resource was registered.
+// ResourceUp notifies the coordinator, if this node is the leader, that a resource manager has registered for the
+// resource.
 func (r *Router) ResourceUp(resourceID string) {
 	if c := r.local.Load(); c != nil {
 		c.ResourceUp(resourceID)
@@ -462,14 +476,15 @@ func (r *Router) ResourceUp(resourceID string) {
 // ApplicationUp implements cluster.Requests.
 func (h Here) ApplicationUp(applicationID string) { h.router.ApplicationUp(applicationID) }
 
-// ApplicationUp tells that a client was registered that does not name its resources.
+// ApplicationUp notifies the coordinator, if this node is the leader, that a client has registered without naming its
+// resources.
 func (r *Router) ApplicationUp(applicationID string) {
 	if c := r.local.Load(); c != nil {
 		c.ApplicationUp(applicationID)
 	}
 }
 
-// Stats counts what this node has decided, in all its leaderships.
+// Stats returns the statistics of this node's coordinators, summed over all its terms as leader.
 func (r *Router) Stats() coordinator.Stats {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -479,10 +494,12 @@ func (r *Router) Stats() coordinator.Stats {
 	return r.past
 }
 
-// Drain returns when no request of a client is under way, or with ctx's error. Until then
-// clients are served as ever: Java's do not ask another node. As they take any node for the
-// transactions of all of them, there may always be a request: after a while Drain waits for
-// those that have come until then, and when they are answered all that comes is refused.
+// Drain waits until no client request is in progress, or returns an error when ctx ends.
+//
+// At first, new requests are still served, because Java's clients do not retry at another node. But they send the
+// requests of any transaction to any node, so an idle moment may never come. Drain therefore proceeds in stages. After
+// Config.Parting, it waits for the requests that have arrived until then. Once these are answered, it refuses all new
+// requests, and waits for the remaining ones.
 func (r *Router) Drain(ctx context.Context) error {
 	slow := time.NewTicker(r.cfg.Parting)
 	defer slow.Stop()
@@ -495,7 +512,8 @@ func (r *Router) Drain(ctx context.Context) error {
 			if early == 0 {
 				r.stage.CompareAndSwap(parting, parted)
 			}
-		case r.stage.Swap(parted) == parted: // else one may have come meanwhile
+		case r.stage.Swap(parted) == parted:
+			// If the stage was not parted yet, a request may just have arrived, so check again.
 			return nil
 		}
 		select {
@@ -509,8 +527,8 @@ func (r *Router) Drain(ctx context.Context) error {
 	}
 }
 
-// answerDecided answers clients whose commit or rollback is decided and waits for a resource
-// manager: the leader goes on with it.
+// answerDecided replies early to forwarded commits and rollbacks that are already decided and only wait for a resource
+// manager. That lets this node stop, while the leader continues phase two.
 func (r *Router) answerDecided() {
 	leader, _ := r.cfg.Election.Leader()
 	attempts := make(map[*request]int)
@@ -542,7 +560,8 @@ func (r *Router) answerDecided() {
 				}
 			}
 			if head != nil && ext.ParseCommit(q.head).Receipt != nil {
-				// Only the leader has the verdict. It answers a repeated commit at once.
+				// Only the leader knows the verdict on the commit's receipt. It responds to a repeated commit
+				// immediately, so repeat the commit to get the verdict.
 				r.cfg.Forward(leader, q.from, q.m, q.head, finish)
 			} else {
 				finish(nil, nil, nil)
@@ -551,8 +570,8 @@ func (r *Router) answerDecided() {
 	}
 }
 
-// Fenced is a Dispatcher that sends phase-two requests only as long as no other node can lead: a leader that stalled
-// must not act on what it decided before.
+// Fenced wraps orders in a Dispatcher that sends phase-two requests only as long as no other node can have become the
+// leader. A leader that has stalled and lost its term must not act on its earlier decisions.
 func Fenced(orders coordinator.Dispatcher, t Term) coordinator.Dispatcher { return fenced{orders, t} }
 
 type fenced struct {

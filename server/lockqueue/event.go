@@ -6,90 +6,105 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Event is an input of Queue.Step. Times are in milliseconds.
+// Event is an input of Queue.Step. All times in events are in milliseconds.
 type Event interface{ event() }
 
-// The events of one request.
+// Events in the life of one request. A contended request typically goes through Arrive, Enqueue and Resume, and then
+// through Conflict, Free or Leave, depending on the outcome of its try in the store.
 type (
-	// Arrive brings a new request. With Always it enters the queue even if nobody else wants its rows, so that they are
-	// not granted to another while it is on its way to the store.
+	// Arrive submits a new request. If no other request wants its rows, it normally goes straight to the store. With
+	// Always set, it enters the queue even then, so that its rows are not granted to another transaction while the
+	// store handles the request.
 	Arrive struct {
 		Waiter *Waiter
 		Always bool
 		Now    int64
 	}
-	// Enqueue follows the effect Enter.
+	// Enqueue puts the Waiter into the lines of its rows. The coordinator sends it in response to the effect Enter.
 	Enqueue struct {
 		Waiter *Waiter
 		_      padding
 	}
-	// Adopt brings a request from the fast path, where it is being tried or has its grant. It has no effects.
+	// Adopt moves a request into the queue from the fast path, the coordinator's record of requests for uncontended
+	// rows. The request already has its grant if Granted is set, and is being tried otherwise. Adopt has no effects.
 	Adopt struct {
 		Waiter  *Waiter
 		Granted bool
 	}
-	// Resume follows the effect Wake.
+	// Resume checks a woken request against the current grants. The coordinator sends it in response to the effect
+	// Wake.
 	Resume struct {
 		Waiter *Waiter
 		Now    int64
 	}
-	// Conflict is the outcome of a Try that met a lock.
+	// Conflict reports that a Try ran into the lock Held.
 	Conflict struct {
 		Waiter  *Waiter
 		Held    *storage.LockHeld
 		Handoff Handoff
 		Now     int64
 	}
-	// Free is the outcome of a Try that found the rows free, and asks for a grant.
+	// Free reports that a Try found the rows free, and asks for a grant on them.
 	Free struct {
 		Waiter *Waiter
 		Now    int64
 	}
-	// Leave is the outcome of a Try that was answered without a conflict or a grant.
+	// Leave reports that a Try has ended with a reply that is neither a conflict nor a grant, such as a successful
+	// registration.
 	Leave struct {
 		Waiter *Waiter
 		_      padding
 	}
 )
 
-// padding keeps an event from being a bare pointer. An interface stores that directly, and the compiler would then move
-// every argument of Step to the heap.
+// padding keeps an event struct from consisting of a single pointer. An interface stores a struct of that shape
+// directly, and the compiler would then move every argument of Step to the heap.
 type padding byte
 
-// Handoff says whether a lock may belong to a commit that has already passed its rows on.
+// Handoff indicates whether a conflicting lock may belong to a commit whose rows have already been granted to the next
+// writer.
+//
+// On a store that writes in order, the next reservation is granted while the holder's commit is still being written.
+// The new writer's registration can then run into the old lock, and should wait for that write instead of failing.
 type Handoff uint8
 
 // The values of Handoff.
 const (
-	NoHandoff       Handoff = iota // the store does not write in order
-	HandoffPossible                // the commit may have been written just now
-	HandoffPending                 // the commit is being written
+	NoHandoff       Handoff = iota // the store does not write in order, so there are no handoffs
+	HandoffPossible                // the holder's commit may have been written just now
+	HandoffPending                 // the holder's commit is being written
 )
 
-// The events of a transaction.
+// Events that concern a whole global transaction, identified by XID.
 type (
-	// Decided says that it waits for nobody any more.
+	// Decided reports that the transaction's commit or rollback has been decided, so it no longer waits for any row.
 	Decided struct {
 		XID    string
 		Status protocol.GlobalStatus
 	}
-	// Committing says that its commit is being written, so that reservations may have its rows.
+	// Committing reports that the transaction's commit is being written. Its rows may already be granted to waiting
+	// reservations.
 	Committing struct{ XID string }
-	// Released says that it has been decided, or has released locks since.
+	// Released reports that the transaction has been decided, or has released locks after its decision. It ends the
+	// transaction's reservations, placeholders and grants, and wakes the requests that the transaction blocked.
 	Released struct{ XID string }
-	// ReleaseHolder ends the reservations of one of its local transactions.
+	// ReleaseHolder ends the reservations of one local transaction, which Holder names.
 	ReleaseHolder struct{ XID, Holder string }
-	// AwaitDecision says that it waits, outside of the queue, for the decision on a lock. It can do without.
+	// AwaitDecision reports that the transaction is waiting for the holder of the lock Held to commit or roll back. The
+	// wait takes place outside the queue, and the transaction can normally continue without the decision. The effect
+	// Yield ends the wait.
 	AwaitDecision struct {
 		XID  string
 		Held *storage.LockHeld
 		Now  int64
-		// Required means that the waiter fails without the decision, so it yields only in a deadlock.
+		// Required means that the waiter fails without the decision, so it is asked to yield only in a deadlock.
 		Required bool
 	}
-	// GrantedElsewhere says that the fast path has granted it rows.
+	// GrantedElsewhere reports that the fast path has granted rows to the transaction. The queue forgets its last
+	// refusal.
 	GrantedElsewhere struct{ XID string }
-	// RefusedElsewhere says that the arbiter has refused it rows.
+	// RefusedElsewhere reports that the arbiter, the node that keeps all reservations of a shared store, has refused
+	// rows to the transaction. The queue records the refusal for [Queue.Refusal].
 	RefusedElsewhere struct {
 		XID      string
 		Conflict ext.Conflict
@@ -97,15 +112,16 @@ type (
 	}
 )
 
-// The events of the node.
+// Events that concern the whole node.
 type (
-	// Disconnect ends the reservations of a connection.
+	// Disconnect ends the reservations that were made over a client's connection.
 	Disconnect struct{ Client string }
-	// Recheck wakes the blocked requests, for a store whose locks other nodes release.
+	// Recheck wakes all blocked requests for another try. A shared store needs it, because this node is not notified
+	// when another node releases locks.
 	Recheck struct{}
-	// Tick ends the leases and waits whose time is up.
+	// Tick ends the grants and waits whose deadlines have passed.
 	Tick struct{ Now int64 }
-	// Close says that no request may begin to wait any more.
+	// Close starts the shutdown of the queue. After it, no request begins to wait.
 	Close struct{}
 )
 
@@ -128,7 +144,8 @@ func (Recheck) event()          {}
 func (Tick) event()             {}
 func (Close) event()            {}
 
-// Effect is an output of Queue.Step. It is not an interface, so that it needs no allocation.
+// Effect is an output of Queue.Step: an instruction to the coordinator. Its Action determines which other fields are
+// set. It is a struct rather than an interface to avoid allocations.
 type Effect struct {
 	Action Action
 	Waiter *Waiter
@@ -137,24 +154,27 @@ type Effect struct {
 	Reason string
 }
 
-// Action is what an Effect asks for.
+// Action is the kind of an Effect.
 type Action uint8
 
 const (
-	// Enter asks to take the Waiter's rows from the fast path, and to send Enqueue. Only Adopt may come in between.
+	// Enter asks the coordinator to take the Waiter's rows off the fast path, and then to send Enqueue. Only Adopt
+	// events may come in between.
 	Enter Action = iota
-	// Exit says that the Waiter has left the queue, so that the fast path may have its rows.
+	// Exit reports that the Waiter has left the queue, so the fast path may handle its rows again.
 	Exit
-	// Wake asks to send Resume once the earlier effects are carried out, since they may take the Waiter's rows.
+	// Wake asks the coordinator to send Resume. It must carry out the earlier effects first, because they may grant the
+	// Waiter's rows to another request.
 	Wake
-	// Try asks to take the Waiter to the store, and to send Conflict, Free or Leave.
+	// Try asks the coordinator to run the request against the store, and to report the outcome with Conflict, Free or
+	// Leave.
 	Try
-	// Grant asks to answer that the Waiter has its rows.
+	// Grant asks the coordinator to reply that the Waiter has been granted its rows.
 	Grant
-	// Refuse asks to answer with the conflict Held. Reason describes the deadlock, if there is one.
+	// Refuse asks the coordinator to reply with the lock conflict Held. Reason describes the deadlock, if there is one.
 	Refuse
-	// Waited says, for statistics, that the Waiter's wait for Row has ended without a refusal.
+	// Waited reports that the Waiter's wait for Row has ended without a refusal. It is used for statistics.
 	Waited
-	// Yield asks to tell the sender of AwaitDecision to stop waiting, for Reason.
+	// Yield asks the coordinator to make the sender of AwaitDecision stop waiting. Reason explains why.
 	Yield
 )

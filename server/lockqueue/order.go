@@ -7,19 +7,25 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// This file keeps the lines of the rows, and wakes the requests that have nobody ahead.
+// This file maintains each row's line of waiting requests and its grants, and wakes a request when no rival is ahead of
+// it. A woken request is tried against the store outside the queue's mutex, so the outcome of a try may be stale when
+// it arrives.
 
-// release is an element of the list of transactions that have released locks. The Queue has only the last one, so the
-// garbage collector drops those that no request needs, and a release costs the same however many are being tried.
+// release is an element of a linked list that records, oldest first, which transactions have released locks. A request
+// remembers the end of the list when its try begins, and can thus detect that a conflict is stale.
+//
+// The Queue points only to the last element. The garbage collector therefore frees the elements that no request needs,
+// and the cost of a release does not depend on the number of tries in flight.
 type release struct {
 	xid  string
 	next *release
 }
 
-// unknownRelease precedes a try that began outside of the queue. Any release may have followed it.
+// unknownRelease is the starting point of a try that began outside the queue. Any transaction may have released locks
+// since then.
 var unknownRelease = new(release)
 
-// followedBy reports whether a transaction may have released locks after r, which may be nil.
+// followedBy reports whether the transaction xid may have released locks after r. It returns false if r is nil.
 func (r *release) followedBy(xid string) bool {
 	for ; r != nil && r.next != nil; r = r.next {
 		if r.next.xid == xid {
@@ -29,6 +35,7 @@ func (r *release) followedBy(xid string) bool {
 	return r == unknownRelease
 }
 
+// insert assigns an arrival number to a request and adds it to the queue's indexes, but not yet to any line.
 func (q *Queue) insert(w *Waiter) {
 	q.arrivals++
 	w.arrival = q.arrivals
@@ -56,6 +63,7 @@ func (q *Queue) addFirst(w *Waiter) {
 	q.wakeReady(w)
 }
 
+// adopt takes over a request from the fast path, either as a grant or as a try in flight.
 func (q *Queue) adopt(w *Waiter, hasGrant bool) {
 	q.insert(w)
 	lists := q.rows
@@ -71,7 +79,8 @@ func (q *Queue) adopt(w *Waiter, hasGrant bool) {
 	}
 }
 
-// block has a request wait for the transaction whose lock it met, unless that may have released the lock since.
+// block makes a request wait for holder, the transaction whose lock or grant it ran into. If holder has released locks
+// since the try began, the conflict may be stale, and the request is tried again instead.
 func (q *Queue) block(w *Waiter, holder string) {
 	if !w.beingTried() {
 		return
@@ -85,18 +94,20 @@ func (q *Queue) block(w *Waiter, holder string) {
 	} else {
 		w.state = blocked
 		q.blocked[holder] = append(q.blocked[holder], w)
-		q.wakeReady(q.of[holder]...) // they stand behind nobody any more
+		q.wakeReady(q.of[holder]...) // A transaction that blocks others may skip the lines; see ahead.
 	}
 	q.wakeFollowers(w)
 }
 
-// released has those ask again that wait for a transaction, or are about to.
+// released wakes the requests that a transaction blocks. It also records the release, so that a try in flight that has
+// run into one of the transaction's locks is repeated.
 func (q *Queue) released(xid string) {
 	q.lastRelease.next = &release{xid: xid}
 	q.lastRelease = q.lastRelease.next
 	q.unblock(xid)
 }
 
+// unblock puts the requests that a transaction blocks back into the state behind, and wakes them if no rival is ahead.
 func (q *Queue) unblock(xid string) {
 	freed := q.blocked[xid]
 	delete(q.blocked, xid)
@@ -106,6 +117,7 @@ func (q *Queue) unblock(xid string) {
 	q.wakeReady(freed...)
 }
 
+// recheck wakes all blocked requests, in order of arrival.
 func (q *Queue) recheck() {
 	var all []*Waiter
 	for _, waiters := range q.blocked {
@@ -117,7 +129,7 @@ func (q *Queue) recheck() {
 	}
 }
 
-// expire wakes the requests whose time is up, for a last try out of order.
+// expire wakes the requests whose deadline has passed. Each gets one last try, regardless of its position in the line.
 func (q *Queue) expire(now int64) {
 	for _, w := range q.find(func(w *Waiter) bool { return w.AnswerBy <= now && (w.state == behind || w.state == blocked) }) {
 		w.stopWaiting()
@@ -125,10 +137,10 @@ func (q *Queue) expire(now int64) {
 	}
 }
 
-// grant gives a request the rows that it has found free. It reports false if that finding may be out of date: the request
-// is then woken again, now or after its rival's try.
+// grant gives a request a lease on the rows that its try found free. It returns false if that result may be stale. The
+// request is then woken again, either at once or when its rival's try has ended.
 func (q *Queue) grant(w *Waiter, leaseEnd int64) bool {
-	if !w.beingTried() { // it was cancelled, and only needs its answer
+	if !w.beingTried() { // The request was cancelled during its try, and only needs a reply.
 		return true
 	}
 	if w.state == overtaken && !w.Kind.barges() {
@@ -156,8 +168,10 @@ func (q *Queue) grant(w *Waiter, leaseEnd int64) bool {
 	return true
 }
 
-// aboutToLock returns a request that may be on its way to the store with a row of the reservation w, or nil. Both are
-// tried at once if one of them stands behind nobody. Barging requests that do not yield would starve w, and do not count.
+// aboutToLock returns a rival of the reservation w whose try is in flight and may be about to take one of w's rows. It
+// returns nil if there is none. Two rivals are tried at the same time when one of them may skip the line.
+//
+// Urgent requests and pollers that do not yield are ignored, because a steady stream of them would starve w.
 func (q *Queue) aboutToLock(w *Waiter) *Waiter {
 	if w.Kind != Reservation {
 		return nil
@@ -173,7 +187,8 @@ func (q *Queue) aboutToLock(w *Waiter) *Waiter {
 	return nil
 }
 
-// remove takes out a request or a grant. A request that was waiting is woken, for its answer.
+// remove takes a request or a grant out of the queue. A request that was still waiting is woken, so that its client
+// gets a reply.
 func (q *Queue) remove(w *Waiter) {
 	was := w.state
 	if was == outside || was == gone {
@@ -204,7 +219,7 @@ func (q *Queue) remove(w *Waiter) {
 	}
 }
 
-// leaveLines gives up the places of a request.
+// leaveLines removes a request from the lines of its rows, and wakes the requests that are next.
 func (q *Queue) leaveLines(w *Waiter) {
 	w.triedAfter = nil
 	var heads []*Waiter
@@ -212,7 +227,9 @@ func (q *Queue) leaveLines(w *Waiter) {
 		drop(q.rows, row, w)
 		for _, next := range q.rows[row] {
 			heads = append(heads, next)
-			if !next.Shared[row] || w.sharesWith(next, row) { // else w may have delayed a run of sharers
+			if !next.Shared[row] || w.sharesWith(next, row) {
+				// Usually only the head of the line can proceed. But w may have delayed a whole run of requests that
+				// share the row, and then all of them are candidates.
 				break
 			}
 		}
@@ -221,7 +238,8 @@ func (q *Queue) leaveLines(w *Waiter) {
 	q.wakeFollowers(w)
 }
 
-// wakeReady wakes those of the candidates that have nobody ahead, in the order of their arrival.
+// wakeReady wakes each candidate that is waiting in line and has no rival ahead of it. The Wake effects are in order of
+// arrival.
 func (q *Queue) wakeReady(candidates ...*Waiter) {
 	first := len(q.effects)
 	for _, w := range candidates {
@@ -235,20 +253,21 @@ func (q *Queue) wakeReady(candidates ...*Waiter) {
 	slices.SortFunc(q.effects[first:], func(a, b Effect) int { return byArrival(a.Waiter, b.Waiter) })
 }
 
-// wake begins a try.
+// wake begins a try of w.
 func (q *Queue) wake(w *Waiter) {
 	if w.state == blocked {
 		drop(q.blocked, w.blocker, w)
 	}
 	w.state = trying
 	w.triedAfter = nil
-	if w.AnswerBy != 0 { // else no release can change its outcome
+	if w.AnswerBy != 0 { // A request that cannot wait is refused at its next conflict, whatever has been released since.
 		w.triedAfter = q.lastRelease
 	}
 	q.emit(Wake, w)
 }
 
-// wakeFollowers ends the pause of the reservations that waited for the try of w. Their own tries go on.
+// wakeFollowers resumes the reservations that grant has paused until the end of w's try. They stay in the state that
+// they had during their own tries.
 func (q *Queue) wakeFollowers(w *Waiter) {
 	for _, follower := range w.followers {
 		q.emit(Wake, follower)
@@ -256,10 +275,13 @@ func (q *Queue) wakeFollowers(w *Waiter) {
 	w.followers = nil
 }
 
-// ahead returns a row for which w stands, or would stand, behind another request, and the transaction that has the row
-// or gets it next. The row is empty if there is none.
+// ahead reports whether w must wait behind another request. It returns the contended row, and the transaction that
+// holds the row or gets it next. The row is empty if w may proceed. It also works for a request that has not entered
+// the queue yet.
 func (q *Queue) ahead(w *Waiter) (row storage.RowKey, xid string) {
-	awaited := len(q.blocked[w.XID]) > 0 // those ahead may be waiting for its locks
+	// A transaction that blocks others skips the lines, because the requests ahead of it may be waiting for its locks.
+	// The wait-for graph could not see that deadlock.
+	awaited := len(q.blocked[w.XID]) > 0
 	if awaited || w.Kind.barges() {
 		return "", ""
 	}
@@ -272,7 +294,8 @@ func (q *Queue) ahead(w *Waiter) (row storage.RowKey, xid string) {
 		if own {
 			continue
 		}
-		if head.state == blocked { // else its blocker may have released the row
+		if head.state == blocked {
+			// The blocker is current only while head is blocked. Otherwise it may have released the row.
 			return row, head.blocker
 		}
 		return row, head.XID
@@ -280,7 +303,8 @@ func (q *Queue) ahead(w *Waiter) (row storage.RowKey, xid string) {
 	return "", ""
 }
 
-// grantee returns a row of w that is granted to another transaction, and that transaction, if w has to wait for it.
+// grantee reports whether w must wait for a grant of another transaction. It returns the granted row and that
+// transaction, or an empty row if no grant is in the way.
 func (q *Queue) grantee(w *Waiter) (row storage.RowKey, xid string) {
 	if w.Kind.barges() {
 		return "", ""
@@ -293,7 +317,9 @@ func (q *Queue) grantee(w *Waiter) (row storage.RowKey, xid string) {
 	return "", ""
 }
 
-// firstRival returns the first of a row's list, before w, that keeps w from the row, or nil.
+// firstRival returns the first entry before w in a row's line or grant list that keeps w from getting the row, or nil.
+// An entry that shares the row with w is not a rival. A grant that a poller has barged past is a rival only if w's
+// client holds database locks from earlier statements, and so could not restart after a conflict.
 func (w *Waiter) firstRival(list []*Waiter, row storage.RowKey) *Waiter {
 	for _, other := range list {
 		if other == w {
@@ -314,7 +340,7 @@ func (q *Queue) hasGrants(xid string, rows []storage.RowKey) bool {
 	return !slices.ContainsFunc(rows, func(row storage.RowKey) bool { return !q.hasGrant(xid, row) })
 }
 
-// wanted reports whether one of the rows is granted or waited for.
+// wanted reports whether any of the rows has a grant or a waiting request.
 func (q *Queue) wanted(rows []storage.RowKey) bool {
 	return slices.ContainsFunc(rows, func(row storage.RowKey) bool { return len(q.rows[row])+len(q.grants[row]) > 0 })
 }
@@ -335,6 +361,7 @@ func filter(waiters []*Waiter, match func(*Waiter) bool) (found []*Waiter) {
 	return found
 }
 
+// drop removes w from lists[key], and deletes the map entry if the list becomes empty.
 func drop[K comparable](lists map[K][]*Waiter, key K, w *Waiter) {
 	list := lists[key]
 	if i := slices.Index(list, w); i >= 0 {

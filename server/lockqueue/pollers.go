@@ -8,45 +8,48 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Seata's clients cannot queue. They lock a row in the database, ask for it, and give up after 30 retries. So their
-// patience is counted in refusals, not in time.
+// Seata's clients cannot wait in the queue. They are pollers: they lock a row in the database, request its global lock,
+// and give up after 30 retries. The limits that balance pollers against queued writers are therefore counted in
+// refusals, not in time.
 const (
-	// maxYields is how often in succession a poller is refused for the sake of one grant. If that is still unused, the
-	// poller may be keeping the row in the database, which its request does not always say.
+	// maxYields limits how many times in a row a poller is refused in favor of one grant. If the grant is still unused
+	// after that, the poller may be keeping the row locked in the database, which its request does not always reveal.
 	maxYields = 5
-	// maxLost is how many refusals a poller spends on callers that queue, before its placeholder moves ahead of them.
+	// maxLost is the number of times that a poller may lose a row to queued writers before its placeholder moves ahead
+	// of them.
 	maxLost = 6
-	// seniority is by how many refusals a poller must be ahead of another to have its grant to itself.
+	// seniority is the lead in refusals that a poller needs over another poller for its placeholder's grant to keep
+	// that poller out.
 	seniority = 4
 )
 
 const (
-	// RetryWindow is within what time a caller that met a lock asks for it again, if it has not given up. Java's clients
-	// do so every 10 ms, ours after at most 100 ms and the time that their statement takes.
+	// RetryWindow is the time within which a refused client repeats its request, unless it has given up. Java clients
+	// retry every 10 ms. Qiao's clients retry after at most 100 ms plus the duration of their statement.
 	RetryWindow = 250 * time.Millisecond
-	// PlaceWindow is how long a placeholder outlasts a refusal. Between two polls, all other pollers have the row in the
-	// database.
+	// PlaceWindow is how long a placeholder lives after its poller's last refusal. It is longer than RetryWindow
+	// because, between two polls of one client, all other pollers take their turn at the row lock in the database.
 	PlaceWindow = 2 * RetryWindow
-	// maxKeptPlace bounds how long a poller delays those behind it. Then it goes to the end of the line, before their
-	// default wait is over.
+	// maxKeptPlace limits how long a placeholder delays the requests behind it. After this time the poller goes to the
+	// end of the line, before the default lock wait of those requests runs out.
 	maxKeptPlace = 2 * time.Second
 )
 
-// pollRecord counts the refusals of a poller at one row.
+// pollRecord counts the refusals of one poller at one row. It belongs to the poller's placeholder.
 type pollRecord struct {
-	// lost are those of the refusals at which a caller that queues was first.
+	// refusals counts all refusals, and lost counts the refusals at which a queued writer was first in line.
 	refusals, lost int
-	// yields are those for the sake of yieldedTo.
+	// yields counts the consecutive refusals in favor of yieldedTo.
 	yields    int
 	yieldedTo *Waiter
 }
 
-// contenders lists the grants of a row, and then its line.
+// contenders returns the grants of a row, followed by the requests in its line.
 func (q *Queue) contenders(row storage.RowKey) []*Waiter {
 	return slices.Concat(q.grants[row], q.rows[row])
 }
 
-// contested reports whether a caller that does not poll has a grant for the row or waits for it.
+// contested reports whether a client that is not a poller has a grant for the row or is waiting for it.
 func (q *Queue) contested(row storage.RowKey) bool {
 	return slices.ContainsFunc(q.contenders(row), func(w *Waiter) bool { return !w.Kind.actsForPoller() })
 }
@@ -60,9 +63,12 @@ func (q *Queue) placeholderOf(xid string, row storage.RowKey) *Waiter {
 	return nil
 }
 
-// GrantsReader reports whether a poller's lock query that has found its rows free should get a grant; hot says whether
-// one of them has had conflicts lately. The poller has them in the database by SELECT … FOR UPDATE, so nobody else could
-// use a grant. Only one gets it at a time, or readers that never register could starve the queue.
+// GrantsReader reports whether a poller's lock query should get a grant after it has found its rows free. The argument
+// hot indicates that one of the rows has had conflicts recently.
+//
+// The poller has locked the rows in the database with SELECT … FOR UPDATE, so no other client could use a grant for
+// them. Only one reader per row gets a grant at a time. Otherwise readers that never register a branch could starve the
+// queue.
 func (q *Queue) GrantsReader(rows []storage.RowKey, hot bool) bool {
 	hasReader := func(row storage.RowKey) bool {
 		return slices.ContainsFunc(q.grants[row], func(w *Waiter) bool { return w.Kind.Polls() })
@@ -70,8 +76,8 @@ func (q *Queue) GrantsReader(rows []storage.RowKey, hot bool) bool {
 	return (hot || slices.ContainsFunc(rows, q.contested)) && !slices.ContainsFunc(rows, hasReader)
 }
 
-// yield returns a row for which a YieldingPoller is refused, and the transaction for whose sake, and counts that. The row
-// is empty if the poller may go to the store.
+// yield decides whether a YieldingPoller is refused in favor of another transaction, and counts the refusal. It returns
+// the row and the favored transaction, or an empty row if the poller may be tried against the store.
 func (q *Queue) yield(w *Waiter) (row storage.RowKey, xid string) {
 	for _, row := range w.Rows {
 		record := new(pollRecord)
@@ -94,13 +100,14 @@ func (q *Queue) yield(w *Waiter) (row storage.RowKey, xid string) {
 	return "", ""
 }
 
-// precedes returns who should have a row before a poller with so many refusals, or nil.
+// precedes returns a grant or request that should get the row before the poller w, or nil. The argument refusals is the
+// number of times that w's client has been refused this row.
 func (q *Queue) precedes(w *Waiter, row storage.RowKey, refusals int) *Waiter {
 	if q.hasGrant(w.XID, row) {
 		return nil
 	}
 	for _, other := range q.contenders(row) {
-		// A reservation that is being tried counts, or polls that keep arriving could starve it.
+		// A reservation whose try is in flight counts like a grant. Otherwise a steady stream of polls could starve it.
 		isNext := other.state == granted || other.beingTried() && other.Kind == Reservation && other.blocker != w.XID
 		if !isNext || other.barging == barged || !w.competesWith(other, row) {
 			continue
@@ -113,8 +120,10 @@ func (q *Queue) precedes(w *Waiter, row storage.RowKey, refusals int) *Waiter {
 	return nil
 }
 
-// barge marks the grants that a poller is let past. Their callers wait in the database, behind all pollers. If they did so
-// one at a time, they would together get the share of one poller, so each lets in the next.
+// barge marks the grants that the poller w is allowed to pass, so that they stop blocking the next reservation.
+//
+// The owners of those grants now wait for the row in the database, behind all pollers. If only one queued writer waited
+// there at a time, all queued writers together would get the throughput of a single poller.
 func (q *Queue) barge(w *Waiter) {
 	for _, row := range w.Rows {
 		for _, other := range q.grants[row] {
@@ -126,14 +135,18 @@ func (q *Queue) barge(w *Waiter) {
 	}
 }
 
-// lostToBarger reports whether a request had a grant for the row, which others could take first because of a poller.
+// lostToBarger reports whether w's transaction has a grant for the row that stopped being exclusive because a poller
+// barged in.
 func (q *Queue) lostToBarger(w *Waiter, row storage.RowKey) bool {
 	disturbed := func(grant *Waiter) bool { return grant.XID == w.XID && grant.barging != undisturbed }
 	return w.Kind.usesGrants() && w.state != gone && slices.ContainsFunc(q.grants[row], disturbed)
 }
 
-// awaitBarger has an autocommit statement wait for the barger's commit with the row locked in the database: if it
-// restarted, the next poller would barge, too. A rollback needs that row, so nobody waits for one.
+// awaitBarger lets an autocommit statement wait briefly for the commit of the transaction that took its granted row.
+// The statement keeps the row locked in the database meanwhile. If it restarted instead, the next poller would barge in
+// too.
+//
+// If the holder is rolling back, w stops waiting, because the rollback needs that row in the database.
 func (w *Waiter) awaitBarger(held *storage.LockHeld, now int64) {
 	switch {
 	case txn.RollingBack(held.Holder.Status):
@@ -144,15 +157,16 @@ func (w *Waiter) awaitBarger(held *storage.LockHeld, now int64) {
 	}
 }
 
-// endsByItself reports whether a conflict is only with a grant, and a poller is on either side. That ends whatever the
-// transactions do, so it is no part of a deadlock.
+// endsByItself reports whether the conflict is with a grant rather than a stored lock, and one of the two sides is a
+// poller. A conflict of this kind ends no matter what the transactions do, so it cannot be part of a deadlock.
 func (q *Queue) endsByItself(w *Waiter, held *storage.LockHeld) bool {
 	keepsRow := func(other *Waiter) bool { return other.Kind.actsForPoller() && slices.Contains(other.Rows, held.Key) }
 	return isReservation(held) && (w.Kind.Polls() || slices.ContainsFunc(q.of[held.Holder.XID], keepsRow))
 }
 
-// keepPlace follows the refusal of a poller. Overlapping sharers, and writers that hand the row on, would never leave it
-// free, so there the poller gets a placeholder.
+// keepPlace creates or renews a placeholder for a poller that has just been refused. The placeholder waits in line on
+// the poller's behalf. It is needed where the poller might never find the row free: when shared locks overlap, or when
+// queued writers hand the row to each other.
 func (q *Queue) keepPlace(w *Waiter, held *storage.LockHeld, now int64) {
 	if placeholder := q.placeholderOf(w.XID, held.Key); placeholder != nil {
 		q.refusedAgain(placeholder, held, now)
@@ -179,7 +193,9 @@ func (q *Queue) refusedAgain(w *Waiter, held *storage.LockHeld, now int64) {
 		w.polls.yieldedTo = nil
 	}
 	if w.state == granted {
-		if locked { // another poller was faster; its transaction may need the row again, and must not find it granted
+		if locked {
+			// Another poller locked the row first. Its transaction may need the row again, and must not find it granted
+			// to this placeholder.
 			q.revoke(w, row)
 		}
 		return
@@ -192,7 +208,7 @@ func (q *Queue) refusedAgain(w *Waiter, held *storage.LockHeld, now int64) {
 	}
 }
 
-// revoke puts a granted placeholder back at the head of its line.
+// revoke takes the grant away from a placeholder, and puts the placeholder back at the head of its line.
 func (q *Queue) revoke(w *Waiter, row storage.RowKey) {
 	drop(q.grants, row, w)
 	w.state = behind
@@ -201,8 +217,10 @@ func (q *Queue) revoke(w *Waiter, row storage.RowKey) {
 	q.unblock(w.XID)
 }
 
-// advance moves a placeholder ahead of those that are less pressed. As it has only one row, no two requests end up behind
-// each other.
+// advance moves a placeholder ahead of less urgent requests: placeholders that have lost fewer than maxLost times,
+// polls, and requests with more than half of their wait left.
+//
+// A placeholder has only one row, so the move cannot leave two requests waiting behind each other in different lines.
 func (q *Queue) advance(w *Waiter, row storage.RowKey, now int64) {
 	lessPressed := func(other *Waiter) bool {
 		if other.Kind == Placeholder {

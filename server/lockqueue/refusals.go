@@ -10,16 +10,18 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// refusal is a lock that a transaction did not get. It is kept until the transaction gets another, or is decided:
-// whoever does that may be another process than the one that asked.
+// refusal records the last lock that a transaction failed to get, so that the reply to its rollback can name the cause.
+// The coordinator keeps it because the process that ends the transaction may not be the process that was refused. It is
+// deleted when the transaction gets another lock or is decided.
 type refusal struct {
 	conflict ext.Conflict
 	at       int64
-	// barged is set if it lost a granted row to a poller. Its next reservation then comes first.
+	// barged is set if the transaction lost a granted row to a poller. Its next reservation then goes to the head of
+	// the line.
 	barged bool
 }
 
-// refusalTTL bounds how long a refusal is kept, for transactions that are decided elsewhere.
+// refusalTTL limits how long a refusal is kept. It matters for transactions that are decided at another node.
 const refusalTTL = time.Minute
 
 func (q *Queue) noteRefusal(xid string, r refusal) {
@@ -28,25 +30,28 @@ func (q *Queue) noteRefusal(xid string, r refusal) {
 	}
 }
 
-// Refusal returns the lock that a transaction did not get. It is zero if it got all.
+// Refusal returns the last lock conflict for which a transaction was refused. It returns the zero value if no refusal
+// is recorded, or if a later request succeeded.
 func (q *Queue) Refusal(xid string) ext.Conflict { return q.refusals[xid].conflict }
 
-// Refusals counts the transactions that have a Refusal.
+// Refusals returns the number of transactions that have a Refusal.
 func (q *Queue) Refusals() int { return len(q.refusals) }
 
-// reservedBy is the conflict with a transaction that has a grant, or is ahead in the line. It names no branch.
+// reservedBy builds the conflict with a transaction that has a grant for the row or is ahead in its line. Unlike a
+// stored lock, it has no branch ID.
 func reservedBy(row storage.RowKey, xid string) *storage.LockHeld {
 	return &storage.LockHeld{Key: row, Holder: storage.Lock{XID: xid, Status: protocol.StatusBegin}}
 }
 
+// isReservation reports whether a conflict comes from reservedBy rather than from a lock in the store.
 func isReservation(held *storage.LockHeld) bool { return held.Holder.BranchID == 0 }
 
-// ConflictOf returns what a caller is told of the effect Refuse.
+// ConflictOf converts the Held and Reason of a Refuse effect to the conflict that is sent to the client.
 func ConflictOf(held *storage.LockHeld, deadlock string) ext.Conflict {
 	return ext.Conflict{Holder: held.Holder.XID, Message: ConflictText(held), Deadlock: deadlock}
 }
 
-// ConflictText names a row, and who has locked or reserved it.
+// ConflictText returns a message that names the row and the transaction that has locked or reserved it.
 func ConflictText(held *storage.LockHeld) string {
 	if isReservation(held) {
 		return fmt.Sprintf("%s is reserved by global transaction %s", rowText(held.Key), held.Holder.XID)
@@ -54,7 +59,7 @@ func ConflictText(held *storage.LockHeld) string {
 	return held.Error()
 }
 
-// maxRowText caps the name of a row in a text.
+// maxRowText limits the length of a primary key in a message, in bytes.
 const maxRowText = 200
 
 func rowText(key storage.RowKey) string {

@@ -10,24 +10,31 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Queue has the requests that wait at one node, and their grants. It is not safe for concurrent use.
+// Queue holds the lock requests that wait at one node, and the grants (leases on rows) that they have obtained. The
+// coordinator drives it by calling Step under a mutex. A Queue is not safe for concurrent use.
 type Queue struct {
-	// waiters has all requests and grants, in no order.
+	// waiters holds all requests and grants, in no particular order.
 	waiters []*Waiter
-	// rows has each row's line of requests, and grants its grants.
+	// rows maps each row to its line of waiting requests, and grants maps it to its grants.
 	rows, grants map[storage.RowKey][]*Waiter
-	// of has each transaction's requests and grants, and blocked the requests that it blocks.
+	// of maps an XID to the transaction's requests and grants, and blocked maps it to the requests that the transaction
+	// blocks.
 	of, blocked map[string][]*Waiter
-	arrivals    uint64
+	// arrivals counts the requests that have entered, and numbers them.
+	arrivals uint64
+	// lastRelease is the end of the list of lock releases.
 	lastRelease *release
 
+	// graph is the wait-for graph that detects deadlocks.
 	graph deadlock.Graph
-	// rollbacks has, for the holders that roll back, when a waiter first saw that.
+	// rollbacks maps the XID of a lock holder that is rolling back to the time when a waiter first noticed the
+	// rollback.
 	rollbacks map[string]int64
-	refusals  map[string]refusal
-	closed    bool
+	// refusals holds the last refusal of each transaction, by XID.
+	refusals map[string]refusal
+	closed   bool
 
-	// effects are those of the current Step.
+	// effects collects the effects of the current Step.
 	effects []Effect
 }
 
@@ -44,15 +51,16 @@ func New() *Queue {
 	}
 }
 
-// Len counts the requests and grants.
+// Len returns the number of requests and grants in the queue.
 func (q *Queue) Len() int { return len(q.waiters) }
 
-// Waiting reports whether a request waits for its answer.
+// Waiting reports whether any request is still waiting for its reply.
 func (q *Queue) Waiting() bool {
 	return slices.ContainsFunc(q.waiters, func(w *Waiter) bool { return w.state != granted })
 }
 
-// Step applies an event, and returns the effects to carry out in their order. The next Step reuses the slice.
+// Step applies an event and returns the effects, which the caller must carry out in order. The next Step reuses the
+// slice.
 func (q *Queue) Step(event Event) []Effect {
 	clear(q.effects)
 	q.effects = q.effects[:0]
@@ -102,7 +110,7 @@ func (q *Queue) emit(action Action, w *Waiter) {
 	q.effects = append(q.effects, Effect{Action: action, Waiter: w})
 }
 
-// arrive lets a request go straight to the store, refuses it, or has it enter the queue.
+// arrive sends a new request straight to the store, refuses it, or lets it enter the queue.
 func (q *Queue) arrive(e Arrive) {
 	w := e.Waiter
 	hasGrant := w.Kind.usesGrants() && q.hasGrants(w.XID, w.Rows)
@@ -158,7 +166,9 @@ func (q *Queue) conflict(e Conflict) {
 		q.awaitHandoff(e)
 	}
 	switch waits := mayWait && w.AnswerBy > e.Now; {
-	case waits && w.state == outside: // it is tried once more, as the lock may have been released since
+	case waits && w.state == outside:
+		// The request went straight to the store, so the queue did not track releases for it. It enters the queue and
+		// is tried again, in case the lock is already gone.
 		q.emit(Enter, w)
 	case waits:
 		q.block(w, e.Held.Holder.XID)
@@ -168,7 +178,8 @@ func (q *Queue) conflict(e Conflict) {
 	default:
 		q.effects = append(q.effects, Effect{Action: Refuse, Waiter: w, Held: e.Held, Reason: cycle})
 		q.remove(w)
-		if !w.Revocable { // else the refusal is no reason for a later rollback
+		if !w.Revocable {
+			// A query continues without its reservation, so its refusal cannot be the cause of a later rollback.
 			q.noteRefusal(w.XID, refusal{conflict: ConflictOf(e.Held, cycle), at: e.Now, barged: wasBarged})
 		}
 		if w.Kind.Polls() && cycle == "" {
@@ -177,11 +188,12 @@ func (q *Queue) conflict(e Conflict) {
 	}
 }
 
-// handoffGrace covers a commit that is written between a request's look at the store and the handling of its conflict.
+// handoffGrace is the extra wait of a request that may have run into the lock of a finishing commit. It covers a commit
+// that is written after the request's try but before its Conflict event.
 const handoffGrace = 20 * time.Millisecond
 
-// awaitHandoff extends the wait of a request that has a grant for a row whose holder may be committing: it must not lose
-// the grant because the sync is slow.
+// awaitHandoff extends the deadline of a request that has a grant for a row whose lock holder may be committing. The
+// request must not lose its grant just because the commit's fsync is slow.
 func (q *Queue) awaitHandoff(e Conflict) {
 	w := e.Waiter
 	if e.Handoff == NoHandoff || !w.MayAwaitHandoff(e.Held) || !q.hasGrant(w.XID, e.Held.Key) {
@@ -193,6 +205,8 @@ func (q *Queue) awaitHandoff(e Conflict) {
 	}
 }
 
+// free grants the rows that a try found free. A placeholder gets its grant silently, because no client waits for a
+// reply.
 func (q *Queue) free(w *Waiter, now int64) {
 	if !q.grant(w, now+w.Kind.Lease().Milliseconds()) || w.Kind == Placeholder {
 		return
@@ -201,7 +215,8 @@ func (q *Queue) free(w *Waiter, now int64) {
 	q.emit(Grant, w)
 }
 
-// leave also ends what was kept for the request: the grants of its transaction's lock queries, and its placeholders.
+// leave removes a request that has got its reply. It also removes the entries that held rows for the request: the
+// transaction's placeholders, and the grants of its lock queries.
 func (q *Queue) leave(w *Waiter) {
 	q.endWait(w)
 	q.remove(w)
@@ -210,7 +225,7 @@ func (q *Queue) leave(w *Waiter) {
 	}))
 }
 
-// endWait records that a request is answered without a refusal.
+// endWait records that a request has ended without a refusal.
 func (q *Queue) endWait(w *Waiter) {
 	if w.state != gone {
 		delete(q.refusals, w.XID)
@@ -221,18 +236,21 @@ func (q *Queue) endWait(w *Waiter) {
 	}
 }
 
-// cancel ends requests and grants.
+// cancel removes requests and grants from the queue.
 func (q *Queue) cancel(waiters []*Waiter) {
 	for _, w := range waiters {
 		if w.state == granted {
-			q.graph.Release(w.XID) // those that still have to wait for it say so again
+			// Requests that must still wait for this transaction add their waits again after their next try.
+			q.graph.Release(w.XID)
 		}
 		q.remove(w)
 	}
 }
 
-// decided ends a transaction's waits. One that commits has released its rows, too: a confirm of TCC that asks for another
-// row closes no cycle with those that have just waited for it.
+// decided removes a transaction's waits from the wait-for graph.
+//
+// A committing transaction has also released its rows, so the waits for it are removed too. Otherwise a TCC confirm
+// that requests another row could close a false cycle with the transactions that have just waited for it.
 func (q *Queue) decided(e Decided) {
 	q.graph.Forget(e.XID)
 	if !txn.RollingBack(e.Status) {

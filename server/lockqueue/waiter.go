@@ -8,31 +8,35 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Kind says how a Waiter competes for its rows.
+// Kind determines how a Waiter competes for its rows.
 type Kind uint8
 
 const (
-	// Ordinary is a registration or lock query that waits in the order of arrival.
+	// Ordinary is a branch registration or lock query that waits in order of arrival.
 	Ordinary Kind = iota
-	// Reservation asks for a grant before its caller touches the rows.
+	// Reservation asks for a grant, a lease on the rows, before the client touches the rows in its database. The client
+	// thus waits without holding database locks on them.
 	Reservation
-	// Urgent is a registration or lock query that barges: it waits for stored locks only. Either its caller has locked
-	// the rows in its database, so that nobody ahead could use a grant, or it cannot queue at this node.
+	// Urgent is a registration or lock query that barges: it ignores the line and the grants, and waits only for locks
+	// in the store. There are two reasons for this. Either the client has already locked the rows in its database, so
+	// no request ahead of it could use a grant, or the client cannot queue at this node.
 	Urgent
-	// Poller is an Urgent request that is answered at once. Its caller may ask again.
+	// Poller barges like an Urgent request, but is refused at once on a conflict. Its client may repeat the request, as
+	// Seata's clients do.
 	Poller
-	// YieldingPoller is a Poller whose caller probably unlocks its rows in the database between two requests, so that
-	// refusing it lets another use a grant.
+	// YieldingPoller is a Poller whose client probably unlocks its rows in the database between two requests. Refusing
+	// it therefore lets another transaction use its grant.
 	YieldingPoller
-	// Placeholder waits for one row on behalf of a poller, and then keeps it until the poller asks again. The Queue
-	// creates it, and nobody is answered for it.
+	// Placeholder waits for one row on behalf of a refused poller, and then holds a grant until the poller asks again.
+	// The Queue creates it, and no client waits for its reply.
 	Placeholder
 )
 
-// ReservationLease bounds the grant of a caller that neither registers nor releases.
+// ReservationLease is the time after which a reservation's grant expires if the client neither registers a branch nor
+// releases the rows.
 const ReservationLease = 10 * time.Second
 
-// Lease returns how long a grant lasts.
+// Lease returns how long a grant lasts for this kind of request.
 func (k Kind) Lease() time.Duration {
 	if k == Reservation {
 		return ReservationLease
@@ -40,130 +44,142 @@ func (k Kind) Lease() time.Duration {
 	return RetryWindow
 }
 
-// Polls reports whether the request is a poller's own.
+// Polls reports whether the kind is Poller or YieldingPoller.
 func (k Kind) Polls() bool { return k == Poller || k == YieldingPoller }
 
 func (k Kind) actsForPoller() bool { return k.Polls() || k == Placeholder }
 
 func (k Kind) barges() bool { return k == Urgent || k.Polls() }
 
-// usesGrants reports whether the request may be the one for which its transaction has reserved the rows.
+// usesGrants reports whether a request of this kind may follow a reservation of its transaction, and so use the grant.
 func (k Kind) usesGrants() bool { return k == Ordinary || k == Urgent }
 
-// LocalLocks says which rows a caller keeps locked in its database while it waits.
+// LocalLocks describes which rows a client keeps locked in its own database while its request waits.
 type LocalLocks uint8
 
 // The values of LocalLocks.
 const (
 	NoRows    LocalLocks = iota
-	TheseRows            // those that it asks for
-	OtherRows            // those of earlier statements; only a Reservation says so
+	TheseRows            // the requested rows
+	OtherRows            // the rows of earlier statements; used only by a Reservation
 )
 
+// state is the position of a Waiter in its life cycle.
 type state uint8
 
 const (
-	outside   state = iota // it has not entered the queue
-	behind                 // others came before it
-	trying                 // it was woken, and its outcome is not known yet
-	overtaken              // as trying, but a rival got a grant meanwhile, and may have locked the row since
-	blocked                // by a lock or a grant of Waiter.blocker
-	granted                // it keeps its rows until Waiter.LeaseEnd
-	gone                   // it has left the queue
+	outside   state = iota // has not entered the queue
+	behind                 // waits in line behind a rival
+	trying                 // was woken, and the outcome of its try is not known yet
+	overtaken              // like trying, but a rival got a grant meanwhile and may have locked the row
+	blocked                // waits for a lock or grant of Waiter.blocker
+	granted                // holds its rows until Waiter.LeaseEnd
+	gone                   // has left the queue
 )
 
-// barging says how pollers have affected a grant.
+// barging records how pollers have affected a grant.
 type barging uint8
 
 const (
 	undisturbed  barging = iota
-	besideBarged         // it was granted while a barged grant had the row
-	barged               // a poller was let past it, so it keeps out only those that could not restart after a conflict
+	besideBarged         // was granted while the row also had a barged grant
+	barged               // a poller has passed it, so it only keeps out clients that could not restart after a conflict
 )
 
-// Waiter is a request for rows. While it is in the Queue, nobody else may change it. Times are in milliseconds.
+// Waiter represents a request for row locks, and later the grant that the request obtains. While it is in the Queue,
+// only the Queue may modify it. Times are in milliseconds.
 type Waiter struct {
 	XID  string
 	Rows []storage.RowKey
-	// Aliases are the other resource ids under which Rows names each row, too.
+	// Aliases are the other resource IDs of the same database. Rows lists each row under each of these IDs as well.
 	Aliases []string
-	// Shared is true for the Rows on which it needs only a shared lock.
+	// Shared is true for the Rows on which the request needs only a shared lock.
 	Shared map[storage.RowKey]bool
-	// Groups has the lock groups of those rows. A row is shared only within one group.
+	// Groups maps each shared row to its lock group. Two requests can share a row only if they are in the same group.
 	Groups map[storage.RowKey]string
-	// Holder names the local transaction of a Reservation, and Client its connection.
+	// Holder identifies the local transaction that made a Reservation, and Client identifies its connection.
 	Holder, Client string
-	// Request is the caller's own record of the request. The Queue does not look at it.
+	// Request is the coordinator's own record of the request. It is opaque to the Queue.
 	Request any
-	// Since is when it began to wait, or 0 if it has not.
+	// Since is the time when the request began to wait, or 0 if it has not waited.
 	Since int64
-	// AnswerBy is the deadline of its answer. With 0 its next conflict is its answer.
+	// AnswerBy is the deadline for the reply. If it is 0, the request does not wait, and is refused at its next
+	// conflict.
 	AnswerBy int64
-	// LeaseEnd is when its grant ends.
+	// LeaseEnd is the time when the grant expires.
 	LeaseEnd   int64
 	Kind       Kind
 	LocalLocks LocalLocks
-	// Revocable marks the Reservation of a query, whose transaction can go on without it.
+	// Revocable marks a Reservation that a query has made in case the row is saved later. The transaction can continue
+	// without it, so it is dropped to resolve a deadlock.
 	Revocable bool
 
 	state   state
 	barging barging
-	// graced is set once it has had its handoffGrace.
-	graced  bool
+	// graced is set once the request has used or forfeited its handoffGrace.
+	graced bool
+	// arrival is the sequence number that orders requests by their entry into the queue.
 	arrival uint64
-	// index is its position in Queue.waiters.
+	// index is the position in Queue.waiters.
 	index int
-	// blocker is the transaction whose lock it met last.
+	// blocker is the XID of the transaction whose lock or grant the request ran into last.
 	blocker string
-	// waitedAt is the row that it last had to wait for.
+	// waitedAt is the row that the request last had to wait for.
 	waitedAt storage.RowKey
-	// triedAfter is the last release before its current try: a conflict may be older than those that follow.
+	// triedAfter is the last lock release before the current try began. A conflict with a transaction that released
+	// locks after it may be stale.
 	triedAfter *release
-	// followers are the reservations that wait for the outcome of its current try.
+	// followers are the reservations that wait for the outcome of the current try.
 	followers []*Waiter
-	// polls is the record of a Placeholder's poller.
+	// polls counts the refusals of the poller that a Placeholder represents.
 	polls *pollRecord
 }
 
-// Obstructs reports whether the holder of a lock rolls back, and may need what the caller has locked. Under an alias that
-// may be the row of a clone, so the caller waits until the rollback proves slow.
+// Obstructs reports whether waiting for the lock could block the holder's rollback. That is the case if the holder is
+// rolling back and w's client has locked the same rows in its database.
+//
+// It returns false for a conflict under an alias, because the alias may be a clone of the database. The client then
+// waits until the rollback turns out to be slow.
 func (w *Waiter) Obstructs(held *storage.LockHeld) bool {
 	return w.LocalLocks == TheseRows && txn.RollingBack(held.Holder.Status) && !w.UnderAlias(held.Key)
 }
 
-// UnderAlias reports whether a row is named by one of the Aliases.
+// UnderAlias reports whether the row's resource ID is one of the Aliases.
 func (w *Waiter) UnderAlias(row storage.RowKey) bool {
 	resource, _, _ := row.Split()
 	return slices.Contains(w.Aliases, resource)
 }
 
-// MayAwaitHandoff reports whether Conflict.Handoff matters to w.
+// MayAwaitHandoff reports whether w could wait for the holder's commit to be written. If not, Conflict.Handoff is
+// ignored.
 func (w *Waiter) MayAwaitHandoff(held *storage.LockHeld) bool {
 	return w.Kind.usesGrants() && w.state != gone && !txn.RollingBack(held.Holder.Status)
 }
 
 func (w *Waiter) beingTried() bool { return w.state == trying || w.state == overtaken }
 
-// stopWaiting makes the next conflict of w its answer. The next Tick wakes it for that.
+// stopWaiting clears the deadline, so that w is refused at its next conflict. The next Tick wakes w for that last try.
 func (w *Waiter) stopWaiting() { w.AnswerBy = 0 }
 
-// giveWay is stopWaiting without a handoffGrace, for a request whose holder waits instead of committing.
+// giveWay is like stopWaiting, but also denies w the handoffGrace. It is used in a deadlock, where the lock holder is
+// waiting and so cannot be committing.
 func (w *Waiter) giveWay() {
 	w.stopWaiting()
 	w.graced = true
 }
 
-// canRestart reports whether the caller answers a refusal by giving up its grants and local locks, and queueing again.
+// canRestart reports whether the client reacts to a refusal by releasing its grants and database locks, and queueing
+// again.
 func (w *Waiter) canRestart() bool { return w.Kind.usesGrants() && w.LocalLocks == NoRows }
 
-// halftime returns when half of its wait is over.
+// halftime returns the time at which half of the permitted wait has passed.
 func (w *Waiter) halftime() int64 { return (w.Since + w.AnswerBy) / 2 }
 
 func (w *Waiter) sharesWith(other *Waiter, row storage.RowKey) bool {
 	return w.Shared[row] && other.Shared[row] && w.Groups[row] == other.Groups[row]
 }
 
-// competesWith reports whether two transactions cannot both have the row.
+// competesWith reports whether the two requests belong to different transactions and cannot share the row.
 func (w *Waiter) competesWith(other *Waiter, row storage.RowKey) bool {
 	return w.XID != other.XID && !w.sharesWith(other, row)
 }

@@ -11,12 +11,15 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// This file knows who waits for whom, and ends the waits that could last for ever.
+// This file tracks which transaction waits for which, and ends the waits that could last forever: deadlocks, and waits
+// that block a rollback.
 
-// addWait records a conflict in the wait-for graph. It returns the description of the deadlock that this closes, if any.
+// addWait records a conflict in the wait-for graph. If the wait closes a cycle, addWait first tries to break the cycle
+// without failing a transaction. If it cannot, it returns a description of the deadlock, and w must be refused.
+// Otherwise it returns "".
 func (q *Queue) addWait(w *Waiter, held *storage.LockHeld, now int64) string {
 	if w.Kind == Placeholder {
-		return "" // its poller tells for whom it waits
+		return "" // The poller's own requests record its waits.
 	}
 	if w.waitedAt != "" && w.waitedAt != held.Key {
 		q.graph.End(w.XID, string(w.waitedAt))
@@ -26,11 +29,12 @@ func (q *Queue) addWait(w *Waiter, held *storage.LockHeld, now int64) string {
 		q.graph.End(w.XID, string(held.Key))
 		return ""
 	}
-	if held.Holder.Status != protocol.StatusBegin { // decided elsewhere, perhaps: it waits for nobody
+	if held.Holder.Status != protocol.StatusBegin {
+		// The holder has been decided, perhaps at another node, so it no longer waits for any row.
 		q.graph.Forget(held.Holder.XID)
 	}
 	if w.XID == "" {
-		return "" // no global transaction, and nobody waits for it
+		return "" // A request outside a global transaction cannot be part of a cycle.
 	}
 	until := w.AnswerBy
 	if w.Kind.Polls() {
@@ -44,12 +48,12 @@ func (q *Queue) addWait(w *Waiter, held *storage.LockHeld, now int64) string {
 		}
 		if i := slices.IndexFunc(cycle, q.isRevocable); i >= 0 {
 			q.revokeReadGrants(cycle[i])
-			if i == 0 { // w is tried again
+			if i == 0 { // w itself waited for the revoked grant, and is tried again.
 				return ""
 			}
 			continue
 		}
-		if i := slices.IndexFunc(cycle, q.isOfQuery); i > 0 { // that query goes on without its turn
+		if i := slices.IndexFunc(cycle, q.isOfQuery); i > 0 { // A query in the cycle can continue without its reservation.
 			q.interrupt(cycle[i])
 			continue
 		}
@@ -59,38 +63,40 @@ func (q *Queue) addWait(w *Waiter, held *storage.LockHeld, now int64) string {
 		case lost == 0:
 			w.giveWay()
 			return ""
-		case until <= now: // w does not wait, so nobody has to give way
+		case until <= now: // w does not wait, so the cycle needs no victim.
 			return ""
 		default:
-			q.interrupt(cycle[lost]) // w may close other cycles, too
+			q.interrupt(cycle[lost]) // Loop again, because w may close other cycles too.
 		}
 	}
 }
 
-// revocableGrants returns the grants of queries that cause a wait.
+// revocableGrants returns the Revocable grants that cause a wait.
 func (q *Queue) revocableGrants(wait deadlock.Wait) []*Waiter {
 	return filter(q.grants[storage.RowKey(wait.Key)], func(w *Waiter) bool { return w.Revocable && w.XID == wait.Holder })
 }
 
 func (q *Queue) isRevocable(wait deadlock.Wait) bool { return len(q.revocableGrants(wait)) > 0 }
 
-// isOfQuery reports whether a wait is that of a query for its turn.
+// isOfQuery reports whether the waiting request is a query's Revocable reservation.
 func (q *Queue) isOfQuery(wait deadlock.Wait) bool {
 	return slices.ContainsFunc(q.of[wait.Waiter], func(w *Waiter) bool {
 		return w.Revocable && w.state != granted && w.waitedAt == storage.RowKey(wait.Key)
 	})
 }
 
-// revokeReadGrants ends the revocableGrants. A query queues only on a guess, so no transaction may fail in a deadlock because of it.
+// revokeReadGrants cancels the Revocable grants that cause a wait. A query reserves a row only on the guess that it
+// will be saved, so no transaction may fail in a deadlock because of that reservation.
 func (q *Queue) revokeReadGrants(wait deadlock.Wait) {
 	q.cancel(q.revocableGrants(wait))
 	q.released(wait.Holder)
 }
 
-// lostGrant returns the index of the first wait of a cycle whose transaction is waited for because of a grant, while it
-// waits for a row that it was granted and another has locked. It returns -1 if there is none.
+// lostGrant looks for a lost grant in a cycle, and returns the index of its owner's wait, or -1 if there is none. A
+// grant is lost if another transaction has locked one of its rows first. For example, A is granted rows 1 and 2, but B
+// locks row 1 and then waits for row 2.
 //
-// That transaction has to give way. Any other victim would fail for the sake of a grant that cannot be used.
+// The owner of the grant (A) has to give way. Any other victim would fail for the sake of a grant that cannot be used.
 func (q *Queue) lostGrant(cycle []deadlock.Wait) int {
 	previous := cycle[len(cycle)-1]
 	for i, wait := range cycle {
@@ -102,7 +108,7 @@ func (q *Queue) lostGrant(cycle []deadlock.Wait) int {
 	return -1
 }
 
-// interrupt takes a wait out of the graph, and gives its requests a last try.
+// interrupt removes a wait from the graph, and gives the waiting requests one last try.
 func (q *Queue) interrupt(wait deadlock.Wait) {
 	q.graph.End(wait.Waiter, wait.Key)
 	for _, w := range q.of[wait.Waiter] {
@@ -116,7 +122,9 @@ func (q *Queue) interrupt(wait deadlock.Wait) {
 	}
 }
 
-// awaitDecision records an optional wait, unless another transaction could fail because of it.
+// awaitDecision records that a transaction waits for the decision of a lock holder. It emits Yield instead if the wait
+// would close a cycle. Unless the wait is Required, it also emits Yield if a request that depends on the waiting
+// transaction has used up half of its own wait, and could therefore time out.
 func (q *Queue) awaitDecision(e AwaitDecision) {
 	yieldTo := func(xid string) {
 		reason := fmt.Sprintf("%s waits for a row of %s meanwhile", xid, e.XID)
@@ -126,12 +134,12 @@ func (q *Queue) awaitDecision(e AwaitDecision) {
 		q.effects = append(q.effects, Effect{Action: Yield, Reason: reason})
 	}
 	holder := e.Held.Holder.XID
-	dependents := q.dependents(e.XID) // the graph lacks those that stand behind others
+	dependents := q.dependents(e.XID) // The graph does not contain requests that only wait in line, so they are checked here.
 	if e.Required && slices.ContainsFunc(dependents, func(w *Waiter) bool { return w.XID == holder }) {
 		for _, w := range dependents {
 			if wait := (deadlock.Wait{Holder: w.blocker, Key: string(w.waitedAt)}); q.isRevocable(wait) {
 				q.revokeReadGrants(wait)
-				return // the caller polls, and its next request finds any cycle that is left
+				return // The client polls, so its next request finds any remaining cycle.
 			}
 		}
 	}
@@ -151,20 +159,24 @@ func (q *Queue) awaitDecision(e AwaitDecision) {
 }
 
 const (
-	// RollbackGrace is how long a rollback may take before the database locks of its waiters are suspected.
+	// RollbackGrace is how long a rollback may take before the queue suspects that it is blocked by database locks of
+	// its own waiters.
 	RollbackGrace = 2 * time.Second
-	// sharerGrace takes its place for a waiter that shares a row, since the rollback may well share it too.
+	// sharerGrace replaces RollbackGrace for a waiter that has a grant for a shared row, because the rollback may well
+	// need that row too.
 	sharerGrace = 50 * time.Millisecond
 )
 
+// noteRollback records when a waiter first found a lock's holder rolling back.
 func (q *Queue) noteRollback(holder storage.Lock, now int64) {
 	if txn.RollingBack(holder.Status) && q.rollbacks[holder.XID] == 0 {
 		q.rollbacks[holder.XID] = now
 	}
 }
 
-// yieldToRollbacks ends the waits that may be what a slow rollback is waiting for: its statements can need locks of the
-// database that no reservation names, such as those on gaps and on parent rows.
+// yieldToRollbacks ends the waits of clients whose database locks may be blocking a slow rollback. The rollback's
+// statements can need locks that no reservation names, such as gap locks and locks on parent rows, so the wait-for
+// graph cannot see these deadlocks.
 func (q *Queue) yieldToRollbacks(now int64) {
 	for xid, since := range q.rollbacks {
 		if since > now-sharerGrace.Milliseconds() {
@@ -177,14 +189,17 @@ func (q *Queue) yieldToRollbacks(now int64) {
 				w.stopWaiting()
 			}
 		}
-		if slow { // a sharer may also hold the rollback's row while it waits for one of those waiters
+		if slow {
+			// A client that shares a row with the rollback may also be waiting for it indirectly, through one of those
+			// waiters.
 			for _, w := range q.dependents(xid) {
 				if w.LocalLocks == OtherRows && q.hasSharedGrant(w) {
 					w.stopWaiting()
 				}
 			}
 		}
-		// On a shared store a waiter may be reading it just now, so the entry outlasts its waiters.
+		// Keep the entry for a while after its last waiter has gone. On a shared store, a waiter may be in the middle
+		// of a try.
 		if len(waiters) == 0 && since < now-2*RollbackGrace.Milliseconds() {
 			delete(q.rollbacks, xid)
 		}
@@ -198,12 +213,12 @@ func (q *Queue) hasSharedGrant(w *Waiter) bool {
 	})
 }
 
-// standingBehind lists the requests for a row that are not tried, because others came before them.
+// standingBehind returns the requests for a row that are waiting in line behind a rival.
 func (q *Queue) standingBehind(row storage.RowKey) []*Waiter {
 	return filter(q.rows[row], func(w *Waiter) bool { return w.state == behind })
 }
 
-// waitingFor lists the requests that a transaction blocks, and those behind them.
+// waitingFor returns the requests that a transaction blocks, and the requests in line behind them.
 func (q *Queue) waitingFor(xid string) (all []*Waiter) {
 	for _, w := range q.blocked[xid] {
 		all = append(all, w)
@@ -214,7 +229,8 @@ func (q *Queue) waitingFor(xid string) (all []*Waiter) {
 	return all
 }
 
-// dependents lists the requests that wait for a transaction, directly or through others. Some may be listed twice.
+// dependents returns the requests that wait for a transaction, directly or through other transactions. The result may
+// contain duplicates.
 func (q *Queue) dependents(xid string) []*Waiter {
 	all := slices.Clone(q.blocked[xid])
 	xids := map[string]bool{xid: true}
@@ -235,10 +251,12 @@ func (q *Queue) dependents(xid string) []*Waiter {
 	return all
 }
 
-// maxListedBehind caps the requests that Waits adds to those of the graph: one row's line may be thousands long.
+// maxListedBehind limits the requests that Waits lists in addition to the graph's waits, because one row's line may
+// hold thousands.
 const maxListedBehind = 1000
 
-// Waits lists, for people, the waits that met a lock, and then the requests that stand behind them.
+// Waits returns the current waits for display to operators. The waits that ran into a lock come first, followed by the
+// requests in line behind them.
 func (q *Queue) Waits(now int64) []deadlock.Wait {
 	type place struct{ xid, row string }
 	met := q.graph.Waits(now)

@@ -2,54 +2,56 @@ package operator
 
 import "encoding/json"
 
-// NewTransaction begins a global transaction over HTTP.
+// NewTransaction is a request to begin a global transaction over HTTP.
 type NewTransaction struct {
-	// Name tells operators what the transaction does. It has at most 128 bytes.
+	// Name describes the transaction to operators. It has at most 128 bytes.
 	Name string `json:"name"`
-	// BusinessKey lets operators find it, such as by an order number. It has at most 256 bytes.
+	// BusinessKey lets operators find the transaction, for example by an order number. It has at most 256 bytes.
 	BusinessKey string `json:"businessKey,omitempty"`
-	// TimeoutMillis is when it is rolled back unless it is decided: 60000 by default.
+	// TimeoutMillis is the time after which an undecided transaction is rolled back. The default is 60000.
 	TimeoutMillis int64 `json:"timeoutMillis,omitempty"`
 }
 
-// NewBranch enlists a branch over HTTP, with either confirm and cancel, or compensate.
+// NewBranch is a request to enlist a branch over HTTP. It has either confirm and cancel URLs, or a compensate URL.
 type NewBranch struct {
-	// Action names the work, for operators and in the header Qiao-Action: 1 to 64 letters, digits and - . _
+	// Action names the branch's work. It is shown to operators and sent in the Qiao-Action header. It consists of 1 to
+	// 64 letters, digits, hyphens, periods and underscores.
 	Action string `json:"action"`
-	// Confirm is the URL to call if the transaction commits, Cancel the one if it rolls back.
+	// Confirm is the URL to call if the transaction commits, and Cancel is the URL to call if it rolls back.
 	Confirm string `json:"confirm,omitempty"`
 	Cancel  string `json:"cancel,omitempty"`
 	// Compensate is the URL to call if the transaction rolls back, for work that needs no confirm.
 	Compensate string `json:"compensate,omitempty"`
-	// Body is sent with these calls: {} by default.
+	// Body is the body of the confirm, cancel or compensate call. The default is {}.
 	Body json.RawMessage `json:"body,omitempty"`
-	// Headers are sent with these calls too: at most 16, with 4096 bytes in all. Their values are never shown.
+	// Headers are sent with the same calls. The limit is 16 headers and 4096 bytes in total. Their values are never
+	// shown.
 	Headers map[string]string `json:"headers,omitempty"`
 }
 
-// Enlisted names a branch that is durable, so that its try may run.
+// Enlisted is the response to NewBranch. The branch is stored durably, so the application may run its try.
 type Enlisted struct {
 	XID    string `json:"xid"`
 	Branch int64  `json:"branch,string"`
 }
 
-// RollbackRequest rolls a transaction back over HTTP.
+// RollbackRequest is a request to roll a transaction back over HTTP.
 type RollbackRequest struct {
-	// Cause tells operators why. The first 1000 bytes are kept.
+	// Cause explains the rollback to operators. Only the first 1000 bytes are kept.
 	Cause string `json:"cause,omitempty"`
 }
 
-// Decision is which way a transaction goes.
+// Decision states whether a transaction commits, rolls back, or is still undecided.
 type Decision string
 
-// The decisions.
+// The values of Decision.
 const (
 	DecisionNone     Decision = "none"
 	DecisionCommit   Decision = "commit"
 	DecisionRollback Decision = "rollback"
 )
 
-// Progress is how far a transaction has come.
+// Progress describes the state of a transaction to the application that runs it over HTTP.
 type Progress struct {
 	XID string `json:"xid"`
 	// Decision is final unless it is none.

@@ -16,38 +16,40 @@ import (
 	"time"
 )
 
-// MaxAnswer bounds one answer, in bytes.
+// MaxAnswer is the largest response body that the client accepts, in bytes.
 const MaxAnswer = 64 << 20
 
-// MaxPage is how many items a page has at most.
+// MaxPage is the maximum number of items in a page.
 const MaxPage = 500
 
-// Client asks a server through its HTTP API.
+// Client calls the HTTP API of a Qiao server. When the server rejects a request, the methods normally return an
+// [*Error].
 type Client struct {
-	// Server is host:port, or a URL.
+	// Server is the server's address, as host:port or as a URL.
 	Server string
-	// HTTP carries the requests (default: a client that gives up after 30 s).
+	// HTTP sends the requests. The default is a client with a timeout of 30 seconds.
 	HTTP *http.Client
 	// Token is an access token, for a server with accounts.
 	Token string
 }
 
-// Filter selects transactions; its zero fields select all.
+// Filter selects open transactions. A field with the zero value matches every transaction.
 type Filter struct {
 	Statuses                           []string
 	Application, Group, Name, Resource string
-	// Key is the business key. Search is a business key, or a text that MatchesName.
+	// Key selects by business key. Search selects by business key, or by name as described at MatchesName.
 	Key, Search string
-	// XID is the beginning of the XID.
+	// XID is a prefix of the XID.
 	XID string
-	// OlderThan selects those that were begun at least so long ago.
+	// OlderThan selects transactions that began at least this long ago.
 	OlderThan time.Duration
-	// Stuck selects those that wait for an operator or for a service, keep others waiting, or have used up half of their time
-	// without a decision.
+	// Stuck selects transactions that need attention. They wait for an operator or for a service, block other
+	// transactions, or have used up half of their timeout without a decision.
 	Stuck bool
-	// Problem, Service and Table select stuck transactions by their Problem. The first has kinds or IDs, with commas between.
+	// Problem, Service and Table select stuck transactions by the fields of their Problem. Problem is a comma-separated
+	// list of kinds or IDs.
 	Problem, Service, Table string
-	// Limit bounds a page (default 50, at most MaxPage). Cursor is Next of the page before.
+	// Limit is the page size (default 50, at most MaxPage). Cursor is the Next value of the previous page.
 	Limit  int
 	Cursor string
 }
@@ -59,6 +61,7 @@ func (c *Client) Transactions(ctx context.Context, f Filter) (page Page[Transact
 	return page, c.get(ctx, "transactions", q, &page)
 }
 
+// query converts the filter to URL parameters, except for Limit and Cursor.
 func (f *Filter) query() values {
 	q := make(values)
 	q.set("status", strings.Join(f.Statuses, ","))
@@ -86,7 +89,7 @@ func (c *Client) Transaction(ctx context.Context, xid string) (details Details, 
 	return details, c.get(ctx, "transactions/"+url.PathEscape(xid), nil, &details)
 }
 
-// Act does something to a transaction, and returns how the transaction stands afterwards.
+// Act performs an operator's action on a transaction, and returns the transaction's state afterwards.
 func (c *Client) Act(ctx context.Context, xid string, a Action) (details Details, err error) {
 	body, err := json.Marshal(a)
 	if err != nil {
@@ -95,7 +98,7 @@ func (c *Client) Act(ctx context.Context, xid string, a Action) (details Details
 	return details, c.do(ctx, http.MethodPost, "transactions/"+url.PathEscape(xid)+"/actions", nil, body, &details)
 }
 
-// LockFilter selects locked rows; its zero fields select all.
+// LockFilter selects locked rows. A field with the zero value matches every row.
 type LockFilter struct {
 	Resource, Table, Key, XID string
 	Limit                     int
@@ -113,7 +116,7 @@ func (c *Client) Locks(ctx context.Context, f LockFilter) (page Page[Lock], err 
 	return page, c.get(ctx, "locks", q, &page)
 }
 
-// Waits lists the transactions that wait for rows of others.
+// Waits lists the transactions that wait for rows held by other transactions.
 func (c *Client) Waits(ctx context.Context) (page Page[Wait], err error) {
 	return page, c.get(ctx, "waits", nil, &page)
 }
@@ -128,7 +131,8 @@ func (c *Client) Settings(ctx context.Context) (page Page[Setting], err error) {
 	return page, c.get(ctx, "settings", nil, &page)
 }
 
-// Audit lists what operators did, the latest first; xid, if not empty, selects one transaction.
+// Audit lists a page of the audit log, newest first. If xid is not empty, it lists only the records of that
+// transaction.
 func (c *Client) Audit(ctx context.Context, xid, cursor string) (page Page[Record], err error) {
 	q := make(values)
 	q.set("xid", xid)
@@ -136,12 +140,13 @@ func (c *Client) Audit(ctx context.Context, xid, cursor string) (page Page[Recor
 	return page, c.get(ctx, "audit", q, &page)
 }
 
-// Overview returns how the server is doing.
+// Overview returns a summary of the server's health and activity.
 func (c *Client) Overview(ctx context.Context) (o Overview, err error) {
 	return o, c.get(ctx, "overview", nil, &o)
 }
 
-// Backup writes a backup of the server's store to w. The time is bounded by ctx alone.
+// Backup writes a backup of the server's store to w. It ignores the HTTP client's timeout, so only ctx limits its
+// duration.
 func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 	patient := *c
 	patient.HTTP = &http.Client{}
@@ -160,6 +165,7 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 	return nil
 }
 
+// values holds URL parameters. Its methods skip empty values.
 type values url.Values
 
 func (v values) set(name, value string) {
@@ -179,6 +185,7 @@ func (c *Client) get(ctx context.Context, path string, q values, into any) error
 	return c.do(ctx, http.MethodGet, path, q, nil, into)
 }
 
+// do sends a request and decodes the JSON response into the value that into points to.
 func (c *Client) do(ctx context.Context, method, path string, q values, body []byte, into any) error {
 	answer, err := c.send(ctx, method, path, q, body)
 	if err != nil {
@@ -195,7 +202,8 @@ func (c *Client) do(ctx context.Context, method, path string, q values, body []b
 	return nil
 }
 
-// send returns the answer to a request if it is a success.
+// send sends a request and returns the response if its status is below 400. The caller must close the body. Common
+// connection failures are converted to an Error with a remedy.
 func (c *Client) send(ctx context.Context, method, path string, q values, body []byte) (*http.Response, error) {
 	server := c.Server
 	if !strings.Contains(server, "://") {
@@ -222,9 +230,11 @@ func (c *Client) send(ctx context.Context, method, path string, q values, body [
 	answer, err := client.Do(r)
 	if err != nil {
 		if failed := new(url.Error); errors.As(err, &failed) {
-			err = failed.Err // the rest is the address once more
+			err = failed.Err // The wrapper only repeats the URL.
 		}
-		if explained := new(Error); errors.As(err, &explained) { // by the transport, which may have chosen another server
+		if explained := new(Error); errors.As(err, &explained) {
+			// A custom transport has already explained the failure. Keep its message, because it may have contacted a
+			// different server.
 			return nil, explained
 		}
 		if errors.Is(err, http.ErrSchemeMismatch) {
@@ -259,7 +269,7 @@ func (c *Client) send(ctx context.Context, method, path string, q values, body [
 	return nil, failure(answer, text)
 }
 
-// failure is the error that an answer carries.
+// failure converts an error response with the body text to an error.
 func failure(answer *http.Response, text []byte) error {
 	var e Error
 	if json.Unmarshal(text, &e) == nil && e.Message != "" {
@@ -269,13 +279,14 @@ func failure(answer *http.Response, text []byte) error {
 		return &Error{Code: CodeNotFound, Message: "the server has no HTTP API for operators", Remedy: "check its address, and that it is a Qiao server of this version"}
 	}
 	if why := strings.TrimSpace(string(text)); why != "" && strings.HasPrefix(answer.Header.Get("Content-Type"), "text/plain") && len(why) < 1000 {
-		return &Error{Code: "refused", Message: "the server does not take the request", Remedy: why} // it may want TLS
+		// The server may require TLS.
+		return &Error{Code: "refused", Message: "the server does not take the request", Remedy: why}
 	}
 	return fmt.Errorf("the server answered %s", answer.Status)
 }
 
-// hungUp reports whether a server took a connection and closed it without an answer. For one of the ways in which that
-// shows, package http has no name.
+// hungUp reports whether the server accepted the connection and closed it without a response. One case is matched by
+// its text, because package http does not export that error.
 func hungUp(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) ||
 		strings.HasSuffix(err.Error(), "server closed idle connection")

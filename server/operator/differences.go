@@ -8,51 +8,54 @@ import (
 )
 
 type (
-	// Differences are the Rows that one attempt to roll back an AT branch found changed by others.
+	// Differences lists the Rows that another writer has changed, as found by one attempt to roll back an AT branch.
 	Differences = rowdiff.Differences
-	// ChangedRow has the Table and Key of such a row, and the Columns that differ.
+	// ChangedRow holds the Table and Key of a row that another writer has changed, and the Columns that differ.
 	ChangedRow = rowdiff.ChangedRow
-	// KeyColumn has the Name and Value of a column of the primary key.
+	// KeyColumn holds the Name and Value of a primary key column.
 	KeyColumn = rowdiff.KeyColumn
-	// ChangedColumn has a column's values Before the branch, After it, and as Found.
+	// ChangedColumn holds a column's values Before the branch, After the branch, and as Found by the rollback.
 	ChangedColumn = rowdiff.ChangedColumn
-	// ColumnValue has a value's Type and Text, and whether that is Cut.
+	// ColumnValue holds a value's Type and Text. Cut is set if the text is truncated.
 	ColumnValue = rowdiff.ColumnValue
 )
 
-// BranchDifferences are the changed rows of the branch at which a rollback stopped.
+// BranchDifferences lists the rows that stopped the rollback of a branch because another writer had changed them.
 type BranchDifferences struct {
 	Branch   int64  `json:"branch,string"`
 	Resource string `json:"resource"`
 	Differences
 }
 
-// RepairOptions says how a repair keeps the changes of numeric columns, which are named column or table.column.
+// RepairOptions specifies how a repair script preserves another writer's changes of numeric columns. A column is named
+// as "column" or "table.column".
 type RepairOptions struct {
-	// Amounts get the other writer's difference added, and Values get the value that was found.
+	// After the rollback, the columns in Amounts get the other writer's difference added, and the columns in Values are
+	// set to the value that the other writer left.
 	Amounts, Values []string
-	// Audit takes the rows from the audit record, for a script that only applies changes again. The filter may have an
-	// XID and a Resource.
+	// Audit takes the rows from the audit log, and produces a script that only reapplies the other writer's changes.
+	// With Audit, the filter may have an XID and a Resource.
 	Audit bool
 }
 
-// Repair is a script for one database, to be run before and after the retry of dirty rollbacks.
+// Repair holds an SQL script for one database that unblocks rollbacks which found rows changed by another writer. One
+// part runs before the rollbacks are retried, and one part after.
 type Repair struct {
 	Resource string `json:"resource"`
 	Dialect  string `json:"dialect"`
-	// SQL is empty while columns are Undecided, and if no row can be repaired.
+	// SQL is the script. It is empty if any columns are Undecided, or if no row can be repaired.
 	SQL string `json:"sql"`
-	// Rows counts the rows whose changes the script sets aside.
+	// Rows is the number of rows in which the script temporarily removes the other writer's changes.
 	Rows int `json:"rows"`
-	// Undecided are the numeric columns that RepairOptions has to name.
+	// Undecided lists the numeric columns that the request must still classify as amounts or values.
 	Undecided []string `json:"undecided,omitempty"`
-	// Manual are the XIDs of transactions with rows that the script leaves out.
+	// Manual lists the XIDs of the transactions with rows that the script does not repair.
 	Manual []string `json:"manual,omitempty"`
-	// More means that not all rows fit, so that another script is needed after the retry.
+	// More is true if not all rows fit into the script. Another script is then needed after the retry.
 	More bool `json:"more,omitempty"`
 }
 
-// RepairSQL returns the repair of the stuck transactions that f selects.
+// RepairSQL returns the repair script for the stuck transactions that f selects.
 func (c *Client) RepairSQL(ctx context.Context, f Filter, options RepairOptions) (r Repair, err error) {
 	q := f.query()
 	if options.Audit {
@@ -60,7 +63,7 @@ func (c *Client) RepairSQL(ctx context.Context, f Filter, options RepairOptions)
 	}
 	for name, list := range map[string][]string{"amounts": options.Amounts, "values": options.Values} {
 		if len(list) > 0 {
-			text, _ := json.Marshal(list) // strings cannot fail
+			text, _ := json.Marshal(list) // Encoding strings cannot fail.
 			q.set(name, string(text))
 		}
 	}

@@ -6,40 +6,43 @@ import (
 	"time"
 )
 
-// Finished is what the history keeps of a transaction.
+// Finished is the history's record of a finished transaction.
 type Finished struct {
 	XID string `json:"xid"`
 	// Status is Seata's name of the outcome.
 	Status string `json:"status"`
-	// Uncertain: it was undecided in a restored backup, and may have been committed whatever Status says.
+	// Uncertain is true if the transaction was undecided in a backup that has been restored. It may have been
+	// committed, regardless of Status.
 	Uncertain   bool   `json:"uncertain,omitempty"`
 	Application string `json:"application"`
 	Group       string `json:"group"`
 	Name        string `json:"name"`
 	// Key is the business key.
 	Key string `json:"key,omitempty"`
-	// Cause is why it was rolled back; absent if nobody reported that.
+	// Cause is the reason for the rollback. It is absent if no reason was reported.
 	Cause string `json:"cause,omitempty"`
 	// RetryOf is the XID of the rolled-back transaction that this one repeats.
 	RetryOf string    `json:"retryOf,omitempty"`
 	Began   time.Time `json:"began"`
 	Ended   time.Time `json:"ended"`
-	// Services are the application that began it and those that registered branches.
+	// Services lists the application that began the transaction and the applications that registered branches.
 	Services []string `json:"services"`
-	// Timeline is absent if none was kept: by an earlier release, or for a clean commit on a busy server.
+	// Timeline is absent if none was kept. That is the case for records of an earlier release, and for uneventful
+	// commits on a busy server.
 	Timeline *Timeline `json:"timeline,omitempty"`
 }
 
-// Abandoned reports whether a saga's engine began the transaction and then did not start the saga, usually because another
-// one has its business key.
+// Abandoned reports whether a saga engine began the transaction and then did not start the saga, usually because
+// another saga has the same business key.
 func (f *Finished) Abandoned() bool { return IsAbandoned(f.Name, f.Status, f.Cause) }
 
-// IsAbandoned is Finished.Abandoned for a transaction in another form. Released engines report this cause, so it must not change.
+// IsAbandoned is like Finished.Abandoned, but takes the fields as arguments. Released saga engines report exactly this
+// cause, so its text must not change.
 func IsAbandoned(name, status, cause string) bool {
 	return cause == "the saga did not start" && status == "Rollbacked" && strings.HasPrefix(name, "$Saga_")
 }
 
-// Details returns the transaction in the form of a query for its XID, without its audit records.
+// Details converts the record to the type that a query by XID returns. The result has no audit records.
 func (f *Finished) Details() Details {
 	return Details{
 		Transaction: Transaction{
@@ -51,21 +54,22 @@ func (f *Finished) Details() Details {
 	}
 }
 
-// History is a page of finished transactions, the latest first. A search by key lists the abandoned starts of sagas last.
+// History is a page of finished transactions, newest first. A search by business key lists abandoned saga starts last.
 type History struct {
 	Items []Finished `json:"items"`
-	// Next is the cursor of the following page; absent on the last. A page may be empty although more follow.
+	// Next is the cursor of the next page, and is absent on the last page. A page may be empty even though more pages
+	// follow.
 	Next     string   `json:"next,omitempty"`
 	Coverage Coverage `json:"coverage"`
 }
 
-// Coverage says for which times the history is complete.
+// Coverage describes the periods for which the history is complete.
 type Coverage struct {
-	// Off: the server keeps no history.
+	// Off is true if the server keeps no history.
 	Off bool `json:"off,omitempty"`
-	// CommittedSince is how far back it reaches for committed transactions.
+	// CommittedSince is the time back to which committed transactions are kept.
 	CommittedSince time.Time `json:"committedSince,omitzero"`
-	// FailedSince is how far back it reaches for all others.
+	// FailedSince is the time back to which all other transactions are kept.
 	FailedSince time.Time `json:"failedSince,omitzero"`
 	Gaps        []Gap     `json:"gaps,omitempty"`
 }
@@ -77,46 +81,47 @@ type Gap struct {
 	Cause GapCause  `json:"cause"`
 }
 
-// GapCause says why the history has a Gap.
+// GapCause is the reason for a Gap in the history.
 type GapCause string
 
 const (
-	// GapUnwritten: the history could not be written, or not fast enough.
+	// GapUnwritten means that the history could not be written, or not fast enough.
 	GapUnwritten GapCause = "not written"
-	// GapStopped: a server ended before it had written its records, or missed a part of its cluster's log.
+	// GapStopped means that a server stopped before it had written its records, or missed a part of its cluster's log.
 	GapStopped GapCause = "server down"
-	// GapDamaged: stored records cannot be read.
+	// GapDamaged means that stored records cannot be read.
 	GapDamaged GapCause = "damaged"
 )
 
-// HistoryFilter selects finished transactions; its zero fields select all.
+// HistoryFilter selects finished transactions. A field with the zero value matches every transaction.
 type HistoryFilter struct {
-	// These must be equal. Service is any of Finished.Services.
+	// These fields must match exactly. Service may match any element of Finished.Services.
 	XID, Key, Name, Application, Group, Service string
-	// Search is the business key, its end or a part of the name, Cause a part of the cause in any letter case.
+	// Search matches the business key, a suffix of that key, or a substring of the name. Cause matches a substring of
+	// the cause, ignoring case.
 	Search, Cause string
 	Statuses      []string
 	// CauseID selects the transactions of one RollbackCause.
 	CauseID string
-	// Failed selects those that were not committed.
+	// Failed selects transactions that were not committed.
 	Failed bool
-	// Since and Until select those that ended at or after Since, and before Until.
+	// Since and Until select transactions that ended at or after Since, and before Until.
 	Since, Until time.Time
-	// BeganBefore selects those that began before it.
+	// BeganBefore selects transactions that began before this time.
 	BeganBefore time.Time
-	// Resource selects those that had a branch on it, and those whose resources are unknown.
+	// Resource selects transactions that had a branch on this resource, and transactions whose resources are unknown.
 	Resource string
-	// Warning selects those with a hazard: of this kind, or as AnyWarning and PossibleDamage say.
+	// Warning selects transactions with a hazard of this kind. It can also be AnyWarning or PossibleDamage.
 	Warning string
-	// Limit bounds a page (default 50, at most MaxPage). Cursor is Next of the page before.
+	// Limit is the page size (default 50, at most MaxPage). Cursor is the Next value of the previous page.
 	Limit  int
 	Cursor string
 }
 
-// The values of HistoryFilter.Warning that stand for several kinds.
+// Values of HistoryFilter.Warning that match several kinds of hazard.
 const (
 	AnyWarning = "any"
-	// PossibleDamage leaves out harmless refusals and unverified calls.
+	// PossibleDamage matches all hazards except harmless refusals and unverified calls.
 	PossibleDamage = "damage"
 )
 

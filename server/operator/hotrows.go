@@ -5,27 +5,29 @@ import (
 	"slices"
 )
 
-// HotRow is a row whose lock requests have met in the last one to two minutes.
+// HotRow describes a row that has had lock conflicts in the last one to two minutes.
 type HotRow struct {
 	Resource string `json:"resource"`
 	Table    string `json:"table"`
 	Key      string `json:"key"`
-	// Conflicts counts the requests that waited or were refused; there may have been more.
+	// Conflicts counts the requests that waited or were refused. It is a lower bound.
 	Conflicts int64 `json:"conflicts"`
-	// WaitedMillis is how long they waited at the coordinator, in all.
+	// WaitedMillis is the total time that those requests waited at the coordinator.
 	WaitedMillis int64 `json:"waitedMillis"`
-	// Counters is what the services whose statements wait could add to Config.Counters to share the row, such as "stock.n".
+	// Counters suggests a value, such as "stock.n", that the waiting services could add to Config.Counters. Their
+	// transactions would then share the row's lock.
 	Counters string `json:"counters,omitempty"`
-	// CounterCondition says when it is safe to declare the Counters, which Qiao cannot check.
+	// CounterCondition states when it is safe to declare the Counters. Qiao cannot check this condition.
 	CounterCondition string `json:"counterCondition,omitempty"`
 	// HeldByRead means that a query has locked the row, as under preset 1.
 	HeldByRead bool `json:"heldByRead,omitempty"`
 }
 
-// maxHotRows is how many rows Hottest returns.
+// maxHotRows is the maximum number of rows that Hottest returns.
 const maxHotRows = 10
 
-// Hottest adds up the entries of each row, and returns the rows with the most conflicts, in that order.
+// Hottest merges the entries that describe the same row, and returns the rows with the most conflicts, in descending
+// order.
 func Hottest(rows []HotRow) (sums []HotRow) {
 	index := make(map[[3]string]int)
 	for _, row := range rows {

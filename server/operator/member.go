@@ -6,59 +6,61 @@ import (
 	"net/url"
 )
 
-// Position is a node's part in a cluster that keeps its own log.
+// Position is a node's role in a cluster that uses the embedded Raft log.
 type Position string
 
 const (
-	// Leader decides, and Follower votes and would take its place.
+	// Leader is the node that makes all decisions. A Follower votes, and can become the leader.
 	Leader   Position = "leader"
 	Follower Position = "follower"
-	// Learner is a new node, or one with a new directory, that gets the log, and then its vote.
+	// Learner is a new node, or a node with a new data directory. It becomes a voter when it has caught up with the
+	// log.
 	Learner Position = "learner"
-	// Leaving is a node that was removed: it has no vote, and passes its clients' requests on until its server is stopped.
+	// Leaving is a node that has been removed. It has no vote, and forwards its clients' requests until it is stopped.
 	Leaving Position = "leaving"
 )
 
-// Member is one node of a cluster that keeps its own log, as the leader sees it.
+// Member describes one node of a cluster that uses the embedded Raft log, as the leader sees it.
 type Member struct {
 	Name    string   `json:"name"`
 	Address string   `json:"address"`
 	Role    Position `json:"role"`
-	// Answers reports whether the leader is connected to it.
+	// Answers is true if the leader is connected to the node.
 	Answers bool `json:"answers"`
-	// Problem is why the leader cannot connect, such as an error of TLS. It is empty if nothing listens at the address.
+	// Problem explains why the leader cannot connect, for example a TLS error. It is empty if no process listens at the
+	// address.
 	Problem string `json:"problem,omitempty"`
 	// Behind counts the entries of the leader's log that the node is not known to have.
 	Behind uint64 `json:"behind"`
 }
 
-// Votes reports whether the node is one of those of which a majority decides.
+// Votes reports whether the node is a voting member of the cluster.
 func (m *Member) Votes() bool { return m.Role == Leader || m.Role == Follower }
 
-// Changes of a cluster's members, as the audit record names them.
+// Kinds of action and audit record for changes of a cluster's members.
 const (
 	AddNode    Kind = "add-node"
 	RemoveNode Kind = "remove-node"
-	// PassLead has another node lead.
+	// PassLead transfers the leadership to another node.
 	PassLead Kind = "pass-lead"
 )
 
-// MemberAction is a request to change a node's part in the cluster.
+// MemberAction is a request to add a node, remove a node, or transfer the leadership.
 type MemberAction struct {
 	Kind Kind `json:"action"`
-	// Address is host:port of a node to add.
+	// Address is the host:port of the node to add.
 	Address string `json:"address,omitempty"`
-	// Who is the person's name, as far as the client knows it.
+	// Who is the operator's name, as far as the client knows it.
 	Who string `json:"who,omitempty"`
 }
 
-// Members lists the nodes of the cluster; none for a server alone.
+// Members lists the nodes of the cluster. The list is empty for a standalone server.
 func (c *Client) Members(ctx context.Context) (page Page[Member], err error) {
 	return page, c.get(ctx, "members", nil, &page)
 }
 
-// ActOnMember changes a node's part in the cluster. The cluster then does what is wanted step by step, of which Members
-// tells.
+// ActOnMember requests a change of the named cluster member. The cluster carries out the change asynchronously, in
+// several steps. Use Members to follow its progress.
 func (c *Client) ActOnMember(ctx context.Context, name string, a MemberAction) error {
 	return c.give(ctx, http.MethodPost, "members/"+url.PathEscape(name)+"/actions", a, new(Done))
 }

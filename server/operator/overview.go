@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Overview is how the server and its transactions are doing.
+// Overview summarizes the health and activity of the server and its transactions.
 type Overview struct {
 	Version string    `json:"version"`
 	Commit  string    `json:"commit,omitempty"`
@@ -14,72 +14,74 @@ type Overview struct {
 	Started time.Time `json:"started"`
 	Now     time.Time `json:"now"`
 	Ready   string    `json:"ready"`
-	// Open, Branches and Locks count what the store holds now.
+	// Open, Branches and Locks count the open transactions, branches and row locks that are currently in the store.
 	Open     int64 `json:"open"`
 	Branches int64 `json:"branches"`
 	Locks    int64 `json:"locks"`
-	// Begun, Committed, RolledBack, TimedOut and Conflicts count since Started; rates are
-	// differences of two answers.
+	// Begun, Committed, RolledBack, TimedOut and Conflicts are totals since Started. To get a rate, take the difference
+	// between two responses.
 	Begun      uint64 `json:"begun"`
 	Committed  uint64 `json:"committed"`
 	RolledBack uint64 `json:"rolledBack"`
 	TimedOut   uint64 `json:"timedOut"`
 	Conflicts  uint64 `json:"conflicts"`
-	// BeginTimes are how long requests to begin a transaction took since Started. They wait for the
-	// store, but for the embedded log only while that is slow.
+	// BeginTimes is a latency histogram of the requests to begin a transaction, since Started. These requests wait for
+	// the store. With the embedded log, they wait only while the log is slow.
 	BeginTimes []Times `json:"beginTimes"`
-	// ForOperator counts the transactions that wait for a person, Retrying those in phase two
-	// that wait for a service, and Blocking those without a decision for whose rows others have
-	// waited in vain lately.
+	// ForOperator counts the transactions that wait for an operator. Retrying counts the transactions in phase two that
+	// wait for a service. Blocking counts the undecided transactions whose locks have recently caused other requests to
+	// be refused.
 	ForOperator int `json:"forOperator"`
 	Retrying    int `json:"retrying"`
 	Blocking    int `json:"blocking"`
-	// Lingering counts those without a decision that have used up half of their time: they
-	// take long, or a service hangs.
+	// Lingering counts the undecided transactions that have used up half of their timeout. Either they are slow, or a
+	// service hangs.
 	Lingering int `json:"lingering"`
-	// TimeOuts are those that were rolled back lately because they took too long.
+	// TimeOuts summarizes the transactions that have recently timed out.
 	TimeOuts TimeOuts `json:"timeOuts"`
-	// Oldest is the open transaction that was begun first, if there is one.
+	// Oldest is the open transaction that began first, if there is one.
 	Oldest *Transaction `json:"oldest,omitempty"`
 	Nodes  []Node       `json:"nodes"`
-	// Away are the resources that transactions wait for.
+	// Away lists the resources that transactions are waiting for in phase two.
 	Away []Away `json:"away"`
-	// HotRows are the most contended rows, in that order.
+	// HotRows lists the most contended rows, in descending order of conflicts.
 	HotRows []HotRow `json:"hotRows,omitempty"`
-	// Warnings are what somebody has to do before it is too late.
+	// Warnings lists conditions that need an operator's action before they cause a failure.
 	Warnings []Warning `json:"warnings"`
 	// Notices are faults that cannot affect a transaction, such as a missing history table. They raise no alert.
 	Notices []Warning `json:"notices,omitempty"`
-	// Hazards are the signs of the last day that transactions may not be atomic, by kind.
+	// Hazards lists the last day's signs that transactions may not be atomic, grouped by kind.
 	Hazards []Hazards `json:"hazards,omitempty"`
 }
 
-// TimeOuts are global transactions that were rolled back in the last minutes because they took too long.
+// TimeOuts summarizes the global transactions that were rolled back in the last few minutes because they timed out.
 type TimeOuts struct {
 	Count int `json:"count"`
-	// Begun is how many transactions have begun in that time.
+	// Begun is the number of transactions that began in the same period.
 	Begun uint64 `json:"begun"`
-	// Last tells of the latest: which it was, and how far it had come.
+	// Last describes the latest transaction that timed out, and how far it had come.
 	Last string `json:"last,omitempty"`
 }
 
-// Warning is what somebody has to do before it is too late.
+// Warning describes a condition that needs an operator's attention, and its remedy.
 type Warning struct {
-	// Node is the address of the server; empty if it is not about a server, but about services.
+	// Node is the address of the affected server. It is empty if the warning is about services.
 	Node   string `json:"node"`
 	Found  string `json:"found"`
 	Remedy string `json:"remedy"`
 }
 
-// Times counts durations between the bound of the element before it and its own.
+// Times is one bucket of a latency histogram. It counts the durations between the previous bucket's upper bound and its
+// own.
 type Times struct {
-	// Micros is the bound in microseconds; 0 is no bound.
+	// Micros is the upper bound in microseconds. The value 0 means that the bucket has no upper bound.
 	Micros int64  `json:"micros"`
 	Count  uint64 `json:"count"`
 }
 
-// Quantile is the duration below which a part q of the durations is that were
-// counted between two answers; false if there was none. It is exact to a factor of two.
+// Quantile estimates the q-quantile (for example, 0.99 for p99) of the durations that were counted between two
+// snapshots of a histogram. The estimate is accurate to a factor of two. ok is false if nothing was counted between the
+// snapshots.
 func Quantile(before, now []Times, q float64) (below time.Duration, ok bool) {
 	counts, total := make([]uint64, len(now)), uint64(0)
 	for i := range now {
@@ -93,7 +95,7 @@ func Quantile(before, now []Times, q float64) (below time.Duration, ok bool) {
 	for i, n := range counts {
 		if sum += n; total > 0 && float64(sum) >= q*float64(total) {
 			if now[i].Micros == 0 && i > 0 {
-				i-- // at least
+				i-- // The last bucket has no upper bound, so return its lower bound.
 			}
 			return time.Duration(now[i].Micros) * time.Microsecond, true
 		}
@@ -101,24 +103,24 @@ func Quantile(before, now []Times, q float64) (below time.Duration, ok bool) {
 	return 0, false
 }
 
-// Node is one server of the cluster, or the only one.
+// Node describes one server of a cluster, or a standalone server.
 type Node struct {
 	Address string `json:"address"`
 	// Role is "leader", "follower" or "member".
 	Role string `json:"role"`
 	Self bool   `json:"self"`
-	// Problem says what is wrong with the node, as far as this one sees it.
+	// Problem describes any fault of the node, as seen by the responding node.
 	Problem string `json:"problem,omitempty"`
 }
 
-// Away is a resource whose phase-two requests are not carried out.
+// Away describes a resource that is not carrying out its phase-two requests.
 type Away struct {
 	Resource string    `json:"resource"`
 	Since    time.Time `json:"since"`
-	// Transactions counts those that wait, of which XID is one.
+	// Transactions counts the transactions that wait for the resource. XID identifies one of them.
 	Transactions int    `json:"transactions"`
 	XID          string `json:"xid"`
-	// Application owns the branch of that one; empty if its resource is a whole saga.
+	// Application owns the waiting branch of the transaction XID. It is empty if the resource is a whole saga.
 	Application string `json:"application,omitempty"`
 	Reason      string `json:"reason"`
 }
@@ -131,7 +133,8 @@ type Service struct {
 	Version     string `json:"version"`
 	// Node is the server that the client is connected to.
 	Node string `json:"node"`
-	// Begins: the client begins transactions. Resources are those whose phase-two requests it carries out.
+	// Begins is true if the client begins transactions. Resources lists the resources whose phase-two requests the
+	// client carries out.
 	Begins    bool      `json:"begins"`
 	Resources []string  `json:"resources"`
 	Since     time.Time `json:"since"`
@@ -143,14 +146,12 @@ type Service struct {
 type Setting struct {
 	Name  string `json:"name"`
 	Value string `json:"value"`
-	// From is where the value comes from: "default", a file with the line, an environment
-	// variable or a flag.
+	// From is the source of the value: "default", a file and line, an environment variable or a flag.
 	From string `json:"from"`
 }
 
-// Page is a part of a list. Next, if not empty, is the cursor of the following part, which may
-// be there though this one has few items or none: a page examines a bounded number of
-// transactions.
+// Page is one part of a list. Next, if not empty, is the cursor of the next page. A page may have few or no items even
+// though more pages follow, because the server examines a limited number of transactions for each page.
 type Page[T any] struct {
 	Items []T    `json:"items"`
 	Next  string `json:"next,omitempty"`
@@ -163,18 +164,18 @@ const (
 	CodeConflict    = "conflict"
 	CodeRefused     = "refused"
 	CodeForbidden   = "forbidden"
-	CodeLogin       = "login" // nobody has logged in, or not any more
+	CodeLogin       = "login" // the user is not logged in, or the session has ended
 	CodeTooMany     = "too_many"
 	CodeUnavailable = "unavailable"
 )
 
-// Error is the body of every answer that is not a success.
+// Error is the body of every error response.
 type Error struct {
-	// Code is a word for programs: "bad_request", "not_found", "conflict", "refused",
-	// "forbidden" or "unavailable".
+	// Code identifies the error for programs: "bad_request", "not_found", "conflict", "refused", "forbidden", "login",
+	// "too_many" or "unavailable".
 	Code    string `json:"code"`
 	Message string `json:"message"`
-	// Remedy says what to do, often as a command.
+	// Remedy explains how to fix the problem, often with a command.
 	Remedy string `json:"remedy,omitempty"`
 }
 

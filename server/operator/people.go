@@ -9,7 +9,7 @@ import (
 	"strconv"
 )
 
-// give is do with a body that is any value.
+// give encodes body as JSON, sends the request, and decodes the response like do.
 func (c *Client) give(ctx context.Context, method, path string, body, into any) error {
 	text, err := json.Marshal(body)
 	if err != nil {
@@ -18,27 +18,27 @@ func (c *Client) give(ctx context.Context, method, path string, body, into any) 
 	return c.do(ctx, method, path, nil, text, into)
 }
 
-// Self reports who asks, as the server knows them.
+// Self returns the identity and role of the client's user, as the server knows them.
 func (c *Client) Self(ctx context.Context) (s Self, err error) {
 	return s, c.get(ctx, "session", nil, &s)
 }
 
-// Login opens a session, which lasts as long as HTTP keeps its cookies.
+// Login opens a session. The session is identified by a cookie, so c.HTTP needs a cookie jar to use it.
 func (c *Client) Login(ctx context.Context, l Login) (s Self, err error) {
 	return s, c.give(ctx, http.MethodPost, "session", l, &s)
 }
 
-// Logout ends the session, or the access token that the client has.
+// Logout ends the client's session, or revokes its access token.
 func (c *Client) Logout(ctx context.Context) error {
 	return c.do(ctx, http.MethodDelete, "session", nil, nil, new(Done))
 }
 
-// SetPassword replaces the password of who has logged in.
+// SetPassword changes the password of the logged-in user.
 func (c *Client) SetPassword(ctx context.Context, n NewPassword) error {
 	return c.give(ctx, http.MethodPut, "session/password", n, new(Done))
 }
 
-// AddFirst makes the first account.
+// AddFirst creates the first account.
 func (c *Client) AddFirst(ctx context.Context, n FirstAccount) error {
 	return c.give(ctx, http.MethodPost, "accounts/first", n, new(Done))
 }
@@ -48,7 +48,7 @@ func (c *Client) Accounts(ctx context.Context) (page Page[Account], err error) {
 	return page, c.get(ctx, "accounts", nil, &page)
 }
 
-// AddAccount makes an account.
+// AddAccount creates an account.
 func (c *Client) AddAccount(ctx context.Context, n NewAccount) error {
 	return c.give(ctx, http.MethodPost, "accounts", n, new(Done))
 }
@@ -58,7 +58,7 @@ func (c *Client) ChangeAccount(ctx context.Context, name string, change AccountC
 	return c.give(ctx, http.MethodPatch, "accounts/"+url.PathEscape(name), change, new(Done))
 }
 
-// RemoveAccount removes an account; revision, if not 0, is the one that was seen.
+// RemoveAccount removes an account. If revision is not 0, the account must still have that revision.
 func (c *Client) RemoveAccount(ctx context.Context, name string, revision uint64) error {
 	q := make(values)
 	if revision != 0 {
@@ -72,12 +72,12 @@ func (c *Client) Tokens(ctx context.Context) (page Page[Token], err error) {
 	return page, c.get(ctx, "tokens", nil, &page)
 }
 
-// MakeToken makes an access token for who has logged in.
+// MakeToken creates an access token for the logged-in user.
 func (c *Client) MakeToken(ctx context.Context, n NewToken) (made MadeToken, err error) {
 	return made, c.give(ctx, http.MethodPost, "tokens", n, &made)
 }
 
-// RemoveToken ends an access token.
+// RemoveToken revokes an access token.
 func (c *Client) RemoveToken(ctx context.Context, id string) error {
 	return c.do(ctx, http.MethodDelete, "tokens/"+url.PathEscape(id), nil, nil, new(Done))
 }

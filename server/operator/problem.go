@@ -6,32 +6,35 @@ import (
 	"slices"
 )
 
-// MaxBulk is how many transactions are grouped, repaired or acted on at once.
+// MaxBulk is the maximum number of transactions that are grouped, repaired or acted on at once.
 const MaxBulk = 5000
 
 // Values of Problem.Kind.
 const (
-	ProblemRowsChanged  = "rows-changed" // a rollback would overwrite the changes of others
-	ProblemFailed       = "failed"       // retrying cannot help until somebody removes the cause
+	ProblemRowsChanged  = "rows-changed" // a rollback would overwrite another writer's changes
+	ProblemFailed       = "failed"       // retrying cannot help until the cause is removed
 	ProblemStopped      = "stopped"      // an operator has stopped the retries
 	ProblemDisconnected = "disconnected" // no process of the service is connected
-	ProblemRetrying     = "retrying"     // the service fails, or does not answer
-	ProblemBlocking     = "blocking"     // undecided, and others wait for its rows
-	ProblemSlow         = "slow"         // undecided after half of its time
+	ProblemRetrying     = "retrying"     // the service fails, or does not respond
+	ProblemBlocking     = "blocking"     // undecided, and other transactions wait for its rows
+	ProblemSlow         = "slow"         // undecided after half of its timeout
 )
 
-// Problem is what stuck transactions with one cause have in common.
+// Problem classifies the reason why a transaction is stuck. Transactions that are stuck for the same reason have the
+// same Problem.
 type Problem struct {
-	// ID stands for the other fields, the decision, and the error without its numbers.
+	// ID identifies the problem. It is derived from the other fields, the decision, and the error message with its
+	// numbers removed.
 	ID   string `json:"id"`
 	Kind string `json:"kind"`
-	// Service is the application that has to act: the owner of the branch, or the one that has not decided.
-	// For a branch that was enlisted over HTTP it is the host and port of its URL.
+	// Service is the application that has to act: the owner of the branch, or the application that has not yet
+	// committed or rolled back. For a branch that was enlisted over HTTP, it is the host and port of the branch's URL.
 	Service string `json:"service"`
-	// EnlistedBy is the application that has enlisted the branch over HTTP. It is no part of ID, and groups omit it.
+	// EnlistedBy is the application that enlisted the branch over HTTP. It does not affect ID, and is omitted in
+	// groups.
 	EnlistedBy string `json:"enlistedBy,omitempty"`
 	Resource   string `json:"resource,omitempty"`
-	// Table is the one at which a rollback stopped.
+	// Table is the table at which a rollback stopped.
 	Table string `json:"table,omitempty"`
 }
 
@@ -39,18 +42,19 @@ type Problem struct {
 type ProblemGroup struct {
 	Problem
 	Count int `json:"count"`
-	// Example is the oldest of them.
+	// Example is the oldest transaction of the group.
 	Example Transaction `json:"example"`
 }
 
-// Problems are the stuck transactions by cause, service and table, the largest group first.
+// Problems lists the stuck transactions grouped by cause, service and table, the largest group first.
 type Problems struct {
 	Groups []ProblemGroup `json:"groups"`
 	// More means that there were too many transactions to count them all.
 	More bool `json:"more,omitempty"`
 }
 
-// GroupByProblem groups stuck transactions, the largest group first. One without a Problem is a group of its own.
+// GroupByProblem groups stuck transactions by their Problem, the largest group first. Each transaction without a
+// Problem forms a separate group.
 func GroupByProblem(stuck []Transaction) []ProblemGroup {
 	groups, places := []ProblemGroup{}, map[Problem]int{}
 	for _, t := range stuck {

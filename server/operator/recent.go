@@ -5,14 +5,15 @@ import (
 	"time"
 )
 
-// Activity counts the transactions of the last hour on all nodes. A node keeps its counts in memory, so they begin at its start.
+// Activity holds the transaction counts of the last hour, summed over all nodes. A node keeps its counts in memory, so
+// they go back only to its last start.
 type Activity struct {
 	Now time.Time `json:"now"`
 	// Seconds is the length of an interval. The last interval is still running.
 	Seconds int `json:"seconds"`
-	// Intervals are in the order of time.
+	// Intervals are in chronological order.
 	Intervals []Interval `json:"intervals"`
-	// Missing lists the nodes whose counts are left out, because they did not answer or run an earlier release.
+	// Missing lists the nodes whose counts are left out, because they did not respond or run an earlier release.
 	Missing []string `json:"missing,omitempty"`
 }
 
@@ -27,7 +28,8 @@ type Interval struct {
 	Conflicts  uint64 `json:"conflicts,omitempty"`
 	// BeginTimes is a histogram with the bounds of Overview.BeginTimes. Trailing zeros are left out.
 	BeginTimes []uint64 `json:"beginTimes,omitempty"`
-	// Backlog is absent if it was not measured. A database or Redis is measured only during a request for the activity.
+	// Backlog is absent if it was not measured. With an SQL or Redis store, it is measured only when the activity is
+	// requested.
 	Backlog *Backlog `json:"backlog,omitempty"`
 }
 
@@ -43,11 +45,11 @@ type Rollbacks struct {
 	Since time.Time `json:"since"`
 	// Total also counts the transactions whose causes are not listed.
 	Total int `json:"total"`
-	// Causes are the ten most frequent causes, in that order.
+	// Causes lists the ten most frequent causes, in descending order of frequency.
 	Causes []RollbackCause `json:"causes"`
 	// Partial means that only the latest part of the hour was read, so all counts are lower bounds.
 	Partial bool `json:"partial,omitempty"`
-	// Coverage is that of the history, with the gaps of this hour.
+	// Coverage describes how complete the history is. It lists only the gaps within this hour.
 	Coverage Coverage `json:"coverage"`
 }
 
@@ -56,7 +58,7 @@ type RollbackCause struct {
 	// ID selects the group in a search of the history. It may change between releases.
 	ID    string `json:"id"`
 	Count int    `json:"count"`
-	// Names has up to three names of the group's transactions. MoreNames is set if there are others.
+	// Names lists up to three names of the group's transactions. MoreNames is true if there are further names.
 	Names     []string `json:"names"`
 	MoreNames bool     `json:"moreNames,omitempty"`
 	// XID, Ended and Message describe the latest rollback. Message is absent if no cause was reported.

@@ -6,18 +6,21 @@ import (
 	"unicode/utf8"
 )
 
-// narrowestName is the least width of global_table.transaction_name in Seata's scripts.
+// narrowestName is the smallest width of the column global_table.transaction_name in Seata's SQL scripts.
 const narrowestName = 64
 
-// MatchesName reports whether a search text finds a transaction's name: it is a part of the name, in any letter case,
-// or the whole of a name that a SQL store has truncated. Java clients name transactions by method signatures.
+// MatchesName reports whether a search text matches a transaction's name, ignoring case. It matches if it is a
+// substring of the name.
+//
+// It also matches if it is the full form of a name that an SQL store has truncated. Long names are common, because Java
+// clients name transactions by their method signatures.
 func MatchesName(name, search string) bool {
 	name, search = strings.ToLower(name), strings.ToLower(search)
 	return strings.Contains(name, search) || strings.HasPrefix(search, name) && utf8.RuneCountInString(name) >= narrowestName
 }
 
-// MatchesKey reports whether a search text finds a business key: it is the key, or the key without a prefix. A number
-// or a word is never split, so "4711" finds "order-4711" but not "order-14711".
+// MatchesKey reports whether a search text is a business key or a suffix of that key. The suffix must not begin in the
+// middle of a number or word, so "4711" matches "order-4711" but not "order-14711".
 func MatchesKey(key, search string) bool {
 	prefix, found := strings.CutSuffix(key, search)
 	last, _ := utf8.DecodeLastRuneInString(prefix)

@@ -2,21 +2,21 @@ package operator
 
 import "time"
 
-// Timeline is what happened to the branches of a transaction, or to the steps of a saga.
+// Timeline records the events of a transaction's branches, or of a saga's steps.
 type Timeline struct {
-	// Saga says that the events are those that a saga's engine has reported.
+	// Saga is true if the events were reported by a saga engine.
 	Saga bool `json:"saga,omitempty"`
-	// Events are in the order of their times. Those without a time come last.
+	// Events are in chronological order. Events without a time come last.
 	Events []Event `json:"events"`
 	// Hazards are the first ten signs that the transaction may not be atomic.
 	Hazards []TimelineHazard `json:"hazards,omitempty"`
-	// MoreHazards says that there were more than those.
+	// MoreHazards is true if there were more hazards than are listed.
 	MoreHazards bool `json:"moreHazards,omitempty"`
 	// Omitted counts the events that were left out of the middle of a long timeline.
 	Omitted int `json:"omitted,omitempty"`
-	// MoreAttempts says that failed attempts may have been left out, so their numbers are lower bounds.
+	// MoreAttempts is true if failed attempts may have been left out. The attempt counts are then lower bounds.
 	MoreAttempts bool `json:"moreAttempts,omitempty"`
-	// Incomplete says that events, or whole branches, are missing, for example after a crash of a server.
+	// Incomplete is true if events or whole branches are missing, for example after a server crash.
 	Incomplete bool `json:"incomplete,omitempty"`
 	// RetriedBy is the XID of the transaction that has repeated this one after its rollback.
 	RetriedBy string `json:"retriedBy,omitempty"`
@@ -24,31 +24,33 @@ type Timeline struct {
 
 // Event is one thing that happened to a transaction or to one of its branches.
 type Event struct {
-	// At is when the coordinator learned of it; absent if that is unknown.
+	// At is the time when the coordinator learned of the event. It is absent if that time is unknown.
 	At   time.Time `json:"at,omitzero"`
 	Kind EventKind `json:"kind"`
 	// Branch is absent if the event concerns the whole transaction.
 	Branch int64 `json:"branch,string,omitempty"`
-	// Type is that of the branch, such as AT or TCC.
+	// Type is the branch's type, such as AT or TCC.
 	Type    string `json:"type,omitempty"`
 	Service string `json:"service,omitempty"`
 	// Resource is the branch's database, action or step.
 	Resource string `json:"resource,omitempty"`
-	// Tables are those in which an AT branch has locked rows.
+	// Tables lists the tables in which an AT branch has locked rows.
 	Tables []string `json:"tables,omitempty"`
-	// Access says whether an AT branch has read or written its rows. An XA branch has it if it is known to have only read.
-	// Only a registration has it, unless an earlier release has recorded that.
+	// Access states whether an AT branch has read or written its rows. For an XA branch, it is set only if the branch
+	// is known to have only read. It appears only on registration events, and is missing if an earlier release recorded
+	// the event.
 	Access Access `json:"access,omitempty"`
-	// Call names the initiator's call that has led to the branch. Only a registration or a revocation has it, and only
+	// Call names the initiator's call that led to the branch. It is set only on registrations and revocations, and only
 	// if a commit was requested.
 	Call string `json:"call,omitempty"`
-	// Offending marks a registration or a revocation that the commit's receipt does not account for.
+	// Offending marks a registration or revocation that does not agree with the commit's receipt, which lists the work
+	// that the initiator knows of.
 	Offending bool `json:"offending,omitempty"`
-	// Compensation is the state that compensates a step, if its machine is known.
+	// Compensation is the state that compensates the step, if the saga's state machine is known.
 	Compensation string `json:"compensation,omitempty"`
-	// Attempts counts the equal failures that the event stands for, or all attempts up to a success.
+	// Attempts counts the identical failures that the event summarizes. For a success, it counts all attempts.
 	Attempts int `json:"attempts,omitempty"`
-	// Until is the time of the last of several equal failures.
+	// Until is the time of the last of several identical failures.
 	Until time.Time `json:"until,omitzero"`
 	// Detail is an error, or an operator's action with the reason.
 	Detail string `json:"detail,omitempty"`
@@ -63,7 +65,7 @@ const (
 	AccessWrite Access = "write"
 )
 
-// EventKind says what an Event is.
+// EventKind identifies the type of an Event.
 type EventKind string
 
 // The kinds of event. They are stored, so they must not change.
@@ -80,11 +82,12 @@ const (
 	// EventPhaseOneFailed and EventReadOnly end a branch that gets no phase-two request.
 	EventPhaseOneFailed EventKind = "failed in phase one"
 	EventReadOnly       EventKind = "changed nothing"
-	// EventResolved ends a branch or step that an operator has put right by hand.
+	// EventResolved ends a branch or step that an operator has repaired by hand.
 	EventResolved EventKind = "resolved by hand"
 	EventUnknown  EventKind = "outcome unknown"
 
-	// EventHandlerFailed is a revocation: a service takes back a reply that had begun as a success.
+	// EventHandlerFailed is a revocation: a service reports that a handler failed after it had begun to send a
+	// successful reply.
 	EventHandlerFailed EventKind = "a handler failed after its reply began"
 
 	EventStarted            EventKind = "started"
@@ -100,11 +103,11 @@ const (
 type TimelineHazard struct {
 	At   time.Time `json:"at"`
 	Kind string    `json:"kind"`
-	// Application has reported it, or has begun the transaction.
+	// Application is the application that reported the hazard or began the transaction.
 	Application string `json:"application,omitempty"`
 	Cause       string `json:"cause"`
 	Remedy      string `json:"remedy"`
-	// Harmless means that it is a refusal, which leaves nothing to repair.
+	// Harmless is true if the hazard was a refused operation, which leaves nothing to repair.
 	Harmless bool `json:"harmless,omitempty"`
 	HazardSubject
 }

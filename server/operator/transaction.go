@@ -2,21 +2,22 @@ package operator
 
 import "time"
 
-// Phase says what a transaction is about, in fewer words than its status.
+// Phase is a coarse summary of a transaction's status.
 type Phase string
 
 const (
-	// Open is before the decision.
+	// Open means that the transaction is not decided yet.
 	Open        Phase = "open"
 	Committing  Phase = "committing"
 	RollingBack Phase = "rolling back"
-	// Waiting is for an operator: the coordinator does nothing by itself.
+	// Waiting means that the coordinator does nothing until an operator acts.
 	Waiting Phase = "waiting"
-	// Ended transactions answer with what the history has, or only with their outcome.
+	// Ended means that the transaction has finished. A query returns its history record, or only its outcome if there
+	// is no record.
 	Ended Phase = "ended"
 )
 
-// Transaction is a global transaction as lists show it.
+// Transaction summarizes a global transaction, as shown in lists.
 type Transaction struct {
 	XID string `json:"xid"`
 	// Status is Seata's name of the status, or of the outcome of an ended transaction.
@@ -27,68 +28,70 @@ type Transaction struct {
 	Name        string `json:"name"`
 	// Key is the business key, such as an order number.
 	Key string `json:"key,omitempty"`
-	// Cause is why the application asked for the rollback.
+	// Cause is the reason that the application gave for the rollback.
 	Cause string `json:"cause,omitempty"`
 	// RetryOf is the XID of the rolled-back transaction that this one repeats.
 	RetryOf string `json:"retryOf,omitempty"`
-	// Began is when the transaction was begun; Deadline is when an undecided one is rolled back. They are absent
-	// where they were not kept.
+	// Began is the time when the transaction began, and Deadline is the time when it is rolled back if still undecided.
+	// Each is absent if it was not stored.
 	Began    time.Time `json:"began,omitzero"`
 	Deadline time.Time `json:"deadline,omitzero"`
-	// Stopped: an operator has stopped the retries.
+	// Stopped is true if an operator has stopped the retries.
 	Stopped bool `json:"stopped"`
-	// Next is when phase two is tried again; absent if it is not.
+	// Next is the time of the next phase-two retry. It is absent if no retry is scheduled.
 	Next *time.Time `json:"next,omitempty"`
 	// Attempts counts the rounds of phase two that did not finish the transaction.
 	Attempts int `json:"attempts"`
-	// FailingSince is when its phase two began to fail; absent unless that fails and is retried.
+	// FailingSince is the time when phase two began to fail. It is absent unless phase two is failing and being
+	// retried.
 	FailingSince time.Time `json:"failingSince,omitzero"`
-	// Reason says why the transaction has not ended, if that is known.
+	// Reason explains why the transaction has not ended, if that is known.
 	Reason string `json:"reason,omitempty"`
-	// Problem classifies the reason. Only the list of those that are stuck has it.
+	// Problem classifies the reason. It is set only in the list of stuck transactions.
 	Problem Problem `json:"problem,omitzero"`
-	// Lingers: that half of its time is over without a decision is all that is known against the
-	// transaction. Only the list of those that are stuck says so.
+	// Lingers is true if the transaction counts as stuck only because half of its timeout has passed without a
+	// decision. It is set only in the list of stuck transactions.
 	Lingers  bool `json:"lingers,omitempty"`
 	Branches int  `json:"branches"`
 	Locks    int  `json:"locks"`
 }
 
-// Details is a global transaction with everything that is known of it.
+// Details holds everything that the server knows about one global transaction.
 type Details struct {
 	Transaction
-	// Revision changes with what an operator decides by: the phase, and the branches. An action
-	// names the revision that its operator saw, and is refused if it is another one now.
+	// Revision changes whenever the transaction's phase or branches change, because an operator's decision depends on
+	// them. An action includes the revision that the operator saw, and is refused if the revision has changed since.
 	Revision uint64   `json:"revision"`
 	Parts    []Branch `json:"parts"`
-	// Differences are the changed rows that stop its rollback.
+	// Differences lists the rows that block the rollback because another writer has changed them.
 	Differences *BranchDifferences `json:"differences,omitempty"`
-	// Sagas are the state machines of a saga, with how far it has come.
+	// Sagas lists the state machines of a saga, with their progress.
 	Sagas []Saga `json:"sagas,omitempty"`
 	// Waiting are the requests that wait for rows which this transaction has locked.
 	Waiting []Wait `json:"waiting"`
-	// Actions are what an operator may do now.
+	// Actions lists the actions that an operator can take now.
 	Actions []Offer `json:"actions"`
-	// Ended, Services, Uncertain and Timeline are those of Finished, for a transaction that the history has.
+	// Ended, Services, Uncertain and Timeline have the same meaning as in Finished. They are set for a transaction that
+	// is in the history.
 	Ended     time.Time `json:"ended,omitzero"`
 	Services  []string  `json:"services,omitempty"`
 	Uncertain bool      `json:"uncertain,omitempty"`
 	Timeline  *Timeline `json:"timeline,omitempty"`
-	// Progress is the timeline so far of a transaction that has not ended. It may lack the last second, and without a
-	// history it has only the present branches and the latest hazards.
+	// Progress is the timeline so far of a transaction that has not ended. It may lack the events of the last second.
+	// If the server keeps no history, it covers only the current branches and the latest hazards.
 	Progress *Timeline `json:"progress,omitempty"`
-	// Advice says what to observe before any work by hand. A second line has the cause.
+	// Advice describes the precautions to take before any manual repair. Its second line, if present, gives the cause.
 	Advice string `json:"advice,omitempty"`
-	// InFlight: the retries are stopped, but a call may still be running.
+	// InFlight is true if the retries are stopped, but a call may still be running.
 	InFlight bool `json:"inFlight,omitempty"`
 	// Awaits names the signals and timers that a saga waits for.
 	Awaits string `json:"awaits,omitempty"`
-	// InquiryError is why no connected process of a service could say what it does for the transaction, as when
-	// a saga's log is down.
+	// InquiryError explains why none of a service's connected processes could report on its work for the transaction,
+	// for example because a saga's log is unavailable.
 	InquiryError string `json:"inquiryError,omitempty"`
-	// InputsHidden: arguments and inputs are left out, as they need the role operate.
+	// InputsHidden is true if arguments and inputs are left out because the user lacks the role operate.
 	InputsHidden bool `json:"inputsHidden,omitempty"`
-	// Audit is what operators did to the transaction, the latest first.
+	// Audit lists the operators' actions on the transaction, newest first.
 	Audit []Record `json:"audit"`
 }
 
@@ -97,8 +100,8 @@ type Branch struct {
 	ID int64 `json:"id,string"`
 	// Type is AT, XA, TCC or SAGA.
 	Type string `json:"type"`
-	// Status is Seata's name of how the branch stands, which after a failed phase-two request is what its participant
-	// answered.
+	// Status is Seata's name of the branch's status. After a failed phase-two request, it is the status that the
+	// participant returned.
 	Status   string `json:"status"`
 	Resource string `json:"resource"`
 	// Service carries out phase two: an application, or the host of a branch that was enlisted over HTTP.
@@ -106,21 +109,23 @@ type Branch struct {
 	// Client is "application:ip:port" of the process that registered the branch.
 	Client     string    `json:"client"`
 	Registered time.Time `json:"registered"`
-	// Connected: a process is connected that can carry out a phase-two request to this branch.
+	// Connected is true if a process is connected that can carry out the branch's phase-two request.
 	Connected bool `json:"connected"`
-	// Gone: Client itself is not connected any more.
+	// Gone is true if the process that Client names is no longer connected.
 	Gone bool `json:"gone,omitempty"`
 	// Locks are the rows that the branch has locked, as "table:key"; at most 100 are listed,
 	// and LockCount counts all.
 	Locks     []string `json:"locks"`
 	LockCount int      `json:"lockCount"`
-	// Call names the initiator's call that has led to the branch, once a commit was requested.
+	// Call names the initiator's call that led to the branch. It is set once a commit has been requested.
 	Call string `json:"call,omitempty"`
-	// Offending: the commit's receipt does not account for the branch.
+	// Offending is true if the branch does not agree with the commit's receipt, which lists the work that the initiator
+	// knows of.
 	Offending bool `json:"offending,omitempty"`
-	// Argument is that of a TCC branch or a compensable call, as JSON text. Only the role operate gets it.
+	// Argument is the argument of a TCC branch or compensable call, as JSON text. It is returned only to users with the
+	// role operate.
 	Argument string `json:"argument,omitempty"`
-	// Error is the last answer to a phase-two request that did not carry it out, and ErrorAt its time.
+	// Error describes the last failure of a phase-two request, and ErrorAt is the time of that failure.
 	Error   string     `json:"error,omitempty"`
 	ErrorAt *time.Time `json:"errorAt,omitempty"`
 }
@@ -138,7 +143,7 @@ type Lock struct {
 	Waiting int `json:"waiting"`
 }
 
-// Wait is one transaction that waits for a row of another.
+// Wait describes a transaction that waits for a row held by another transaction.
 type Wait struct {
 	XID string `json:"xid"`
 	// For is the transaction that holds the row.
@@ -152,9 +157,10 @@ type Wait struct {
 // Saga is a state machine that runs in a transaction.
 type Saga struct {
 	Machine string `json:"machine"`
-	// Complete: the saga's engine has told all states. Otherwise they are those that have run.
+	// Complete is true if the saga engine has reported all states of the machine. Otherwise only the states that have
+	// run are listed.
 	Complete bool `json:"complete"`
-	// States begin with the one where the machine starts.
+	// States lists the machine's states, beginning with the start state.
 	States []SagaState `json:"states"`
 }
 
@@ -170,17 +176,17 @@ type SagaState struct {
 	Standing SagaStanding `json:"standing,omitempty"`
 }
 
-// SagaStanding says how the latest run of a state stands; empty if there was none.
+// SagaStanding is the status of the latest run of a saga's state. It is empty if the state has not run.
 type SagaStanding string
 
 const (
-	// SagaHere is the state that has begun last.
+	// SagaHere marks the state that began most recently.
 	SagaHere   SagaStanding = "here"
 	SagaPassed SagaStanding = "passed"
 	SagaFailed SagaStanding = "failed"
 	SagaUndone SagaStanding = "undone"
-	// SagaUndoFails: the state has succeeded, and its compensation fails.
+	// SagaUndoFails means that the state has succeeded, and its compensation is failing.
 	SagaUndoFails SagaStanding = "done; undoing it fails"
-	// SagaInDoubt: the state has failed but may have taken effect, and its compensation fails.
+	// SagaInDoubt means that the state has failed but may have taken effect, and its compensation is failing.
 	SagaInDoubt SagaStanding = "in doubt; undoing it fails"
 )

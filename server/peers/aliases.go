@@ -9,31 +9,39 @@ import (
 )
 
 const (
-	// maxSpellings bounds the spellings of one address.
+	// maxSpellings limits the number of resource IDs that are recorded for one database address.
 	maxSpellings = 4
-	// maxAliases bounds the other ids of a resource, and so the further lock checks of a request.
+	// maxAliases limits the aliases of a resource, and with them the extra lock checks of each request.
 	maxAliases = 15
 )
 
-// aliases pairs the resource ids of one database: those that differ only in the JDBC driver, in a default port, or in the
-// letter case of the host, and those whose services have reported the same database. It forgets no pair, because a
-// client's locks outlast its connection, and a restart may change what a database says of itself.
+// aliases records which resource IDs refer to the same database, so that a row locked under one ID also conflicts under
+// the others. Two IDs are aliases in either of these cases:
+//   - They are spellings of one address. That is, they differ only in the JDBC driver, in a default port, or in the
+//     letter case of the host.
+//   - Their services have reported the same database identity.
 //
-// The aliases of an alias do not count: an id such as db:5432/app may mean a database in each namespace.
+// A pair is never forgotten, because a client's locks outlast its connection, and a database may report a different
+// identity after a restart.
+//
+// The relation is not transitive, because an ID such as db:5432/app may refer to a different database in each
+// namespace.
 type aliases struct {
-	others sync.Map // resource id → []string
+	others sync.Map // resource ID → []string of its aliases
 
 	// The other fields are guarded by Registry.mu.
 
+	// spellings maps a normalized address to the resource IDs that spell it.
 	spellings map[database][]string
-	// names has the resource ids by an element of ext.Hello.Databases.
+	// names maps a database identity, as reported in ext.Hello.Databases, to the resource IDs that have reported it.
 	names map[string][]string
 	pairs int
 }
 
 var jdbcURL = regexp.MustCompile(`^jdbc:(mysql|mariadb|postgresql)://([^/]+?)(?::(\d+))?/(.+)$`)
 
-// addressOf returns what the spellings of a JDBC URL have in common.
+// addressOf normalizes a JDBC URL, so that all spellings of one address give the same result. It returns false if the
+// resource ID is not a MySQL, MariaDB or PostgreSQL URL.
 func addressOf(resource string) (database, bool) {
 	url := jdbcURL.FindStringSubmatch(resource)
 	if url == nil {
@@ -43,7 +51,7 @@ func addressOf(resource string) (database, bool) {
 	return database{scheme.family, strings.ToLower(url[2]), cmp.Or(url[3], scheme.port), url[4]}, true
 }
 
-// add gives a new spelling the aliases of the earlier ones.
+// add records a resource ID, and pairs it with the earlier spellings of its address and with their aliases.
 func (a *aliases) add(resource string) {
 	d, ok := addressOf(resource)
 	all := a.spellings[d]
@@ -57,14 +65,15 @@ func (a *aliases) add(resource string) {
 	}
 }
 
-// locate pairs a resource with the others that have been on a database.
+// locate records that a resource has reported databaseID, and pairs it with the other resources that have reported the
+// same identity.
 func (a *aliases) locate(resource, databaseID string) {
 	all := a.names[databaseID]
 	if databaseID == "" || slices.Contains(all, resource) || len(all) > maxAliases {
 		return
 	}
 	if len(a.names) == maxSightings {
-		clear(a.names) // those in use are announced again
+		clear(a.names) // Clients announce the identities that are still in use again.
 	}
 	a.names[databaseID] = append(all, resource)
 	for _, other := range all {
@@ -72,7 +81,7 @@ func (a *aliases) locate(resource, databaseID string) {
 	}
 }
 
-// spellingsOf includes the resource id itself.
+// spellingsOf returns all known spellings of a resource's address, including the resource ID itself.
 func (a *aliases) spellingsOf(resource string) []string {
 	if d, ok := addressOf(resource); ok && slices.Contains(a.spellings[d], resource) {
 		return a.spellings[d]
@@ -80,7 +89,7 @@ func (a *aliases) spellingsOf(resource string) []string {
 	return []string{resource}
 }
 
-// pair makes each of some ids an alias of each of the others.
+// pair makes every ID in some an alias of every ID in others, and vice versa, as far as the limits allow.
 func (a *aliases) pair(some, others []string) {
 	for _, one := range some {
 		for _, two := range others {
@@ -102,11 +111,12 @@ func (a *aliases) of(resource string) []string {
 	return others
 }
 
-// Aliases returns the other ids of a resource's database that have been known since the start, at any node.
-// The caller must not change the result.
+// Aliases returns the other IDs of a resource's database. It covers all IDs that clients of any node have used since
+// this node started. The caller must not modify the result.
 func (r *Registry) Aliases(resourceID string) []string { return r.aliases.of(resourceID) }
 
-// RememberDatabase records a resource that may have locks although nobody serves it. databaseID may be empty.
+// RememberDatabase records a resource for alias detection although no connected client serves it, because the resource
+// may still have locks. databaseID may be empty.
 func (r *Registry) RememberDatabase(resourceID, databaseID string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -13,29 +13,35 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// ErrNoChannel: no connected client serves the resource. One may come back.
+// ErrNoChannel means that no connected client serves the resource. The condition is temporary, because a client may
+// reconnect.
 var ErrNoChannel = errors.New("no connected client serves the resource")
 
-// Send sends a phase-two request to a channel of the resource and passes the answer on to done, which is called once,
-// from any goroutine. Whatever is not the answer to this request, or none within timeout, is an error. Send does not
-// block.
+// Send sends a phase-two request (called an order in identifiers) to a client that serves the resource. It does not
+// block. It calls done exactly once, from any goroutine, with the response or an error. It is an error if no response
+// arrives within timeout, or if the response does not match the request.
 //
-// The channel is the one of clientID, which registered the branch, or else one of the same application on the same
-// address, of the same application, and, if reach allows it or without a clientID, of another one. Of equals, one of a
-// client that is connected here comes before one at another node. Where there is none, it is one of the application
-// that does not name its resources. Except under XA, a request that has failed goes to the application's other
-// processes in turn, and a process that keeps failing is passed over (failing.go).
+// Send chooses the first channel that exists of the following:
+//   - the channel of clientID, the client that registered the branch;
+//   - a channel of the same application at the same IP address;
+//   - any channel of the same application;
+//   - a channel of another application, if reach allows that or clientID is empty;
+//   - a channel of the same application that does not name its resources (see RegisterUnnamed).
 //
-// A resource id with an address such as localhost may mean another database on each machine.
-// So a phase-two request for it goes to another application only on the machine of clientID: elsewhere that would find
-// nothing to undo, and answer that it is done.
+// Among equally good channels, a client of this node is preferred to a client of another node. Except under XA, retries
+// of a failed request go to the application's other processes in turn, and a process that keeps failing is skipped (see
+// failing.go).
+//
+// A resource ID with an address such as localhost may refer to a different database on each machine. A request for that
+// resource therefore goes to another application only on the machine of clientID. A client on another machine would
+// find nothing to undo, and report success.
 func (r *Registry) Send(resourceID, clientID string, reach txn.Reach, order protocol.Message,
 	timeout time.Duration, done func(protocol.Message, error),
 ) {
 	r.send(&request{resourceID, clientID, reach, order, timeout, done}, nil)
 }
 
-// request is what Send was asked for.
+// request holds the arguments of one call of Send.
 type request struct {
 	resourceID, clientID string
 	reach                txn.Reach
@@ -44,8 +50,9 @@ type request struct {
 	done                 func(protocol.Message, error)
 }
 
-// send sends the phase-two request to the best channel but those that had ended before they got it, which this node may
-// learn later than from their node's answer.
+// send sends the request to the best channel that is not in ended. That list holds the channels that turned out to be
+// closed before they received the request. They may still be in the registry, because another node's reply can arrive
+// before its notice that the channel has closed.
 func (r *Registry) send(s *request, ended []*Channel) {
 	c := r.choose(s.resourceID, s.clientID, s.reach, ended...)
 	if c == nil {
@@ -85,7 +92,7 @@ func (r *Registry) send(s *request, ended []*Channel) {
 	})
 }
 
-// noChannel says why nobody gets a request.
+// noChannel returns an error that wraps ErrNoChannel and explains why no client can take the request.
 func (r *Registry) noChannel(s *request, ended []*Channel) error {
 	resource := protocol.HideCredentials(s.resourceID)
 	if s.reach == txn.GoFirst || s.reach == txn.GoOnly {
@@ -97,7 +104,8 @@ func (r *Registry) noChannel(s *request, ended []*Channel) error {
 	return fmt.Errorf("%w %s%s", ErrNoChannel, resource, r.renamed(s.resourceID, s.clientID))
 }
 
-// choose picks a channel that is none of those excluded, or returns nil.
+// choose returns the best channel by the rules of Send, ignoring the excluded channels. It returns nil if there is
+// none.
 func (r *Registry) choose(resourceID, clientID string, reach txn.Reach, excluded ...*Channel) *Channel {
 	if reach == txn.GoFirst {
 		if c := r.choose(resourceID, clientID, txn.GoOnly, excluded...); c != nil {
@@ -107,7 +115,7 @@ func (r *Registry) choose(resourceID, clientID string, reach txn.Reach, excluded
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	fits := func(c *Channel) bool { return c.within(reach, resourceID, clientID) && !slices.Contains(excluded, c) }
-	// A new process may have the port of one that is gone.
+	// A matching client ID is not enough, because a new process may have reused the port of a process that has exited.
 	for _, c := range r.clients[clientID] {
 		if c.serves(resourceID) && fits(c) {
 			return c
@@ -124,7 +132,9 @@ func (r *Registry) choose(resourceID, clientID string, reach txn.Reach, excluded
 	if best != nil {
 		return best
 	}
-	if parts := splitResources(resourceID); len(parts) > 1 { // a registration has split it, and only one node knows what Prove has added
+	if parts := splitResources(resourceID); len(parts) > 1 {
+		// The ID contains commas, so the client's registration split it into parts. Prove adds the whole ID, but only
+		// at one node. So look for a channel that serves all parts.
 		best = r.nearest(parts[0], wanted, hostFits, func(c *Channel) bool {
 			return fits(c) && !slices.ContainsFunc(parts, func(part string) bool { return !c.serves(part) })
 		})
@@ -135,7 +145,7 @@ func (r *Registry) choose(resourceID, clientID string, reach txn.Reach, excluded
 	return best
 }
 
-// nearest picks the channel with the best rank among those that fit, on hosts that fit, or returns nil. The caller holds mu.
+// nearest returns the best-ranked channel for the resource that passes both filters, or nil. The caller must hold r.mu.
 func (r *Registry) nearest(resource string, wanted hostKey, hostFits func(hostKey) bool, fits func(*Channel) bool) (best *Channel) {
 	limit := rankNone
 	for key, h := range r.resources[resource] {
@@ -151,10 +161,13 @@ func (r *Registry) nearest(resource string, wanted hostKey, hostFits func(hostKe
 	return best
 }
 
-// Ranks of a channel for a phase-two request, best first. Those that registered the resource themselves come before
-// those that only stand in for another channel of their host, at the same node: Java does not tell the two apart, and
-// so may ask a process that has never heard of the resource while another one that has is connected. Within each rank
-// the clients of this node come first.
+// Ranks of a channel for a phase-two request. A lower rank is better.
+//
+// A channel that registered the resource itself comes before a stand-in, which only shares its host and node with a
+// channel that did. Seata's Java server does not make this distinction, so it may ask a process that has never heard of
+// the resource although a suitable process is connected.
+//
+// Within each rank, clients of this node come first. The ranks are even numbers to leave room for rankElsewhere.
 const (
 	rankSameHost = 2 * iota
 	rankSameApplication
@@ -164,6 +177,8 @@ const (
 	rankElsewhere = 1
 )
 
+// rankOf returns the rank of a channel on the host have, for a branch that was registered from the host want.
+// registered is false for a stand-in.
 func rankOf(have, want hostKey, registered bool) int {
 	rank := rankOtherApplication
 	switch {
@@ -181,9 +196,8 @@ func rankOf(have, want hostKey, registered bool) int {
 	return rank
 }
 
-// splitClientID takes "applicationId:ip:port" apart. The application may have
-// colons of its own. Of what is no client id it makes the text before the first
-// colon and an address that no channel has.
+// splitClientID parses "applicationId:ip:port". The application ID may itself contain colons. For a malformed client
+// ID, it returns the text before the first colon and the zero address, which matches no channel.
 func splitClientID(clientID string) (application string, address netip.AddrPort) {
 	colon := strings.LastIndexByte(clientID, ':') // before the port
 	if bracket := strings.LastIndexByte(clientID, '['); bracket > 0 {
@@ -200,7 +214,7 @@ func splitClientID(clientID string) (application string, address netip.AddrPort)
 	return application, netip.AddrPort{}
 }
 
-// checkAnswer reports whether answer is a response to the request.
+// checkAnswer returns an error unless answer is a valid response to the phase-two request.
 func checkAnswer(order, answer protocol.Message) error {
 	var asked *protocol.BranchOrder
 	var outcome *protocol.BranchOutcome

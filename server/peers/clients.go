@@ -9,12 +9,12 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// Client is a registered channel as people see it.
+// Client describes a registered channel, for display to operators.
 type Client struct {
 	Identity
-	// Node is the coordinator that the client is connected to; empty for this one.
+	// Node is the coordinator node that the client is connected to. It is empty for this node.
 	Node string
-	// Resources are those that the channel serves, in order.
+	// Resources lists the IDs of the resources that the channel serves, sorted.
 	Resources []string
 	Since     time.Time
 	// Preset is the client's ext.Hello.Preset. It is empty for the clients of other nodes.
@@ -28,8 +28,8 @@ func (c *Channel) SetPreset(preset string) {
 	c.preset = preset
 }
 
-// Clients lists the registered channels in the order in which they were opened. Of the
-// clients of other nodes it has the resource managers.
+// Clients lists the registered channels in the order in which they were opened. Of the clients of other nodes, only the
+// resource managers are included.
 func (r *Registry) Clients() []Client {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -43,13 +43,13 @@ func (r *Registry) Clients() []Client {
 	return all
 }
 
-// Serves reports whether a client is connected that Send would send a phase-two request to. A branch that is
-// enlisted over HTTP needs none.
+// Serves reports whether Send would find a client for a phase-two request. It is always true for a branch that was
+// enlisted over HTTP, which needs no connected client.
 func (r *Registry) Serves(resourceID, clientID string, reach txn.Reach) bool {
 	return protocol.IsHTTPClient(clientID) || r.choose(resourceID, clientID, reach) != nil
 }
 
-// Has reports whether the process that has a client id is connected.
+// Has reports whether the resource manager with the given client ID is connected.
 func (r *Registry) Has(clientID string) bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -68,7 +68,7 @@ func (r *Registry) HasApplication(id string) bool {
 	return false
 }
 
-// Served lists the resources that connected clients serve, in order.
+// Served returns the sorted IDs of the resources that connected clients serve.
 func (r *Registry) Served() []string {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

@@ -10,35 +10,42 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// A replica may be connected and yet fail at every phase-two request: it alone cannot reach its database, or it runs a
-// bad build. So a request that has failed goes to the other replicas of the application in turn, and a replica at which
-// several branches have failed in a row is passed over, as by a circuit breaker.
+// This file routes phase-two requests away from failing replicas of an application.
 //
-// XA is exempt: only the process that has prepared a branch may be able to end it, and Java's other processes answer
-// that there is no such branch.
+// A replica may be connected and still fail every request, for example because it alone cannot reach its database, or
+// because it runs a bad build. Retries of a failed request therefore go to the application's other replicas in turn. A
+// replica at which several branches have failed in a row is skipped, as with a circuit breaker.
+//
+// XA is exempt. The process that prepared an XA branch may be the only process that can finish it, and other Java
+// processes would reply that the branch does not exist.
 
 const (
-	// failsAfter is how many branches must fail in a row for a channel to be passed over. It then gets one trial
-	// request every trialInterval.
+	// failsAfter is the number of branches that must fail in a row before a channel is skipped. The channel then gets
+	// one trial request every trialInterval.
 	failsAfter    = 2
 	trialInterval = 30 * time.Second
-	// mayRunFor is how long an unanswered call is assumed to be still running: the SDK's default OrderTimeout.
+	// mayRunFor is how long a call without a response is assumed to be still running. It equals the SDK's default
+	// OrderTimeout.
 	mayRunFor = time.Minute
 
-	// Branches beyond maxFailedBranches are routed by the channels' health alone.
+	// maxFailedBranches limits the branches whose failures are recorded. Further branches are routed only by the
+	// channels' health.
 	maxFailedBranches = 100_000
-	// failedBranchExpiry removes the branches that an operator or another node has ended.
+	// failedBranchExpiry is the time after which a branch's record is dropped. This removes branches that an operator
+	// or another node has finished.
 	failedBranchExpiry = time.Hour
 )
 
-// failures remembers where phase-two requests have failed. Its lock comes after Registry.mu.
+// failures records the channels at which phase-two requests have failed. When both locks are needed, Registry.mu must
+// be locked before mu.
 type failures struct {
-	// any lets requests skip the lock while no branch is failing.
+	// any is true while branches is not empty. It lets requests skip the lock in the normal case.
 	any atomic.Bool
 
 	mu       sync.Mutex
 	branches map[branchKey]*failedBranch
-	swept    time.Time
+	// swept is the time of the last removal of expired records.
+	swept time.Time
 }
 
 type branchKey struct {
@@ -46,16 +53,17 @@ type branchKey struct {
 	id  int64
 }
 
-// failedBranch is a branch whose latest request has failed.
+// failedBranch records the failures of a branch whose latest request has failed.
 type failedBranch struct {
-	// tried are the numbers of the channels at which it has failed, the latest last.
+	// tried lists the numbers of the channels at which the branch has failed, the most recent last.
 	tried []uint64
 	last  time.Time
-	// unansweredSince is when the latest channel got the first of the requests that it has not answered, or zero.
+	// unansweredSince is the time when the most recent channel was sent the first request that it has not responded to.
+	// It is zero if that channel responded.
 	unansweredSince time.Time
 }
 
-// maxTried bounds failedBranch.tried while clients keep reconnecting.
+// maxTried limits the length of failedBranch.tried, which would otherwise grow while clients keep reconnecting.
 const maxTried = 64
 
 // streak counts the branches of one resource that have failed at a channel since its last success.
@@ -64,7 +72,8 @@ type streak struct {
 	nextTrial time.Time
 }
 
-// movable returns the branch of a request that any replica can carry out.
+// movable returns the branch of a phase-two request. ok is true if any replica can carry out the request, which is the
+// case except under XA.
 func movable(order protocol.Message) (o *protocol.BranchOrder, ok bool) {
 	switch m := order.(type) {
 	case *protocol.BranchCommit:
@@ -75,7 +84,7 @@ func movable(order protocol.Message) (o *protocol.BranchOrder, ok bool) {
 	return o, o != nil && o.Type != protocol.TypeXA
 }
 
-// isRetried reports whether an answer asks for another attempt.
+// isRetried reports whether a response is a failure that the coordinator retries. A nil response counts as retryable.
 func isRetried(answer protocol.Message) bool {
 	var status protocol.BranchStatus
 	switch m := answer.(type) {
@@ -88,7 +97,7 @@ func isRetried(answer protocol.Message) bool {
 		status == protocol.BranchPhaseTwoCommitFailedRetryable || status == protocol.BranchPhaseTwoRollbackFailedRetryable
 }
 
-// record notes the outcome of a request that c got at the time sent. The answer is nil if there was none.
+// record stores the outcome of a request that was sent to c at the time sent. answer is nil if there was no response.
 func (f *failures) record(c *Channel, resource string, o *protocol.BranchOrder, sent time.Time, answer protocol.Message) {
 	failed := isRetried(answer)
 	if !failed && !f.any.Load() && !c.failing.Load() {
@@ -101,14 +110,14 @@ func (f *failures) record(c *Channel, resource string, o *protocol.BranchOrder, 
 	if !failed {
 		delete(f.branches, key)
 		delete(c.streaks, resource)
-	} else if again := f.branch(key).failedAt(c, sent, now, answer != nil); !again { // one bad branch does not discredit a replica
+	} else if again := f.branch(key).failedAt(c, sent, now, answer != nil); !again { // Each branch counts only once, so that a single bad branch does not make a healthy replica look broken.
 		c.streaks[resource] = streak{c.streaks[resource].branches + 1, now.Add(trialInterval)}
 	}
 	f.any.Store(len(f.branches) > 0)
 	c.failing.Store(len(c.streaks) > 0)
 }
 
-// branch returns the record of a branch, which is new if there was none. The caller holds mu.
+// branch returns the record of a branch, creating it if necessary. The caller must hold f.mu.
 func (f *failures) branch(key branchKey) *failedBranch {
 	b := f.branches[key]
 	if b == nil {
@@ -152,8 +161,8 @@ func (b *failedBranch) wasLastAt(c *Channel) bool {
 	return len(b.tried) > 0 && b.tried[len(b.tried)-1] == c.number
 }
 
-// avoidFailing returns the channel for a request: first, which the rules of Send have chosen, or a better one of its
-// application.
+// avoidFailing returns the channel that should get a request. That is normally first, the channel that the rules of
+// Send have chosen. After failures, it may be another replica of the same application.
 func (r *Registry) avoidFailing(first *Channel, s *request, o *protocol.BranchOrder, excluded []*Channel) *Channel {
 	f := &r.failed
 	if !f.any.Load() && !first.failing.Load() {
@@ -170,17 +179,19 @@ func (r *Registry) avoidFailing(first *Channel, s *request, o *protocol.BranchOr
 	}
 	best := first
 	if len(b.tried) > 0 || first.isPassedOver(resource, now) {
-		// A process merges a repeated request with the call that still runs; another would run the application's code
-		// beside it. AT's undo record makes that safe.
+		// Stay with the last channel while its call may still be running. That process merges the repeated request with
+		// the running call, whereas another process would run the application's code concurrently. AT need not stay,
+		// because its undo record makes concurrent attempts safe.
 		stays := o.Type != protocol.TypeAT && now.Sub(b.unansweredSince) < mayRunFor
 		rank := func(c *Channel) []int {
 			return []int{
 				penalty(!stays || !b.wasLastAt(c)),
-				slices.Index(b.tried, c.number), // those not tried come first, then the one tried longest ago
+				slices.Index(b.tried, c.number), // untried channels first, then the least recently tried
 				penalty(c.isPassedOver(resource, now)),
 				penalty(c != first),
 				penalty(c.node != ""),
-				// A client has a channel at each node, so one on the same address may be the same process.
+				// A client has a channel at each node, so a channel from the same IP address may belong to the same
+				// process.
 				penalty(c.node != "" && c.hostKey.ip == first.hostKey.ip),
 			}
 		}
@@ -193,6 +204,7 @@ func (r *Registry) avoidFailing(first *Channel, s *request, o *protocol.BranchOr
 	return best
 }
 
+// penalty converts a condition to an element of a rank, where lower is better.
 func penalty(applies bool) int {
 	if applies {
 		return 1
@@ -200,14 +212,16 @@ func penalty(applies bool) int {
 	return 0
 }
 
-// isPassedOver reports whether other channels should get the resource's requests. The caller holds failures.mu.
+// isPassedOver reports whether c should be skipped for the resource because it keeps failing. The caller must hold
+// failures.mu.
 func (c *Channel) isPassedOver(resource string, now time.Time) bool {
 	s := c.streaks[resource]
 	return s.branches >= failsAfter && now.Before(s.nextTrial)
 }
 
-// replicasOf returns c and the other channels of its application that may get the request. A database on localhost may
-// be another one on each machine. The caller holds mu.
+// replicasOf returns c and the other channels of its application that may get the request. For a database on localhost,
+// it returns only channels on c's machine, because other machines may have a different database at that address. The
+// caller must hold r.mu.
 func (r *Registry) replicasOf(c *Channel, s *request, excluded []*Channel) []*Channel {
 	all, local := []*Channel{c}, isLocal(s.resourceID)
 	for key, h := range r.resources[s.resourceID] {

@@ -14,12 +14,14 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// inquiryTimeout is how long an operator's query waits for a client.
+// inquiryTimeout is how long an inquiry waits for a client's response.
 const inquiryTimeout = 5 * time.Second
 
-// Inquire asks every process that may have got a phase-two request for the resource, and combines the reports.
+// Inquire asks services about their current work for a transaction, so that an operator can be given safe advice. It
+// asks every process that may have received a phase-two request for the resource, waits for the reports, and merges
+// them.
 func (r *Registry) Inquire(q ext.Inquiry, clientID string) ext.Report {
-	if protocol.IsHTTPClient(clientID) { // the coordinator makes those calls itself
+	if protocol.IsHTTPClient(clientID) { // The coordinator itself makes the calls of an HTTP branch.
 		return ext.Report{}
 	}
 	channels := r.candidates(q.Resource, clientID)
@@ -33,7 +35,7 @@ func (r *Registry) Inquire(q ext.Inquiry, clientID string) ext.Report {
 		if i == 0 {
 			all = one
 		}
-		// They read one log, so a difference means that the saga has moved in between.
+		// All processes read the same saga log, so different steps mean that the saga has advanced between two reports.
 		all.Busy = all.Busy || one.Busy || one.Error == "" && all.Error == "" && one.Step.Key != all.Step.Key
 		all.Error, all.Awaits = cmp.Or(all.Error, one.Error), cmp.Or(all.Awaits, one.Awaits)
 		all.Advances = all.Advances || one.Advances
@@ -43,7 +45,8 @@ func (r *Registry) Inquire(q ext.Inquiry, clientID string) ext.Report {
 	return all
 }
 
-// candidates returns the channels that serve a resource, and the one that Send would fall back on.
+// candidates returns the channels of clientID's application that serve a resource, and the channel that Send would
+// choose. With an empty clientID, it includes all applications.
 func (r *Registry) candidates(resource, clientID string) []*Channel {
 	found := map[*Channel]bool{}
 	if c := r.choose(resource, clientID, txn.SameApplication); c != nil {
@@ -60,7 +63,8 @@ func (r *Registry) candidates(resource, clientID string) []*Channel {
 	return slices.Collect(maps.Keys(found))
 }
 
-// inquire sends one report. A client that does not know inquiries logs an error for each, so it gets one at most.
+// inquire sends an inquiry to the client, and delivers exactly one report to reports. A client that does not support
+// inquiries logs an error for each, so it is not asked again after the first.
 func (c *Channel) inquire(q ext.Inquiry, reports chan<- ext.Report) {
 	who := c.Identity()
 	unable := ext.Report{Error: who.ClientID + " is a client of Seata, or uses an earlier release of the SDK"}

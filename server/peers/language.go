@@ -11,25 +11,28 @@ import (
 
 const waitsForGo = "the rollback waits for a service that opens this database with Qiao's Go SDK: start one"
 
-// usesGoSDK reports whether the channel is of the same kind as the Go service that has the client id. An older node does
-// not say what its clients are, so those of the same application are taken to be alike.
+// usesGoSDK reports whether the channel's client uses Qiao's Go SDK. An older node does not pass on the capabilities of
+// its clients. In that case the client is assumed to use the SDK if it belongs to the same application as goClientID, a
+// known Go service.
 func (c *Channel) usesGoSDK(goClientID string) bool {
 	can := c.Capabilities()
 	unknown := c.node != "" && !can.Has(ext.Listed)
 	return can.GoSDK() || unknown && c.Identity().ApplicationID == ApplicationOf(goClientID)
 }
 
-// within reports whether the kind of client may get a request for a branch of clientID. The caller holds the lock.
+// within reports whether reach allows this channel's kind of client to handle a branch of clientID. The caller must
+// hold Registry.mu.
 func (c *Channel) within(reach txn.Reach, resource, clientID string) bool {
 	if reach != txn.GoFirst && reach != txn.GoOnly {
 		return true
 	}
-	seataGo := c.unnamed // it has another format of undo records
+	seataGo := c.unnamed // seata-go has a different undo record format.
 	return c.serves(resource) && !seataGo && (reach == txn.GoFirst || c.usesGoSDK(clientID))
 }
 
-// leaveToGo makes the failure of a Java service at a Go service's record one that is retried. Java also takes rows for
-// dirty that its driver merely reads differently, so only a Go service's verdict is final.
+// leaveToGo converts a Java service's failure to roll back a Go service's branch into a retryable failure. Java also
+// reports rows as dirty when its driver merely reads their values differently, so only a Go service can fail the
+// rollback permanently.
 func leaveToGo(java *Channel, answer protocol.Message) protocol.Message {
 	result, ok := answer.(*protocol.BranchRollbackResult)
 	if !ok || result.Status == protocol.BranchPhaseTwoRollbacked {
@@ -45,8 +48,8 @@ func leaveToGo(java *Channel, answer protocol.Message) protocol.Message {
 	return &retry
 }
 
-// ClientKindOf returns the kind of client that the connected processes of an application use, so that advice can be
-// given in its terms. The kind is empty if none is connected.
+// ClientKindOf returns the kind of client library that an application's connected processes use, so that advice to
+// operators can be worded for that library. The kind is empty if no process is connected.
 func (r *Registry) ClientKindOf(application string) (kind ext.ClientKind) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -63,7 +66,8 @@ func (r *Registry) ClientKindOf(application string) (kind ext.ClientKind) {
 	return kind
 }
 
-// clientKind is empty for seata-go, and for a client of an older node. The caller holds the lock.
+// clientKind returns the channel's kind of client library. It is empty for seata-go, and for a client of an older node.
+// The caller must hold Registry.mu.
 func (c *Channel) clientKind() ext.ClientKind {
 	switch can := c.Capabilities(); {
 	case can.Has(ext.SeataUndo):

@@ -6,17 +6,18 @@ import (
 	"slices"
 )
 
-// Namesakes are two databases that services serve under one resource id.
+// Namesakes describes two different databases that services use under the same resource ID.
 //
-// A service that is idle does not notice a restart or a fail-over, so different identities prove nothing by themselves.
-// The older one is read again, and the databases count as two if both identities have existed at the same time.
+// Different database identities alone do not prove this, because an idle service does not notice a restart or a
+// failover. The services are therefore asked to read the identity again, and the databases count as different only if
+// both identities have existed at the same time.
 type Namesakes struct {
 	Name         string
 	Applications [2]string
 }
 
-// identity tells databases apart, but not the nodes of a cluster, nor the schemas of a PostgreSQL database. It is empty
-// where servers may differ although the database is the same.
+// identity returns a value that distinguishes databases. It is the same for all nodes of a database cluster, and for
+// all schemas of a PostgreSQL database. It is empty if different servers might serve the same database.
 func (l Location) identity() string {
 	if id := cmp.Or(l.Server.Cluster, l.Server.Catalog); id != "" || l.Server.Server == "" {
 		return id
@@ -24,19 +25,21 @@ func (l Location) identity() string {
 	return l.Database
 }
 
-// differs reports whether two locations seem to be different databases. Earlier releases of the SDK report no catalog,
-// so their identities on PostgreSQL are of another kind.
+// differs reports whether two locations appear to be different databases. Earlier releases of the SDK report no
+// catalog, so their PostgreSQL identities cannot be compared with those of newer releases.
 func (l Location) differs(other Location) bool {
 	comparable := l.identity() != "" && other.identity() != "" && (l.Server.Catalog == "") == (other.Server.Catalog == "")
 	return comparable && l.identity() != other.identity()
 }
 
-// coexists reports whether each location has been seen after the other one first was.
+// coexists reports whether both locations have existed at the same time, that is, each was seen after the first
+// sighting of the other.
 func (l Location) coexists(other Location) bool {
 	return l.Server.At.After(other.since) && other.Server.At.After(l.since)
 }
 
-// locatedChannels lists the channels that have said where a resource's database is. The lock is held.
+// locatedChannels returns the channels that have reported the location of a resource's database. The caller must hold
+// r.mu.
 func (r *Registry) locatedChannels(resource string) (all []*Channel) {
 	for _, h := range r.resources[resource] {
 		for c := range h.latest() {
@@ -48,7 +51,8 @@ func (r *Registry) locatedChannels(resource string) (all []*Channel) {
 	return all
 }
 
-// confirmNamesakes asks the clients of this node whose database differs from the channel's to look at theirs again.
+// confirmNamesakes finds the clients that report a different database than c for one of the resources. It asks them,
+// and c, to read their database's identity again. Only clients of this node are asked.
 func (c *Channel) confirmNamesakes(resources []string) {
 	r := c.registry
 	for _, resource := range resources {
@@ -57,7 +61,7 @@ func (c *Channel) confirmNamesakes(resources []string) {
 		others := slices.DeleteFunc(r.locatedChannels(resource), func(other *Channel) bool { return !own.differs(other.locations[resource]) })
 		r.mu.RUnlock()
 		if len(others) > 0 {
-			others = append(others, c) // its own sighting may be the older one
+			others = append(others, c) // c's own sighting may be the outdated one.
 		}
 		for _, other := range others {
 			if other.node == "" {
@@ -67,7 +71,7 @@ func (c *Channel) confirmNamesakes(resources []string) {
 	}
 }
 
-// Namesakes lists the resource ids under which different databases are served, in the order of the alphabet.
+// Namesakes lists the resource IDs that refer to more than one database, in alphabetical order.
 func (r *Registry) Namesakes() (all []Namesakes) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

@@ -2,14 +2,18 @@ package peers
 
 import "github.com/qiao-tx/qiao/protocol"
 
-// A client of seata-go has one connection for its transaction manager and its resource
-// manager, and names its resources once: not again when it has reconnected, and not to
-// the other coordinators. So its resources are known by what it asks for, and until then
-// it is tried for those of its application that nobody has registered.
+// This file handles clients whose resources are not known from their registration.
+//
+// A seata-go client uses one connection for its transaction manager and its resource manager, and names its resources
+// only once. It does not repeat them after a reconnect, or to other coordinators. The registry therefore infers its
+// resources from its requests. Until then, the client serves as a fallback for any of its application's resources that
+// no client has registered.
 
-// Prove registers the channel for a resource on which its client has acted, as a branch
-// that it registers there shows. It returns false when nothing has changed. Java's clients need it for
-// an id with a comma, such as a JDBC URL with several hosts, which their registration splits.
+// Prove registers the channel for a resource that its client has evidently used, for example by registering a branch on
+// it. It reports whether the resource was added.
+//
+// Java clients need this too if a resource ID contains a comma, as a JDBC URL with several hosts does, because their
+// registration splits the ID.
 func (c *Channel) Prove(of protocol.BranchType, resource string) bool {
 	r := c.registry
 	r.mu.RLock()
@@ -31,9 +35,12 @@ func (c *Channel) Prove(of protocol.BranchType, resource string) bool {
 	return true
 }
 
-// provable reports whether a proof adds the resource. A client that withdraws resources says itself which it has: its
-// earlier requests may arrive late. A TCC branch proves nothing about a client that names its resources: up to Seata
-// 2.0 the Java consumer of a TCC service registers the branches, and only the provider can end them. The lock is held.
+// provable reports whether Prove should add the resource. The caller must hold Registry.mu. Two kinds of request prove
+// nothing:
+//   - Any request of a client that has unregistered resources. This client keeps its own list up to date, and its
+//     earlier requests may arrive late.
+//   - A TCC branch from a client that names its resources. Up to Seata 2.0, the Java consumer of a TCC service
+//     registers the branches, but only the provider can finish them.
 func (c *Channel) provable(of protocol.BranchType, resource string) bool {
 	if c.withdraws || of == protocol.TypeTCC && !c.unnamed {
 		return false
@@ -41,8 +48,9 @@ func (c *Channel) provable(of protocol.BranchType, resource string) bool {
 	return resource != "" && !c.serves(resource) && !c.closed && len(c.resources) < MaxResources
 }
 
-// Provider returns the id of a client that has an action for which this channel registers a branch. It is the channel's own,
-// unless its application cannot have the action and exactly one other application has it.
+// Provider returns the client ID to record for a branch that this channel registers on a TCC action. That is normally
+// the channel's own ID. If its application cannot be serving the action, and exactly one other application serves it,
+// Provider returns a client of that application.
 func (c *Channel) Provider(action string) (clientID string) {
 	own, r := c.identity.Load(), c.registry
 	r.mu.RLock()
@@ -62,8 +70,8 @@ func (c *Channel) Provider(action string) (clientID string) {
 	return provider.ClientID
 }
 
-// RegisterUnnamed registers the channel as a resource manager's that does not name its
-// resources. The error is ErrEnded.
+// RegisterUnnamed registers the channel as a resource manager that does not name its resources, as seata-go's does. The
+// only possible error is ErrEnded.
 func (c *Channel) RegisterUnnamed(who *protocol.Identity) error {
 	if _, err := c.RegisterRM(who, "", false); err != nil {
 		return err
@@ -80,7 +88,7 @@ func (c *Channel) RegisterUnnamed(who *protocol.Identity) error {
 	return nil
 }
 
-// addUnnamed notes a channel under the application of its host. The lock is held.
+// addUnnamed adds a channel to r.unnamed, under its application. The caller must hold r.mu.
 func (r *Registry) addUnnamed(c *Channel) {
 	application := c.hostKey.application
 	if r.unnamed[application] == nil {
@@ -89,7 +97,7 @@ func (r *Registry) addUnnamed(c *Channel) {
 	r.unnamed[application][c] = struct{}{}
 }
 
-// removeUnnamed is the reverse of addUnnamed. The lock is held.
+// removeUnnamed undoes addUnnamed. The caller must hold r.mu.
 func (r *Registry) removeUnnamed(c *Channel) {
 	application := c.hostKey.application
 	delete(r.unnamed[application], c)
@@ -98,9 +106,9 @@ func (r *Registry) removeUnnamed(c *Channel) {
 	}
 }
 
-// unnamedOf picks a channel that may serve a resource which it has not named, or returns
-// nil. Which of several on one address it is, the map chooses, so that each is tried in
-// time. The lock is held.
+// unnamedOf returns a channel of the wanted application that does not name its resources, and so may serve any
+// resource. It returns nil if there is none. Map iteration order breaks ties, so that retries eventually reach each
+// channel. The caller must hold r.mu.
 func (r *Registry) unnamedOf(wanted hostKey, fits func(*Channel) bool) *Channel {
 	var best *Channel
 	bestRank := rankNone

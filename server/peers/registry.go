@@ -17,29 +17,32 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// Conn is what this package needs of a connection.
+// Conn is a direct connection to a client.
 type Conn interface {
 	Carrier
-	// Send sends a request that has no answer.
+	// Send sends a one-way request, which has no response.
 	Send(m protocol.Message) error
 }
 
-// Carrier takes phase-two requests to a resource manager.
+// Carrier delivers requests to a resource manager, either directly or through another node.
 type Carrier interface {
-	// Go sends a request. done is called once, from any goroutine, with the
-	// answer or with the error that there was none within timeout. Go does not
-	// block. An error that wraps ErrEnded says that the resource manager did not
-	// get the request and never will; it is then given to another.
+	// Go sends a request without blocking. It calls done exactly once, from any goroutine, with the response or with an
+	// error if none arrives within timeout. An error that wraps ErrEnded guarantees that the resource manager has not
+	// received the request and never will. The registry then sends the request to another channel.
 	Go(m protocol.Message, timeout time.Duration, done func(protocol.Message, error))
 }
 
-// ErrEnded: the channel's connection has ended.
+// ErrEnded means that the channel's connection has been closed.
 var ErrEnded = errors.New("the connection has ended")
 
-// MaxResources bounds the resources of one channel.
+// MaxResources is the maximum number of resources that one channel can register.
 const MaxResources = 10_000
 
-// Registry holds the channels of one server. It is safe for concurrent use.
+// Registry tracks the client connections (channels) that one server knows of, and the resources that they serve. It
+// includes the resource managers that are connected to other nodes.
+//
+// The server opens a [Channel] for each connection and records the client's registrations on it. The coordinator then
+// calls [Registry.Send] to deliver phase-two requests. A Registry is safe for concurrent use.
 type Registry struct {
 	logger *slog.Logger
 	failed failures
@@ -47,49 +50,50 @@ type Registry struct {
 	mu       sync.RWMutex
 	channels map[*Channel]struct{}
 	hosts    map[hostKey]*host
-	// clients finds the channels of hosts by their client ids: at most one of each
-	// node, those of this one first.
+	// clients maps a client ID to its resource manager channels. There is at most one channel for each node, and this
+	// node's channel comes first.
 	clients map[string][]*Channel
-	// resources lists the hosts that serve a resource.
+	// resources maps a resource ID to the hosts that serve it.
 	resources map[string]map[hostKey]*host
-	// databases are the databases behind some of the resources, as Channel.Locate was told.
+	// databases maps a resource ID to the database that clients last reported for it, if any.
 	databases map[string]Location
 	aliases   aliases
 	tables    tableUses
-	// sightings are the servers on which the databases were last seen.
+	// sightings records the server on which each database was last seen, to detect failovers.
 	sightings map[sightingKey]ext.Sighting
-	// unnamed are the channels of RegisterUnnamed by their applications.
+	// unnamed maps an application to its channels that were registered with RegisterUnnamed.
 	unnamed map[string]map[*Channel]struct{}
 	watches map[*Watch]struct{}
 	// numbered counts the channels ever opened.
 	numbered uint64
 }
 
-// hostKey is one application on one address, as one node sees it: Seata takes its
-// channels for parts of one process.
+// hostKey identifies one application at one IP address, as seen by one node. Seata treats all channels with the same
+// key as parts of one process.
 type hostKey struct {
 	application string
 	ip          netip.Addr
-	// node is the coordinator that it is connected to; empty for this one.
+	// node is the coordinator node that the client is connected to. It is empty for this node.
 	node string
 }
 
-// clientID is "applicationId:ip:port".
+// clientID returns "applicationId:ip:port".
 func (k hostKey) clientID(port uint16) string {
 	return k.application + ":" + netip.AddrPortFrom(k.ip, port).String()
 }
 
-// host is what the registered resource managers of one hostKey have in common.
+// host groups the resource manager channels that have the same hostKey.
 type host struct {
-	// channels are the open ones by their ports, the latest last. Several may have one port: a client has reconnected from it, and
-	// the end of its old connection was not noticed yet; or a proxy carries several clients over one connection of gRPC.
+	// channels maps a client port to its open channels, the most recent last. Several channels can have the same port
+	// in two cases: a client has reconnected from that port before the end of its old connection was noticed, or a
+	// proxy carries several clients over one gRPC connection.
 	channels map[uint16][]*Channel
-	// resources holds what any of the channels ever registered; it lasts until
-	// the last of them is gone.
+	// resources holds the resources that any of the channels has registered. A resource stays here when its channel
+	// closes, until the host's last channel is gone.
 	resources map[string]struct{}
 }
 
-// latest are the channels that count: the last one of each port.
+// latest yields the most recent channel of each port. Older channels of a port are not chosen for requests.
 func (h *host) latest() iter.Seq[*Channel] {
 	return func(yield func(*Channel) bool) {
 		for _, all := range h.channels {
@@ -117,66 +121,67 @@ func New(logger *slog.Logger) *Registry {
 	}
 }
 
-// Channel is one connection of a client: of its transaction manager, its
-// resource manager, or both.
+// Channel represents one client connection, which may belong to a transaction manager, a resource manager, or both.
 type Channel struct {
 	registry *Registry
-	// node is the coordinator that the client is connected to; empty for this one.
+	// node is the coordinator node that the client is connected to. It is empty for this node.
 	node string
-	// number is the channel's among those of this Registry.
+	// number identifies the channel within its Registry.
 	number  uint64
-	since   time.Time // it was opened
+	since   time.Time // when the channel was opened
 	carrier Carrier
-	// conn is the carrier of a client that is connected here, else nil.
+	// conn is the same as carrier for a client of this node, and nil for a client of another node.
 	conn     Conn
 	remote   netip.AddrPort
 	identity atomic.Pointer[Identity]
-	// streaks are by resource, under registry.failed.mu. failing: there are some.
+	// streaks counts the consecutive failed branches of each resource, and is guarded by registry.failed.mu. failing is
+	// true while streaks is not empty.
 	streaks map[string]streak
 	failing atomic.Bool
 	// capabilities is an ext.Capabilities.
 	capabilities atomic.Uint32
-	// noInquiries: the client, which has sent no list of capabilities, has not understood an inquiry.
+	// noInquiries is set once the client has failed to understand an inquiry. That can happen if it has sent no list of
+	// capabilities.
 	noInquiries atomic.Bool
 
-	// Under registry.mu.
-	host      *host // nil while no resource manager
+	// The remaining fields are guarded by registry.mu.
+	host      *host // nil unless the channel is registered as a resource manager
 	hostKey   hostKey
 	resources map[string]struct{}
 	// preset is the client's ext.Hello.Preset.
 	preset string
-	// locations has what the client has said of some of the resources.
+	// locations maps a resource ID to the database that the client has reported for it, if any.
 	locations map[string]Location
-	// unnamed: it may serve others of its application, too; withdraws: its client has
-	// withdrawn some.
+	// unnamed is set by RegisterUnnamed: the client may also serve resources of its application that it has not named.
+	// withdraws is set once the client has called Unregister.
 	unnamed, withdraws bool
 	closed             bool
 }
 
-// Identity is what a channel's last registration said.
+// Identity describes a client, according to its channel's last registration.
 type Identity struct {
 	// ClientID is "applicationId:ip:port".
 	ClientID      string
 	ApplicationID string
 	Group         string
 	Version       Version
-	// Qiao: the peer is one of ours.
+	// Qiao is true if the client is one of Qiao's rather than Seata's.
 	Qiao bool
 	// TM and RM are the roles registered so far.
 	TM, RM bool
 }
 
-// Open makes a channel of a connection. It is unregistered; Close it when the
-// connection has ended.
+// Open creates an unregistered channel for a client's connection. The caller must close the channel when the connection
+// ends.
 func (r *Registry) Open(conn Conn, remote netip.AddrPort) *Channel {
 	c := r.open("", conn, remote)
 	c.conn = conn
 	return c
 }
 
-// OpenRemote makes a channel of a client that is connected to another node, as remote there. Its phase-two requests
-// leave by carrier. It is for a resource manager, and a channel of a client that is connected here comes before it
-// where either would do.
+// OpenRemote creates a channel for a resource manager that is connected to another node. remote is the client's address
+// as that node sees it, and carrier forwards the phase-two requests. Send prefers a local channel to an equally
+// suitable remote channel.
 func (r *Registry) OpenRemote(node string, carrier Carrier, remote netip.AddrPort) *Channel {
 	return r.open(node, carrier, remote)
 }
@@ -193,26 +198,25 @@ func (r *Registry) open(node string, carrier Carrier, remote netip.AddrPort) *Ch
 	}
 }
 
-// Number is the channel's: no other of its Registry ever has it.
+// Number returns the channel's number, which is never reused within its Registry.
 func (c *Channel) Number() uint64 { return c.number }
 
-// Order sends a phase-two request to this channel, whatever resources it has, as Send does. That the answer is one to
-// it is for the caller to see.
+// Order sends a phase-two request to this particular channel, whatever resources it serves. done is called as in Send,
+// but the caller must check that the response matches the request.
 func (c *Channel) Order(order protocol.Message, timeout time.Duration, done func(protocol.Message, error)) {
 	c.carrier.Go(order, timeout, done)
 }
 
-// Identity returns what the channel registered as, or nil before it has.
+// Identity returns the identity from the channel's last registration, or nil if it has not registered.
 func (c *Channel) Identity() *Identity { return c.identity.Load() }
 
-// SetCapabilities records what a resource manager supports. Call it before RegisterRM.
+// SetCapabilities records the protocol extensions that a resource manager supports. Call it before RegisterRM.
 func (c *Channel) SetCapabilities(can ext.Capabilities) { c.capabilities.Store(uint32(can)) }
 
-// Capabilities returns what the resource manager supports, whichever node it is connected to.
+// Capabilities returns the protocol extensions that the resource manager supports, whichever node it is connected to.
 func (c *Channel) Capabilities() ext.Capabilities { return ext.Capabilities(c.capabilities.Load()) }
 
-// RegisterTM registers the channel as a transaction manager's. The error is
-// ErrEnded.
+// RegisterTM registers the channel as a transaction manager. The only possible error is ErrEnded.
 func (c *Channel) RegisterTM(who *protocol.Identity, qiao bool) error {
 	r := c.registry
 	r.mu.Lock()
@@ -226,10 +230,9 @@ func (c *Channel) RegisterTM(who *protocol.Identity, qiao bool) error {
 	return nil
 }
 
-// RegisterRM registers the channel as a resource manager's, with further
-// resources (comma-separated, maybe none). It returns those that are new on the
-// channel. An error leaves the channel as it was; the client must not repeat
-// the registration.
+// RegisterRM registers the channel as a resource manager, and adds the resources in the comma-separated list
+// resourceIDs, which may be empty. It returns the resources that the channel did not have before. After an error the
+// channel is unchanged, and the client must not repeat the registration.
 func (c *Channel) RegisterRM(who *protocol.Identity, resourceIDs string, qiao bool) ([]string, error) {
 	ids := splitResources(resourceIDs)
 	r := c.registry
@@ -256,14 +259,14 @@ func (c *Channel) RegisterRM(who *protocol.Identity, resourceIDs string, qiao bo
 	return added, nil
 }
 
-// Resources lists what the channel serves, in order.
+// Resources returns the sorted IDs of the resources that the channel serves.
 func (c *Channel) Resources() []string {
 	c.registry.mu.RLock()
 	defer c.registry.mu.RUnlock()
 	return slices.Sorted(maps.Keys(c.resources))
 }
 
-// ApplicationOf is the application in a client id, "applicationId:ip:port".
+// ApplicationOf returns the application ID from a client ID of the form "applicationId:ip:port".
 func ApplicationOf(clientID string) string {
 	application, _ := splitClientID(clientID)
 	return application
@@ -274,7 +277,7 @@ func (c *Channel) Unregister(resourceIDs string) {
 	r := c.registry
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if c.closed { // its connection may have more to say, which was read before it ended
+	if c.closed { // Messages that were read before the connection ended may still arrive.
 		return
 	}
 	c.withdraws = true
@@ -292,7 +295,7 @@ func (c *Channel) Unregister(resourceIDs string) {
 	}
 }
 
-// Close forgets the channel. It may be called again.
+// Close removes the channel from the registry. It is idempotent.
 func (c *Channel) Close() {
 	r := c.registry
 	r.mu.Lock()
@@ -303,7 +306,8 @@ func (c *Channel) Close() {
 	c.changed()
 }
 
-// identify merges a registration into what is known. The lock is held.
+// identify builds the identity for a registration, keeping the roles that were registered earlier. The caller must hold
+// Registry.mu.
 func (c *Channel) identify(who *protocol.Identity, qiao bool) Identity {
 	id := Identity{
 		ClientID:      hostKey{application: who.ApplicationID, ip: c.remote.Addr()}.clientID(c.remote.Port()),
@@ -318,8 +322,8 @@ func (c *Channel) identify(who *protocol.Identity, qiao bool) Identity {
 	return id
 }
 
-// setIdentity takes the identity on and moves the channel to where it belongs. The
-// lock is held.
+// setIdentity stores the channel's identity, and moves a resource manager to the host that matches it. The caller must
+// hold Registry.mu.
 func (c *Channel) setIdentity(id Identity) {
 	c.identity.Store(&id)
 	c.registry.channels[c] = struct{}{}
@@ -332,7 +336,8 @@ func (c *Channel) setIdentity(id Identity) {
 	c.join(key)
 }
 
-// join makes the channel one of its host's. The lock is held.
+// join adds the channel to the host with the given key, creating the host if necessary. The caller must hold
+// Registry.mu.
 func (c *Channel) join(key hostKey) {
 	r := c.registry
 	h := r.hosts[key]
@@ -351,7 +356,7 @@ func (c *Channel) join(key hostKey) {
 	}
 }
 
-// leave undoes join. The lock is held.
+// leave undoes join. The caller must hold Registry.mu.
 func (c *Channel) leave() {
 	h := c.host
 	if h == nil {
@@ -377,8 +382,7 @@ func (c *Channel) leave() {
 	}
 }
 
-// addClient notes c under its client id, in place of an older one of the same node.
-// The lock is held.
+// addClient indexes c by its client ID, replacing any older channel of the same node. The caller must hold r.mu.
 func (r *Registry) addClient(id string, c *Channel) {
 	all := r.clients[id]
 	if i := slices.IndexFunc(all, func(other *Channel) bool { return other.node == c.node }); i >= 0 {
@@ -392,7 +396,7 @@ func (r *Registry) addClient(id string, c *Channel) {
 	}
 }
 
-// removeClient is the reverse of addClient. The lock is held.
+// removeClient undoes addClient. The caller must hold r.mu.
 func (r *Registry) removeClient(id string, c *Channel) {
 	all := slices.DeleteFunc(r.clients[id], func(other *Channel) bool { return other == c })
 	if r.clients[id] = all; len(all) == 0 {
@@ -400,7 +404,7 @@ func (r *Registry) removeClient(id string, c *Channel) {
 	}
 }
 
-// serve notes that a host has a resource. The lock is held.
+// serve records that a host serves a resource. The caller must hold r.mu.
 func (r *Registry) serve(key hostKey, h *host, resource string) {
 	h.resources[resource] = struct{}{}
 	hosts := r.resources[resource]
@@ -413,7 +417,7 @@ func (r *Registry) serve(key hostKey, h *host, resource string) {
 	hosts[key] = h
 }
 
-// withdraw is the reverse of serve. The lock is held.
+// withdraw undoes serve. The caller must hold r.mu.
 func (r *Registry) withdraw(key hostKey, resource string) {
 	hosts := r.resources[resource]
 	delete(hosts, key)
@@ -423,7 +427,7 @@ func (r *Registry) withdraw(key hostKey, resource string) {
 	}
 }
 
-// registered reports whether a channel of the host registered the resource itself.
+// registered reports whether any current channel of the host has registered the resource.
 func (h *host) registered(resource string) bool {
 	for c := range h.latest() {
 		if c.serves(resource) {
@@ -438,7 +442,7 @@ func (c *Channel) serves(resource string) bool {
 	return ok
 }
 
-// splitResources takes a comma-separated list apart, without its empty parts.
+// splitResources splits a comma-separated list, and drops empty elements.
 func splitResources(list string) []string {
 	var ids []string
 	for id := range strings.SplitSeq(list, ",") {
@@ -449,17 +453,17 @@ func splitResources(list string) []string {
 	return ids
 }
 
-// Stats counts what is connected now.
+// Stats counts the connected clients and their resources.
 type Stats struct {
-	// TMs and RMs are registered channels; one with both roles is in both.
+	// TMs and RMs count this node's registered channels by role. A channel with both roles counts in both.
 	TMs, RMs int
-	// Remote are resource managers' channels at other nodes, not among RMs.
+	// Remote counts the resource manager channels at other nodes. They are not included in RMs.
 	Remote int
-	// Resources are the different resource ids that are served, here or there.
+	// Resources counts the distinct resource IDs that are served at any node.
 	Resources int
 }
 
-// Stats returns the counts as of now.
+// Stats returns the current counts.
 func (r *Registry) Stats() Stats {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

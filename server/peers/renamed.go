@@ -8,17 +8,19 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// maxNames caps the resources that renamed lists.
+// maxNames limits the number of resources that renamed lists.
 const maxNames = 3
 
-// renamed says whose branch waits for a resource that nobody serves, and which resources of the same kind the
-// application does serve: whoever has changed the address of a database sees the service run, and does not
-// understand what is missing.
+// renamed returns a hint to append to the error about a resource that no client serves. The hint names the branch's
+// client, and lists the resources of the same kind that its application does serve.
+//
+// It helps an operator who has changed a database's address, and with it the resource ID. That operator sees the
+// service running, and would not otherwise understand the error.
 func (r *Registry) renamed(resource, clientID string) (text string) {
 	application, _ := splitClientID(clientID)
 	if clientID != "" {
 		text = ", for a branch of " + clientID
-	} else if application, _, _ = strings.Cut(resource, "#"); application == "" { // a saga's is application#group
+	} else if application, _, _ = strings.Cut(resource, "#"); application == "" { // A saga's resource ID is application#group.
 		return ""
 	}
 	var names []string
@@ -42,7 +44,8 @@ func (r *Registry) renamed(resource, clientID string) (text string) {
 		application, strings.Join(names[:min(len(names), maxNames)], ", "))
 }
 
-// kindOf tells databases, sagas and actions apart by their ids.
+// kindOf classifies a resource by its ID. It returns the database family, "saga", or "" for anything else, such as a
+// TCC action.
 func kindOf(resource string) string {
 	if d, ok := databaseOf(resource); ok {
 		return d.family

@@ -11,16 +11,20 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// maxSightings bounds the sightings, which outlast their connections.
+// maxSightings limits the number of sightings, which are kept after their connections close. A sighting is a client's
+// report of which server was a database's primary at a given time.
 const maxSightings = 4 * MaxResources
 
-// sightingKey has the application, because a resource id such as db:5432/app may mean a database in each namespace.
-// It has the node, so that each reports the fail-overs of its own clients.
+// sightingKey identifies the database that a sighting is about. It includes the application, because a resource ID such
+// as db:5432/app may refer to a different database in each namespace. It includes the node, so that each node reports
+// the failovers of its own clients.
 type sightingKey struct {
 	hostKey
 	resource string
 }
 
+// keyOfSighting returns the key for a host's sighting. The host's IP address is part of the key only for a database on
+// localhost.
 func keyOfSighting(host hostKey, resource string) sightingKey {
 	if !isLocal(resource) {
 		host = hostKey{application: host.application, node: host.node}
@@ -28,7 +32,7 @@ func keyOfSighting(host hostKey, resource string) sightingKey {
 	return sightingKey{host, resource}
 }
 
-// Location is what a client has said of the database behind a resource: the elements of ext.Hello's lists.
+// Location describes the database behind a resource, as a client has reported it in the lists of ext.Hello.
 type Location struct {
 	Database string
 	Server   ext.Sighting
@@ -36,7 +40,8 @@ type Location struct {
 	since time.Time
 }
 
-// noteLocations keeps a registration's news. It returns the resources whose database is new to this channel.
+// noteLocations stores the locations from a registration on the channel. It returns the resources whose database is new
+// to the channel or has changed.
 func (c *Channel) noteLocations(resourceIDs string, hello ext.Hello) (moved []string) {
 	c.registry.mu.Lock()
 	defer c.registry.mu.Unlock()
@@ -58,7 +63,8 @@ func (c *Channel) noteLocations(resourceIDs string, hello ext.Hello) (moved []st
 	return moved
 }
 
-// locationsOf yields the resources (comma-separated) whose database a registration names. Only those under AT have one.
+// locationsOf yields each resource in the comma-separated resourceIDs for which hello reports a database, with its
+// location. Only AT resources have a location.
 func locationsOf(resourceIDs string, hello ext.Hello) iter.Seq2[string, Location] {
 	return func(yield func(string, Location) bool) {
 		databases, servers := strings.Split(hello.Databases, ","), strings.Split(hello.Servers, ",")
@@ -77,15 +83,16 @@ func locationsOf(resourceIDs string, hello ext.Hello) iter.Seq2[string, Location
 	}
 }
 
-// ObserveRemote is Observe for a client of another node, which reports the hazards and asks for fresh identities.
+// ObserveRemote is like Observe for a client of another node. It leaves it to that node to report hazards and to
+// refresh identities that may be outdated.
 func (c *Channel) ObserveRemote(resourceIDs string, hello ext.Hello) {
 	c.confirmNamesakes(c.noteLocations(resourceIDs, hello))
 	c.sight(resourceIDs, hello.Servers)
 	c.locate(resourceIDs, hello)
 }
 
-// Observe records what a registration says of the databases behind its resources (comma-separated), and returns the
-// hazards that this reveals.
+// Observe records the databases that a registration reports for its resources (comma-separated). It returns the hazards
+// that this reveals: a failover, or two resource IDs for one database.
 func (c *Channel) Observe(resourceIDs string, hello ext.Hello) []ext.Hazard {
 	moved := c.noteLocations(resourceIDs, hello)
 	c.confirmNamesakes(moved)
@@ -96,7 +103,8 @@ func (c *Channel) Observe(resourceIDs string, hello ext.Hello) []ext.Hazard {
 			"%s and %s are one database, and their row locks conflict only from now on",
 			protocol.HideCredentials(names[0]), protocol.HideCredentials(names[1]))})
 	}
-	// The answer to an inquiry must not cause another, as it would while two databases have one name.
+	// The registration that follows an inquiry must not cause another inquiry. That would repeat forever while two
+	// databases share one resource ID.
 	changed = slices.DeleteFunc(changed, func(resource string) bool { return !slices.Contains(moved, resource) })
 	for resource := range c.maybeOutdated(changed) {
 		for _, other := range c.registry.candidates(resource, "") {
@@ -106,15 +114,15 @@ func (c *Channel) Observe(resourceIDs string, hello ext.Hello) []ext.Hazard {
 	return hazards
 }
 
-// askForLocation makes the client look at a resource's database again, and register what it finds.
+// askForLocation asks the client to read the identity of a resource's database again, and to register the result.
 func (c *Channel) askForLocation(resource string) {
-	if c.Capabilities().Has(ext.Listed) { // an older client may log an error
+	if c.Capabilities().Has(ext.Listed) { // An older client might log an error.
 		c.inquire(ext.Inquiry{Resource: resource, Type: protocol.TypeAT}, make(chan ext.Report, 1))
 	}
 }
 
-// sight reports a new process that sees another server than the one before it. One that lives through the change reports
-// that itself.
+// sight records the database servers that a registration reports. It returns a failover hazard if a new process sees a
+// different server than its predecessor did. A process that lives through a failover reports the hazard itself.
 func (c *Channel) sight(resourceIDs, servers string) (hazards []ext.Hazard) {
 	r, now := c.registry, time.Now()
 	r.mu.Lock()
@@ -130,15 +138,16 @@ func (c *Channel) sight(resourceIDs, servers string) (hazards []ext.Hazard) {
 			hazards = append(hazards, ext.FailoverHazard(resource, before.At, seen.At))
 		}
 		if len(r.sightings) >= maxSightings {
-			clear(r.sightings) // those in use are announced again
+			clear(r.sightings) // Clients announce the databases that are still in use again.
 		}
 		r.sightings[key] = seen
 	}
 	return hazards
 }
 
-// maybeOutdated returns the resources that share a server with one of the channel's, but seem to be another database,
-// and those of the channel. The server may have restarted between their looks at it.
+// maybeOutdated finds resources whose database identities may be outdated. If one of the given resources is on the same
+// server as another resource but appears to be a different database, both are returned. The server may have restarted
+// between the two sightings.
 func (c *Channel) maybeOutdated(resources []string) map[string]bool {
 	r := c.registry
 	r.mu.RLock()

@@ -12,13 +12,14 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// Locate records the databases behind resources (comma-separated) of the channel, as ext.Hello tells them.
-// Clients of Seata do not.
+// Locate records the database identities of the channel's resources. Both arguments are comma-separated lists, as in
+// ext.Hello. Seata's clients do not report these identities.
 func (c *Channel) Locate(resourceIDs, databases string) {
 	c.locate(resourceIDs, ext.Hello{Databases: databases})
 }
 
-// locate returns the resources of which it has learnt something new, and the new pairs of names for one database.
+// locate records the databases of the channel's resources in the registry. It returns the resources whose database has
+// changed or was unknown, and the newly found pairs of resource IDs for one database.
 func (c *Channel) locate(resourceIDs string, hello ext.Hello) (changed []string, doubles [][2]string) {
 	r := c.registry
 	r.mu.Lock()
@@ -41,7 +42,7 @@ func (c *Channel) locate(resourceIDs string, hello ext.Hello) (changed []string,
 				continue
 			}
 			doubles = append(doubles, [2]string{other, resource})
-			if !spelledAlike(other, resource) { // of those warnOfSimilar has spoken
+			if !spelledAlike(other, resource) { // warnOfSimilar has already logged similar spellings.
 				r.warnOf(resource, other, "two resource ids are one database; their row locks conflict only from now on", c.hostKey.application)
 			}
 		}
@@ -54,9 +55,8 @@ func (l Location) sameDatabase(other Location) bool {
 	return l.Database == other.Database || l.Server.Cluster != "" && l.Server.Cluster == other.Server.Cluster
 }
 
-// warnOfSimilar speaks up when a new resource id looks like another spelling of
-// one that is served: branches of the two would not see each other's row locks.
-// The lock is held.
+// warnOfSimilar logs a warning if a new resource ID looks like another spelling of an ID that is already served.
+// Branches under the two IDs might not see each other's row locks. The caller must hold r.mu.
 func (r *Registry) warnOfSimilar(resource, application string) {
 	database, ok := databaseOf(resource)
 	if !ok {
@@ -81,15 +81,16 @@ func spelledAlike(a, b string) bool {
 	return ok1 && ok2 && one == two
 }
 
-// Double is a database that is served under two resource ids. Its branches see each other's row locks only if these are aliases.
+// Double describes a database that is served under two resource IDs. Branches under the two IDs see each other's row
+// locks only if the IDs are aliases.
 type Double struct {
 	Names, Applications [2]string
-	// Sure: the services themselves say so, not only the names.
+	// Sure is true if the services have reported the same database identity, and false if the IDs only look alike.
 	Sure bool
 }
 
-// Doubles lists the databases that are served under several resource ids. The first in the order of the alphabet is in each Double of
-// a database.
+// Doubles lists the databases that are served under several resource IDs. For each database, the alphabetically first
+// ID is paired with each of its other IDs.
 func (r *Registry) Doubles() (all []Double) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -106,7 +107,7 @@ func (r *Registry) Doubles() (all []Double) {
 		if name, ok := databaseOf(resource); ok && !sure {
 			if first = spelled[name]; first == "" {
 				spelled[name] = resource
-			} else if name.host == "localhost" && place != "" && r.databases[first].Database != "" { // two servers, each of which is local to its services
+			} else if name.host == "localhost" && place != "" && r.databases[first].Database != "" { // The services report different databases, each on their own machine.
 				first = ""
 			}
 		}
@@ -117,7 +118,7 @@ func (r *Registry) Doubles() (all []Double) {
 	return all
 }
 
-// served names an application that serves a resource. The lock is held.
+// served returns the alphabetically first application that serves a resource. The caller must hold r.mu.
 func (r *Registry) served(resource string) (application string) {
 	for key := range r.resources[resource] {
 		if application == "" || key.application < application {
@@ -127,11 +128,10 @@ func (r *Registry) served(resource string) (application string) {
 	return application
 }
 
-// database is what several spellings of a resource id have in common.
+// database is a normalized database address, which is the same for different spellings of a resource ID.
 type database struct{ family, host, port, name string }
 
-// families are the URL schemes that lead to servers of one kind, with the port
-// that may be left out.
+// families maps a URL scheme to its family of compatible database servers, and to its default port.
 var families = map[string]struct{ family, port string }{
 	"mysql":      {"mysql", "3306"},
 	"mariadb":    {"mysql", "3306"},
@@ -141,17 +141,17 @@ var families = map[string]struct{ family, port string }{
 	"sqlserver":  {"sqlserver", "1433"},
 }
 
-// goDSN is how clients of seata-go name a database of MySQL.
+// goDSN matches the resource IDs that seata-go uses for MySQL databases.
 var goDSN = regexp.MustCompile(`^(?:.*@)?tcp\(([^()]*)\)(/[^/]*)$`)
 
-// isLocal reports whether a resource id names a database on the machine of whoever uses it.
+// isLocal reports whether a resource ID names a database on the client's own machine.
 func isLocal(resource string) bool {
 	d, ok := databaseOf(resource)
 	return ok && d.host == "localhost"
 }
 
-// databaseOf reads ids of the form [jdbc:]scheme://[user@]host[:port]/name, and those of
-// seata-go. It answers false for others, such as names of TCC actions.
+// databaseOf parses a resource ID of the form [jdbc:]scheme://[user@]host[:port]/name, or a seata-go DSN. It returns
+// false for other IDs, such as the names of TCC actions.
 func databaseOf(resource string) (database, bool) {
 	if dsn := goDSN.FindStringSubmatch(resource); dsn != nil {
 		resource = "mysql://" + dsn[1] + dsn[2]
@@ -167,7 +167,7 @@ func databaseOf(resource string) (database, bool) {
 	}
 	name := resource[strings.LastIndexByte(resource, '/')+1:]
 	if known.family == "mysql" {
-		name = strings.ToLower(name) // whether letter case counts depends on its settings
+		name = strings.ToLower(name) // Whether MySQL's names are case-sensitive depends on its settings.
 	}
 	address = address[strings.LastIndexByte(address, '@')+1:]
 	host, port, err := net.SplitHostPort(address)

@@ -10,33 +10,40 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// Pools on one PostgreSQL database have different resource ids if their search paths differ. Usually they are tenants
-// with a schema each, which have nothing in common. But a path does not say which tables a pool uses, since a statement may name
-// any schema. Lock keys do: they have each table with its schema. So two such ids become aliases when one changes a
-// table whose rows the other locks or reads, before that request is checked.
+// This file detects different resource IDs that use the same PostgreSQL table.
+//
+// Connection pools on one PostgreSQL database have different resource IDs if their search paths differ. Usually they
+// are tenants with a schema each, and share no tables. But the search path does not determine which tables a pool uses,
+// because a statement may name any schema.
+//
+// Lock keys do show this, because they contain each table with its schema. Two resource IDs therefore become aliases as
+// soon as one changes a table whose rows the other locks or reads. This happens before the request that reveals it is
+// checked.
 
 const (
-	// maxTableUses bounds the pairs of a resource and a table, and maxTableName the length of a name with its schema.
+	// maxTableUses limits the recorded pairs of a resource and a table. maxTableName limits the length of a table's
+	// name, including its schema.
 	maxTableUses = 1 << 17
 	maxTableName = 140
-	// ownTables begins the names of Qiao's tables, such as the outbox. Transactions only insert rows with unique keys there.
+	// ownTables is the name prefix of Qiao's own tables, such as the outbox. They are ignored, because transactions
+	// only insert rows with unique keys into them.
 	ownTables = "qiao_"
 )
 
-// tableUses remembers the tables that each resource has used. It has its own lock, because requests for rows read it.
+// tableUses records the tables that each resource has used. It has a separate lock, because lock requests read it.
 type tableUses struct {
 	mu sync.RWMutex
-	// catalogs has the latest ext.Sighting.Catalog of each resource.
+	// catalogs maps a resource ID to its latest ext.Sighting.Catalog, which identifies its PostgreSQL database.
 	catalogs map[string]string
-	// users has the resources that have used a table, by its name in lock keys.
+	// users maps a table's name, as it appears in lock keys, to the resources that have used the table.
 	users map[string]map[string]tableUse
 	count int
 }
 
 type tableUse struct {
 	written bool
-	// catalog is the resource's when the use was compared with those of others. A restart changes it, and the next use is
-	// then compared again.
+	// catalog is the resource's catalog at the time when this use was compared with the uses of other resources. A
+	// database restart changes the catalog, and the next use is then compared again.
 	catalog string
 }
 
@@ -47,12 +54,13 @@ func (t *tableUses) setCatalog(resource, catalog string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.catalogs == nil || len(t.catalogs) == maxSightings {
-		t.catalogs = make(map[string]string) // those in use are announced again
+		t.catalogs = make(map[string]string) // Clients announce the catalogs that are still in use again.
 	}
 	t.catalogs[resource] = catalog
 }
 
-// note records a use of a table. If that is news, it returns the other resources of the database whose uses conflict with it.
+// note records that a resource uses a table. If this use is new, note returns the other resources of the same database
+// whose uses conflict with it. Two uses conflict if at least one is a write.
 func (t *tableUses) note(resource, table string, writes bool) (others []string) {
 	t.mu.RLock()
 	use, known := t.users[table][resource]
@@ -64,7 +72,8 @@ func (t *tableUses) note(resource, table string, writes bool) (others []string) 
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.users == nil || t.count == maxTableUses {
-		t.users, t.count = make(map[string]map[string]tableUse), 0 // those in use are noted again
+		// Later requests record the tables that are still in use again.
+		t.users, t.count = make(map[string]map[string]tableUse), 0
 	}
 	users := t.users[table]
 	if users == nil {
@@ -86,8 +95,9 @@ func (t *tableUses) note(resource, table string, writes bool) (others []string) 
 	return others
 }
 
-// NoteTables records that a resource changes or reads the tables of a lock key. It pairs the resource with the others
-// that use one of these tables in the same PostgreSQL database, and returns a hazard for each table that makes a new pair.
+// NoteTables records that a resource writes or reads the tables of a lock key. If other resources have a conflicting
+// use of one of these tables in the same PostgreSQL database, they become its aliases. NoteTables returns a hazard for
+// each table that leads to a new alias.
 func (r *Registry) NoteTables(resource, lockKey string, writes bool) (hazards []ext.Hazard) {
 	for group := range strings.SplitSeq(lockKey, ";") {
 		table, _, named := strings.Cut(group, ":")

@@ -8,8 +8,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// DeleteUndoLogsEvery calls DeleteUndoLogs after delay and then once a period,
-// until ctx ends, with the days that are told each time, if any are.
+// DeleteUndoLogsEvery calls DeleteUndoLogs after delay, and then once per period until ctx is done. Each time it calls
+// days to get the retention, and skips the round if days returns false.
 func (r *Registry) DeleteUndoLogsEvery(ctx context.Context, delay, period time.Duration, days func(context.Context) (n int16, told bool)) {
 	timer := time.NewTimer(delay)
 	defer timer.Stop()
@@ -26,10 +26,11 @@ func (r *Registry) DeleteUndoLogsEvery(ctx context.Context, delay, period time.D
 	}
 }
 
-// DeleteUndoLogs tells one channel of each resource to delete undo logs that
-// are older than days; other nodes tell those of their own clients. It has no answer; a channel that cannot be told is told
-// the next time. A client before Seata 0.8 does not know the message, and gets
-// none.
+// DeleteUndoLogs asks one client of each resource to delete the undo records that are older than days. It handles only
+// this node's clients, and leaves the clients of other nodes to those nodes.
+//
+// The request has no response. If it cannot be sent, the next call makes up for it. Clients older than Seata 0.8 do not
+// know the message, and are never sent it.
 func (r *Registry) DeleteUndoLogs(days int16) {
 	cleaners, silent := make(map[string]*Channel), 0
 	r.mu.RLock()
@@ -57,8 +58,8 @@ func (r *Registry) DeleteUndoLogs(days int16) {
 	}
 }
 
-// cleanerOf chooses the channel that takes most care of a resource's old undo records. It returns nil if that is
-// connected to another node. The lock is held.
+// cleanerOf returns the channel that should delete a resource's old undo records, as ranked by careFor. It returns nil
+// if there is none, or if the best channel is connected to another node. The caller must hold r.mu.
 func (r *Registry) cleanerOf(resource string) *Channel {
 	var best *Channel
 	for _, h := range r.resources[resource] {
@@ -74,13 +75,15 @@ func (r *Registry) cleanerOf(resource string) *Channel {
 	return best
 }
 
-// careFor ranks a client as the cleaner of a resource. Java deletes records without a word. The Go SDK reports them if it
-// is new enough to name its preset, and keeps them longer under preset 2. Of equal clients, those of this node come first.
+// careFor ranks a client by how carefully it deletes a resource's old undo records. A higher rank is better.
+//
+// Java clients delete the records silently. A Go SDK that is recent enough to report its preset also reports the
+// records, and under preset 2 it keeps them longer. Among equal clients, clients of this node are preferred.
 func (c *Channel) careFor(resource string) (rank int) {
 	if c.conn != nil {
 		rank++
 	}
-	if _, underAT := c.locations[resource]; !underAT { // a Go service under XA would ignore the request
+	if _, underAT := c.locations[resource]; !underAT { // A Go service under XA would ignore the request.
 		return rank
 	}
 	rank += 2
@@ -91,8 +94,8 @@ func (c *Channel) careFor(resource string) (rank int) {
 	return rank
 }
 
-// knowsUndoLogDelete: a client that tells no version is not Seata's own; it is
-// taken for a new one.
+// knowsUndoLogDelete reports whether the client understands the message UndoLogDelete. A client without a version is
+// not one of Seata's own, and is assumed to be recent.
 func (c *Channel) knowsUndoLogDelete() bool {
 	v := c.identity.Load().Version
 	return v == 0 || v >= versionUndoLogDelete

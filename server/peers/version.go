@@ -6,28 +6,27 @@ import (
 	"strings"
 )
 
-// Version is a Seata version as a number that orders as versions do; 0 when
-// there is none to be read.
+// Version is a Seata version, encoded as a number so that versions can be compared with < and >. It is 0 if the version
+// is missing or unreadable.
 type Version int64
 
-// versionUndoLogDelete has the message UndoLogDelete; a client before it closes
-// the connection on it.
+// versionUndoLogDelete is the first version that knows the message UndoLogDelete. An older client closes the connection
+// when it receives the message.
 var versionUndoLogDelete = NewVersion(0, 8, 0)
 
-// NewVersion is the Version of major.minor.patch.
+// NewVersion returns the Version major.minor.patch.
 func NewVersion(major, minor, patch int64) Version {
 	return Version(major<<40 | minor<<20 | patch)
 }
 
-// String is major.minor.patch.
+// String formats the version as major.minor.patch.
 func (v Version) String() string {
 	const part = 1<<20 - 1
 	return fmt.Sprintf("%d.%d.%d", v>>40, v>>20&part, v&part)
 }
 
-// ParseVersion reads "2.5.0", "1.4.2" or "2.6.0-SNAPSHOT". A suffix does not
-// count: a snapshot behaves like what it will become, as Seata holds it too.
-// A text that begins with no number is 0, the oldest.
+// ParseVersion parses a version such as "2.5.0" or "2.6.0-SNAPSHOT". Like Seata, it ignores the suffix, and so treats a
+// snapshot as the release that it will become. A text that does not begin with a number gives 0, the oldest version.
 func ParseVersion(s string) Version {
 	var parts [3]int64
 	s, _, _ = strings.Cut(s, "-")

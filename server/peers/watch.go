@@ -8,16 +8,15 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Watch gathers which resource managers connected to this node have changed. It
-// holds each changed channel once, however often it changed, so that whoever reads
-// slowly misses nothing and makes nobody wait.
+// Watch collects changes of the resource managers that are connected to this node. It holds each changed channel once,
+// however often the channel has changed. A slow reader therefore misses no channel and never blocks the registry.
 type Watch struct {
 	registry *Registry
-	wake     chan struct{} // capacity 1: dirty is not empty
+	wake     chan struct{} // has capacity 1, and signals that dirty is not empty
 	dirty    map[*Channel]struct{}
 }
 
-// Watch begins with all resource managers there are. Close ends it.
+// Watch starts a watch, in which all current resource managers initially count as changed. The caller must close it.
 func (r *Registry) Watch() *Watch {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -36,23 +35,23 @@ func (w *Watch) Close() {
 	delete(w.registry.watches, w)
 }
 
-// Changed has a value when Take has something to return.
+// Changed returns a Go channel that receives a value when there are changes for Take to return.
 func (w *Watch) Changed() <-chan struct{} { return w.wake }
 
-// LocalRM is a resource manager that is connected to this node, as it is now.
+// LocalRM is a snapshot of a resource manager that is connected to this node.
 type LocalRM struct {
 	Channel *Channel
-	// Gone: its connection has ended, and nothing below is set.
+	// Gone is true if the connection has ended. The fields below are then not set.
 	Gone bool
-	// Who is what it registered as.
+	// Who is the identity that the client registered with.
 	Who protocol.Identity
-	// Address is its end of the connection.
+	// Address is the client's end of the connection.
 	Address netip.AddrPort
-	// Resources are those it serves, in order.
+	// Resources lists the IDs of the resources that the client serves, sorted.
 	Resources []string
-	// Locations has what it has said of some of them.
+	// Locations maps a resource ID to the database that the client has reported for it, if any.
 	Locations map[string]Location
-	// Unnamed: it may serve others, too; see Channel.RegisterUnnamed.
+	// Unnamed is true if the client may also serve resources that it has not named; see Channel.RegisterUnnamed.
 	Unnamed bool
 }
 
@@ -70,7 +69,7 @@ func (w *Watch) Take() []LocalRM {
 	return all
 }
 
-// local describes the channel. The lock is held.
+// local returns a snapshot of the channel. The caller must hold Registry.mu.
 func (c *Channel) local() LocalRM {
 	if c.closed {
 		return LocalRM{Channel: c, Gone: true}
@@ -82,15 +81,14 @@ func (c *Channel) local() LocalRM {
 	}
 }
 
-// changed tells the watches of a channel of this node. The lock is held.
+// changed notifies all watches that the channel has changed. The caller must hold Registry.mu.
 func (c *Channel) changed() {
 	for w := range c.registry.watches {
 		w.note(c)
 	}
 }
 
-// note marks a channel as changed, if it is a resource manager's here. The lock is
-// held.
+// note marks a channel as changed, if it belongs to a resource manager of this node. The caller must hold Registry.mu.
 func (w *Watch) note(c *Channel) {
 	if id := c.identity.Load(); c.node != "" || id == nil || !id.RM {
 		return

@@ -9,21 +9,22 @@ import (
 	"github.com/qiao-tx/qiao/internal/rowdiff"
 )
 
-// dialect has a database's spelling of what a script needs.
+// dialect holds the SQL syntax that differs between the supported databases.
 type dialect struct {
-	// setup fixes the session settings on which literals and comparisons depend.
+	// setup sets the session variables on which literals and comparisons depend. begin starts a local transaction.
 	setup, begin string
 	quote        string
-	// escaped writes a text that has backslashes or unprintable characters.
+	// escaped returns a literal for a text that contains backslashes or unprintable characters.
 	escaped func(text string) string
 	// bytes is the format of a binary literal.
 	bytes string
-	// untyped means that numbers are quoted too, and so take their column's type.
+	// untyped means that numbers are quoted too, so that the database converts them to their column's type.
 	untyped bool
-	// exact has the formats that compare a column with a literal, by the value's type, where = would ignore a difference
-	// or does not exist.
+	// exact maps a value's type to the format of an exact comparison between a column and a literal. It covers the
+	// types for which = would ignore a difference, such as letter case, or is not defined.
 	exact map[string]string
-	// ifChanged is the format that runs two statements, the second only if the first changed a row.
+	// ifChanged is the format that combines two statements, so that the second takes effect only if the first changed a
+	// row. The second statement must end in WHERE, AND or NOT, because the format appends a condition to it.
 	ifChanged                   string
 	dual, overriding, forUpdate string
 	undo                        undoSyntax
@@ -33,13 +34,15 @@ type dialect struct {
 type undoSyntax struct {
 	// setup creates the table qiao_undo, and finish drops it.
 	setup, finish string
-	// begin starts a local transaction. end commits it if qiao_undo has no note, and otherwise shows one and rolls back.
+	// begin starts a local transaction. end commits it if qiao_undo has no note of an obstacle. Otherwise end shows the
+	// obstacle and rolls back.
 	begin, end string
-	// deleteOne is the format that deletes one row, from a table and a WHERE clause.
+	// deleteOne is the format of a DELETE that removes at most one row. Its arguments are the table and a WHERE clause.
 	deleteOne string
 }
 
-// PostgreSQL and SQLite use these statements. Setting the column stop violates its constraint, which aborts the transaction.
+// Statements for the table qiao_undo. PostgreSQL and SQLite use createNotes. Setting its column stop violates the
+// constraint, which aborts the transaction.
 const (
 	createNotes = "CREATE TEMPORARY TABLE IF NOT EXISTS qiao_undo (xid TEXT, obstacle TEXT, " +
 		"stop INT CONSTRAINT the_transaction_is_not_undone CHECK (stop IS NULL));\n"
@@ -47,8 +50,11 @@ const (
 	dropNotes = "DROP TABLE qiao_undo;\n"
 )
 
-// mysqlUndo decides in a prepared statement, because most errors leave a transaction open there. Others end it, as a
-// deadlock does. So a row without an XID proves that the transaction is still the one that was begun.
+// mysqlUndo chooses between commit and rollback with a prepared statement, because in MySQL most errors leave the
+// transaction open.
+//
+// Some errors, such as a deadlock, do roll the transaction back, and later statements then run in a new transaction. To
+// detect that, begin inserts a marker row without an XID, and end commits only if the marker is still there.
 var mysqlUndo = undoSyntax{
 	setup: "CREATE TEMPORARY TABLE IF NOT EXISTS qiao_undo (id INT AUTO_INCREMENT PRIMARY KEY, xid TEXT, obstacle TEXT) ENGINE = InnoDB;\n" +
 		"SET autocommit = 0;\n",
@@ -65,14 +71,16 @@ var postgresUndo = undoSyntax{
 	deleteOne: "DELETE FROM %[1]s WHERE (tableoid, ctid) = (SELECT tableoid, ctid FROM %[1]s%[2]s LIMIT 1)",
 }
 
-// sqliteUndo has a BEGIN that cannot fail: the statements would otherwise commit one by one.
+// sqliteUndo starts with a plain BEGIN, which cannot fail. After a failed BEGIN, the statements would commit one by
+// one.
 var sqliteUndo = undoSyntax{
 	setup: "PRAGMA foreign_keys = ON;\n" + createNotes, finish: dropNotes,
 	begin: "BEGIN;\nPRAGMA defer_foreign_keys = ON;\n", end: showNotes + "UPDATE OR ROLLBACK qiao_undo SET stop = 1;\nCOMMIT;\n",
 	deleteOne: "DELETE FROM %[1]s WHERE _rowid_ = (SELECT _rowid_ FROM %[1]s%[2]s LIMIT 1)",
 }
 
-// The CASE gives the literal the column's type.
+// postgresExact compares a column and a literal by their text forms. The CASE expression gives the literal the column's
+// type.
 const postgresExact = `CAST(%[1]s AS text) COLLATE "C" = CAST(CASE WHEN false THEN %[1]s ELSE %[2]s END AS text)`
 
 var dialects = map[string]*dialect{
@@ -106,10 +114,11 @@ var dialects = map[string]*dialect{
 	},
 }
 
-// special reports whether a session's settings, a command-line client or a terminal may give r a meaning.
+// special reports whether r must be escaped, because session settings, a command-line client or a terminal may
+// interpret it.
 func special(r rune) bool { return r == '\\' || !unicode.IsPrint(r) }
 
-// quoteText quotes a text, and writes its special characters in the format escape.
+// quoteText returns text in single quotes, with each special character written in the format escape.
 func quoteText(text, escape string) string {
 	var b strings.Builder
 	for _, r := range strings.ReplaceAll(text, "'", "''") {
@@ -138,10 +147,11 @@ func isNumber(v rowdiff.ColumnValue) bool {
 	return (v.Type == rowdiff.Number || v.Type == rowdiff.Float) && !v.Cut && numberPattern.MatchString(v.Text)
 }
 
-// quoter writes the names and values of one row. They come from a service, so none is taken for SQL.
+// quoter converts identifiers and values to SQL. They come from a service and are not trusted, so each is quoted or
+// validated.
 type quoter struct {
 	*dialect
-	// failed means that something could not be written exactly, and all results must be discarded.
+	// failed is set if a name, value or change could not be expressed exactly. All results must then be discarded.
 	failed bool
 }
 
@@ -168,7 +178,7 @@ func (q *quoter) literal(v rowdiff.ColumnValue) string {
 	return ""
 }
 
-// holds is the condition that a column has exactly the value.
+// holds returns the SQL condition that a column has exactly the value v.
 func (q *quoter) holds(column string, v rowdiff.ColumnValue) string {
 	name, literal := q.name(column), q.literal(v)
 	if v.Type == rowdiff.Null {

@@ -1,11 +1,17 @@
-// Package repairsql writes the SQL with which an operator lets a dirty rollback succeed and keeps the other writer's
-// change, and the SQL that undoes a transaction which the coordinator has lost (undo.go).
+// Package repairsql generates SQL scripts with which an operator repairs AT transactions. [Script] unblocks a dirty
+// rollback, which is a rollback that has stopped because another writer changed its rows. [UndoScript] undoes
+// transactions that the coordinator has lost.
 //
-// A repair script is run before the retry and again after it. While the branch's undo record exists, it sets the change
-// aside: it makes the row as the branch left it, and notes that in the table qiao_repair. Once the undo records are
-// gone, it applies the change again and deletes the note. Only the database knows whether a guarded statement found its
-// row, so the note is kept there, in the same local transaction. That makes a script safe to run at any time, and
-// any number of times.
+// The operator runs a repair script, retries the rollback, and runs the script again. For example, a branch changed a
+// balance from 100 to 90, and another writer then added 5:
+//   - On the first run, the branch's undo record still exists. The script sets the other writer's change aside: it
+//     resets the balance from 95 to 90, and inserts a note into the table qiao_repair.
+//   - The rollback then succeeds, and restores 100.
+//   - On the second run, the undo records are gone. The script reapplies the change, which gives 105, and deletes the
+//     note.
+//
+// Only the database knows whether a conditional statement has found its row, so the note is written there, in the same
+// local transaction. That makes a script safe to run at any time, and any number of times.
 package repairsql
 
 import (
@@ -17,15 +23,16 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// Report is what one attempt to roll back a branch found.
+// Report holds the changed rows that one attempt to roll back a branch has found.
 type Report struct {
 	XID string
 	operator.BranchDifferences
-	// Past means that a later attempt has been made. Its changes may have been set aside, but will not be from now on.
+	// Past is true if a later attempt has been made. An earlier script may have set this report's changes aside, so the
+	// new script only reapplies them.
 	Past bool
 }
 
-// maxScript keeps an answer within what clients read.
+// maxScript limits the size of a script, so that the API response stays below the client's limit.
 const maxScript = operator.MaxAnswer / 8
 
 const (
@@ -40,7 +47,8 @@ SELECT xid, changed_row AS still_set_aside FROM qiao_repair ORDER BY xid;
 `
 )
 
-// Script returns the repair for reports from one database. Those of a transaction come latest first.
+// Script returns the repair script for reports from one database. The reports of each transaction must be ordered
+// newest first.
 func Script(reports []Report, options operator.RepairOptions) operator.Repair {
 	s := script{options: options}
 	var d *dialect
@@ -75,13 +83,15 @@ func Script(reports []Report, options operator.RepairOptions) operator.Repair {
 	return s.Repair
 }
 
+// script accumulates the SQL and the summary of a repair or undo script.
 type script struct {
 	operator.Repair
 	options operator.RepairOptions
 	body    strings.Builder
 }
 
-// addRow writes the repair of a report's nth row, and reports whether there is one.
+// addRow writes the statements that repair the nth row of a report. It returns false if the row must be repaired by
+// hand.
 func (s *script) addRow(d *dialect, r *Report, n int) bool {
 	row, q := &r.Rows[n], quoter{dialect: d}
 	if row.Manual || len(row.Key) == 0 {
@@ -99,7 +109,8 @@ func (s *script) addRow(d *dialect, r *Report, n int) bool {
 	var statements []string
 	if !r.Past {
 		setAside += fmt.Sprintf("\n  AND EXISTS (%s AND branch_id = %d) AND NOT EXISTS (%s)", undo, r.Branch, note)
-		// The update of a row that the rollback deletes cannot be applied again. Its note stays, for the operator to see.
+		// An update cannot be reapplied to a row that the rollback deletes. Its note stays in the table, so that the
+		// operator sees it.
 		if len(reapply) > 0 || row.Created && row.Change == rowdiff.Updated {
 			setAside = fmt.Sprintf(d.ifChanged, setAside,
 				fmt.Sprintf("INSERT INTO qiao_repair SELECT %s, %s, %s%s WHERE", id, xid, d.text(label(row)), d.dual))
@@ -108,7 +119,8 @@ func (s *script) addRow(d *dialect, r *Report, n int) bool {
 	}
 	for _, attempt := range reapply {
 		then := "DELETE FROM qiao_repair"
-		if len(attempt.omits) > 0 { // under another id, the note makes no script add the amounts again
+		if len(attempt.omits) > 0 {
+			// Keep the note for the operator, but change its ID so that no later run adds the amounts again.
 			then = fmt.Sprintf("UPDATE qiao_repair SET id = %s, changed_row = %s", d.text(name+"-values"),
 				d.text(label(row)+": amounts are applied, but not "+ascii(strings.Join(attempt.omits, ", "))))
 		}
@@ -121,8 +133,9 @@ func (s *script) addRow(d *dialect, r *Report, n int) bool {
 	return true
 }
 
-// isAmount reports whether a column holds an amount. Nothing in a database tells a balance from a status code,
-// so the operator has to say, if an answer is required.
+// isAmount reports whether the operator has declared a column an amount, whose changes are reapplied as differences.
+// The schema cannot distinguish a balance from a status code, so only the operator can know. If the column is not
+// declared and required is true, it is added to Undecided.
 func (s *script) isAmount(table, column string, required bool) bool {
 	qualified := table + "." + column
 	for _, name := range []string{qualified, column} {
@@ -136,7 +149,7 @@ func (s *script) isAmount(table, column string, required bool) bool {
 	return false
 }
 
-// label names a row in qiao_repair.
+// label returns a row's table and primary key as text, for the notes that the operator reads.
 func label(row *rowdiff.ChangedRow) string {
 	text := row.Table
 	for _, k := range row.Key {

@@ -9,16 +9,18 @@ import (
 	"github.com/qiao-tx/qiao/internal/rowdiff"
 )
 
-// The statements of this file end in a WHERE clause, to which the script adds its conditions.
+// Every statement that this file builds ends in a WHERE clause, so that the script can append further conditions.
 
-// change takes a column from one value to another or, if add is set, adds that to whatever it holds.
+// change describes the update of one column. It replaces the value from with the value to. If add is set, it instead
+// adds that amount to the column's current value.
 type change struct {
 	column   string
 	from, to rowdiff.ColumnValue
 	add      string
 }
 
-// setAside returns the statement that makes a row as the branch left it.
+// setAside returns the statement that removes the other writer's change, and so restores the row to the state in which
+// the branch left it.
 func (q *quoter) setAside(row *rowdiff.ChangedRow) string {
 	var changes []change
 	for _, c := range row.Columns {
@@ -39,12 +41,13 @@ func (q *quoter) setAside(row *rowdiff.ChangedRow) string {
 // reapplication is a statement that repeats the other writer's change after the rollback.
 type reapplication struct {
 	sql string
-	// omits are the columns that it leaves to the operator.
+	// omits lists the changed columns that the statement does not reapply. They are left to the operator.
 	omits []string
 }
 
-// reapply returns statements of which the first that finds its row counts. Each asks less of the row than the one
-// before, so that later writes do not keep an amount out of the books.
+// reapply returns alternative statements that repeat the other writer's change after the rollback. Only the first
+// statement that finds its row takes effect. Each statement has weaker conditions than the one before it, so that an
+// amount is still applied when later writes have changed other columns.
 func (q *quoter) reapply(row *rowdiff.ChangedRow, isAmount func(column string, required bool) bool) (all []reapplication) {
 	if row.Created {
 		return nil
@@ -57,7 +60,8 @@ func (q *quoter) reapply(row *rowdiff.ChangedRow, isAmount func(column string, r
 		switch add, ok := addition(c); {
 		case amount && ok:
 			amounts = append(amounts, change{column: c.Name, from: c.Before, add: add})
-		case amount && c.Before != c.After: // the value that was found includes the branch's change
+		case amount && c.Before != c.After:
+			// The value that was found includes the branch's change, so it cannot simply be restored.
 			q.failed = true
 		case c.Before == c.Found:
 		case row.Change == rowdiff.Updated && rowdiff.IsUpdateTime(c.Name):
@@ -81,14 +85,15 @@ func (q *quoter) reapply(row *rowdiff.ChangedRow, isAmount func(column string, r
 	return all
 }
 
-// mayBeAmount reports whether the repair depends on what the column means. Text may hold a number too.
+// mayBeAmount reports whether the repair depends on the column being an amount or a plain value. A text column may hold
+// a number too.
 func mayBeAmount(c rowdiff.ChangedColumn) bool {
 	numeric := func(v rowdiff.ColumnValue) bool { return v.Type != rowdiff.Bytes && numberPattern.MatchString(v.Text) }
 	return numeric(c.After) && numeric(c.Found) && (isNumber(c.Before) || c.Before != c.After)
 }
 
-// addition returns what the other writer has added to a column, if SQL can add that again. An amount that began as
-// NULL counts from zero.
+// addition returns the amount that the other writer added to a column. ok is false if SQL cannot add that amount again.
+// A column that was NULL counts as zero.
 func addition(c rowdiff.ChangedColumn) (amount string, ok bool) {
 	fromNull := c.Before.Type == rowdiff.Null
 	switch {
@@ -101,7 +106,7 @@ func addition(c rowdiff.ChangedColumn) (amount string, ok bool) {
 	return "", false
 }
 
-// difference subtracts exactly. Both numbers match numberPattern.
+// difference returns a - b without rounding. Both numbers must match numberPattern.
 func difference(a, b string) string {
 	x, _ := new(big.Rat).SetString(a)
 	y, _ := new(big.Rat).SetString(b)
@@ -116,7 +121,8 @@ func (q *quoter) table(row *rowdiff.ChangedRow) string {
 	return q.name(row.Schema) + "." + q.name(row.Table)
 }
 
-// where finds the row, unless it has changed again.
+// where returns a WHERE clause that matches the row by its key, but only if the changed columns still have their
+// expected values.
 func (q *quoter) where(row *rowdiff.ChangedRow, changes []change) string {
 	var conditions []string
 	for _, k := range row.Key {

@@ -9,15 +9,17 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// An undo script takes back transactions that no coordinator will roll back, each in a local transaction that also
-// deletes its undo records. Every statement must change exactly one row. Otherwise it leaves a note in the temporary table
-// qiao_undo, and a local transaction with a note rolls back. So a transaction is undone completely and once, or not at all,
-// whether or not the client stops at an error.
+// An undo script reverses global transactions that no coordinator will roll back. Each is reversed in one local
+// transaction, which also deletes its undo records.
+//
+// Every statement must change exactly one row. Otherwise the script inserts a note into the temporary table qiao_undo,
+// and a local transaction that has a note rolls back. A transaction is thus undone either completely and once, or not
+// at all, whether or not the SQL client stops at an error.
 
-// Lost is a transaction with its undo records in one database.
+// Lost describes a transaction that the coordinator has lost, with its undo records in one database.
 type Lost struct {
 	XID string
-	// Comment tells the operator what is known of it.
+	// Comment describes the transaction to the operator. It is written into the script.
 	Comment string
 	// Records are in the order of their branches.
 	Records []rowdiff.Record
@@ -30,8 +32,8 @@ const undoHeader = `-- This script undoes transactions from their undo records. 
 -- A transaction is undone completely, or not at all if one of its rows has changed since. Further runs do no harm.
 `
 
-// UndoScript returns the SQL that undoes transactions of one database, in the given order. The columns in keep, named
-// column or table.column, keep their present values, and later changes of them do not stop the script.
+// UndoScript returns the SQL that undoes transactions in one database, in the given order. The columns in keep, named
+// as "column" or "table.column", retain their current values, and later changes of them do not stop the script.
 func UndoScript(transactions []Lost, options operator.RepairOptions, keep ...string) operator.Repair {
 	s := script{options: options}
 	var d *dialect
@@ -62,7 +64,8 @@ func UndoScript(transactions []Lost, options operator.RepairOptions, keep ...str
 	return s.Repair
 }
 
-// addLost writes the local transaction that undoes a global one, and reports whether there is one.
+// addLost writes the local transaction that undoes t. It returns false, and writes nothing, if t cannot be undone
+// safely.
 func (s *script) addLost(d *dialect, t *Lost, keep []string) bool {
 	if t.Unreadable != "" {
 		return false
@@ -103,8 +106,8 @@ func (s *script) addLost(d *dialect, t *Lost, keep []string) bool {
 	return true
 }
 
-// inverse returns the statement that takes a row's change back, unless the row has changed again. It returns "" if only
-// columns have changed that stay as they are: those in keep, and the time of the last update.
+// inverse returns the statement that reverses a row's change, provided that the row has not changed again. Columns in
+// keep and last-update timestamps are left as they are. If no other column has changed, inverse returns "".
 func (q *quoter) inverse(row *rowdiff.RecordedRow, isAmount func(column string) bool, keep []string) string {
 	var changes []change
 	for _, c := range row.Columns {
@@ -125,7 +128,7 @@ func (q *quoter) inverse(row *rowdiff.RecordedRow, isAmount func(column string) 
 		return q.insert(&row.ChangedRow, changes)
 	case row.Change == rowdiff.Inserted && len(row.Key) > 0:
 		return q.delete(&row.ChangedRow, changes)
-	case row.Change == rowdiff.Inserted: // equal rows are interchangeable
+	case row.Change == rowdiff.Inserted: // The table has no key, so any of the identical rows can be deleted.
 		q.failed = q.failed || len(changes) == 0
 		return fmt.Sprintf(q.undo.deleteOne, q.table(&row.ChangedRow), q.where(&row.ChangedRow, changes))
 	case len(changes) == 0:
@@ -134,7 +137,7 @@ func (q *quoter) inverse(row *rowdiff.RecordedRow, isAmount func(column string) 
 	return q.update(&row.ChangedRow, changes)
 }
 
-// describeLost writes comments with the changes of a transaction that the operator has to undo by hand.
+// describeLost lists a transaction's changes in SQL comments, for an operator who has to undo them by hand.
 func (s *script) describeLost(t *Lost) {
 	s.body.WriteString("-- There is no safe SQL for it. To undo it, take its changes back by hand, the last first, and delete its undo records.\n")
 	if t.Unreadable != "" {

@@ -24,10 +24,9 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// Start runs a coordinator on a free port of the loopback until the test ends, and
-// returns its address, host:port. Clients opened after it must be closed before the
-// test ends, which t.Cleanup does in the right order. The coordinator's log is shown
-// when the test fails or is verbose.
+// Start runs a coordinator on a free loopback port until the test ends, and returns its address as host:port. Close the
+// clients before the coordinator stops. Registering their Close with t.Cleanup after Start gives the right order. The
+// coordinator's log is shown if the test fails or is verbose.
 func Start(t testing.TB) (address string) {
 	t.Helper()
 	s, err := listen(t.Context(), t.Output())
@@ -42,13 +41,13 @@ func Start(t testing.TB) (address string) {
 	return s.Address
 }
 
-// Hazards returns the signs that transactions of the coordinator at address may not be atomic, as qiao doctor shows
-// them, except for mere warnings. Clients send theirs in the background, and when they close: close them
-// before you assert that there are none.
+// Hazards returns the signs that transactions of the coordinator at address may not be atomic. They are the hazards
+// that qiao doctor shows, without the kinds that are only warnings. Clients report hazards in the background and when
+// they close, so close the clients before you assert that there are none.
 func Hazards(t testing.TB, address string) []operator.Hazards {
 	t.Helper()
 	c := operator.Client{Server: address, HTTP: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: time.Minute}}
-	o, err := c.Overview(context.Background()) // that of t has ended in a cleanup
+	o, err := c.Overview(context.Background()) // t.Context() is already cancelled during cleanup.
 	if err != nil {
 		t.Errorf("read the coordinator's hazards: %v", err)
 	}
@@ -63,7 +62,7 @@ type Server struct {
 	inner *inprocess.Server
 }
 
-// NewServer is [Start] for code that has no [testing.TB], such as an example or TestMain. It discards the
+// NewServer is like [Start], for code that has no [testing.TB], such as an example or TestMain. It discards the
 // coordinator's log. The caller must close the Server.
 func NewServer() (*Server, error) { return listen(context.Background(), io.Discard) }
 

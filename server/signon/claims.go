@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// needsRoleClaim reports whether any role depends on the claim.
+// needsRoleClaim reports whether any role depends on the value of the role claim, rather than being given to all users.
 func (p *Provider) needsRoleClaim() bool {
 	for _, values := range p.cfg.Roles {
 		if len(values) > 0 && !slices.Contains(values, "*") {
@@ -32,8 +32,9 @@ func (p *Provider) lacksRoleScope(provider *oidc.Provider) bool {
 	return provider.Claims(&offered) == nil && slices.Contains(offered.Scopes, scope) && !slices.Contains(p.cfg.Scopes, scope)
 }
 
-// roleClaim returns the values of the role claim from the first place that has it: the ID token, the access token
-// (Keycloak's roles) or UserInfo (Okta's groups). If none has, missing says what to do.
+// roleClaim returns the values of the role claim. It looks in the ID token, then in the access token (where Keycloak
+// puts roles), and then in UserInfo (where Okta puts groups). If the claim is in none of them, missing explains how to
+// fix the configuration.
 func (p *Provider) roleClaim(ctx context.Context, provider *oidc.Provider, tokens *oauth2.Token, subject string,
 	id map[string]any) (values []string, missing string) {
 	name := p.cfg.RoleClaim
@@ -47,7 +48,8 @@ func (p *Provider) roleClaim(ctx context.Context, provider *oidc.Provider, token
 		}
 		return values != nil
 	}
-	// An access token's audience is an API, not this client. The provider has just handed it over for this login.
+	// Skip the audience check, because an access token's audience is an API and not this client. That is safe, because
+	// the provider has just returned the token for this login.
 	access, err := provider.Verifier(&oidc.Config{SkipClientIDCheck: true}).Verify(ctx, tokens.AccessToken)
 	if err == nil && found(access) {
 		return values, ""
@@ -62,15 +64,16 @@ func (p *Provider) roleClaim(ctx context.Context, provider *oidc.Provider, token
 		return nil, missing + ", only a reference to it, as Entra ID does above 200 groups: " +
 			"have it send only the groups assigned to this application, or use app roles and sign-on.role-claim: roles"
 	case err != nil && provider.UserInfoEndpoint() != "":
-		missing += ", and the request for UserInfo failed" // its answer may quote the access token
+		missing += ", and the request for UserInfo failed" // Omit err, because the response may quote the access token.
 	}
 	return nil, missing + ": check sign-on.role-claim, sign-on.scopes, and the claims that the provider gives this client"
 }
 
-// maxName bounds what is kept of a name.
+// maxName is the maximum length of a user's name, in bytes.
 const maxName = 200
 
-// person returns the name in the claims, and the role that the results of roleClaim give.
+// person returns the user's name from the claims, and the highest role that the user qualifies for. The arguments has
+// and missing are the results of roleClaim. It refuses a user who has no role.
 func (p *Provider) person(subject string, claims map[string]any, has []string, missing string) (string, operator.Role, error) {
 	if names := texts(claims, p.cfg.NameClaim); len(names) > 0 && names[0] != "" {
 		subject = names[0]
@@ -92,7 +95,8 @@ func (p *Provider) person(subject string, claims map[string]any, has []string, m
 	return "", "", refused(subject+" has no role at this server", "ask its administrator for one: "+why)
 }
 
-// texts are those of a claim, or nil if it is absent. A name with dots may also lead into the claim: realm_access.roles.
+// texts returns the string values of a claim, or nil if the claim is absent. A name with dots, such as
+// realm_access.roles, may also refer to a nested claim.
 func texts(claims map[string]any, name string) (all []string) {
 	value, there := claims[name]
 	if first, rest, nested := strings.Cut(name, "."); !there && nested {

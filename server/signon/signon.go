@@ -24,34 +24,37 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// Config says who the provider is, and what its claims mean. Fields without a default are required.
+// Config identifies the OpenID Connect provider, and maps its claims to user names and roles. Fields without a default
+// are required.
 type Config struct {
-	// Issuer is the provider's address, which has /.well-known/openid-configuration below it.
+	// Issuer is the provider's URL, below which it serves /.well-known/openid-configuration. ClientID identifies this
+	// server to the provider.
 	Issuer, ClientID string
-	// SecretFile has the client's secret; empty is a client without one.
+	// SecretFile is the path of the file that holds the client secret. It is empty for a client without a secret.
 	SecretFile string
-	// Return is the address of this server to which the provider sends browsers back.
+	// Return is the redirect URL, the address on this server to which the provider sends the browser back.
 	Return string
 	Scopes []string
 	// AddRoleScope also asks for the scope named like RoleClaim if the provider offers one, as Dex and Okta do for groups.
 	AddRoleScope bool
-	// NameClaim has the person's name. RoleClaim has a text or a list, of which Roles says what
-	// gives each role; * is whoever the provider knows.
+	// NameClaim is the claim that holds the user's name. RoleClaim is the claim, a string or a list, that determines
+	// the role. Roles lists the values of RoleClaim that grant each role. The value "*" matches every user whom the
+	// provider authenticates.
 	NameClaim, RoleClaim string
 	Roles                map[operator.Role][]string
-	// HTTP asks the provider (default: a client that gives up after 10 s).
+	// HTTP sends the requests to the provider. The default is a client with a timeout of 10 seconds.
 	HTTP *http.Client
-	// Logger gets warnings about the provider's claims (default: they are discarded).
+	// Logger receives warnings about the provider's claims. By default they are discarded.
 	Logger *slog.Logger
 }
 
-// Provider logs people in.
+// Provider logs users in through one OpenID Connect provider, with the authorization code flow and PKCE.
 type Provider struct {
 	cfg   Config
-	found atomic.Pointer[oidc.Provider] // at its first use
+	found atomic.Pointer[oidc.Provider] // the result of discovery, cached at first use
 }
 
-// New prepares a Provider.
+// New returns a Provider. It does not contact the identity provider until the first login.
 func New(cfg Config) *Provider {
 	if cfg.HTTP == nil {
 		cfg.HTTP = &http.Client{Timeout: 10 * time.Second}
@@ -60,8 +63,8 @@ func New(cfg Config) *Provider {
 	return &Provider{cfg: cfg}
 }
 
-// attempt is what a browser keeps between the two steps of a login, so that any node can take the
-// second one.
+// attempt is the state of a login in progress. The browser stores it between Begin and End, so that any node can handle
+// the callback.
 type attempt struct {
 	State    string `json:"s"`
 	Nonce    string `json:"n"`
@@ -70,11 +73,12 @@ type attempt struct {
 	RoleScope bool `json:"r,omitempty"`
 }
 
-// client returns what speaks with the provider.
+// client returns a context that carries the HTTP client, the OAuth 2 configuration, and the discovered provider.
 func (p *Provider) client(ctx context.Context) (context.Context, *oauth2.Config, *oidc.Provider, error) {
 	ctx = oidc.ClientContext(ctx, p.cfg.HTTP)
 	found := p.found.Load()
-	if found == nil { // several may ask at once, so that nobody waits for the time-outs of others
+	if found == nil {
+		// Concurrent logins may each run discovery. With a lock, they would have to wait for each other's timeouts.
 		var err error
 		if found, err = oidc.NewProvider(context.WithoutCancel(ctx), p.cfg.Issuer); err != nil {
 			return ctx, nil, nil, unavailable(err)
@@ -83,7 +87,7 @@ func (p *Provider) client(ctx context.Context) (context.Context, *oauth2.Config,
 	}
 	secret := ""
 	if p.cfg.SecretFile != "" {
-		text, err := bounded.Text.ReadFile(p.cfg.SecretFile) // each time, as it may be replaced
+		text, err := bounded.Text.ReadFile(p.cfg.SecretFile) // Read it every time, because it may be rotated.
 		if err != nil {
 			return ctx, nil, nil, fmt.Errorf("read the secret for OpenID Connect: %w", err)
 		}
@@ -101,7 +105,8 @@ func unavailable(err error) error {
 	}
 }
 
-// Begin returns the address to send a browser to, and what the browser has to bring back to End.
+// Begin starts a login. It returns the provider's URL to redirect the browser to, and the state kept, which the browser
+// must store and bring back for End.
 func (p *Provider) Begin(ctx context.Context) (address, kept string, err error) {
 	return p.begin(ctx, p.cfg.AddRoleScope && p.needsRoleClaim())
 }
@@ -129,11 +134,14 @@ func (retryError) Error() string {
 	return "the OpenID Connect provider refused a scope: set sign-on.scopes"
 }
 
-// Retry returns the same as Begin.
+// Retry returns the redirect URL and state of a new attempt, like Begin.
 func (e retryError) Retry() (address, kept string) { return e.address, e.kept }
 
-// End reports who has logged in; query is what the provider sent the browser back with. With AddRoleScope the error may
-// have a method Retry, whose results are used like those of Begin.
+// End completes a login, and returns the user's name and role. kept is the state from Begin, and query holds the
+// parameters of the provider's callback.
+//
+// With AddRoleScope, the error may have a method Retry. The caller should then start again with its results, as with
+// the results of Begin.
 func (p *Provider) End(ctx context.Context, kept string, query url.Values) (name string, role operator.Role, err error) {
 	var a attempt
 	text, err := base64.RawURLEncoding.DecodeString(kept)
@@ -143,7 +151,8 @@ func (p *Provider) End(ctx context.Context, kept string, query url.Values) (name
 	if err != nil || a.State == "" || subtle.ConstantTimeCompare([]byte(a.State), []byte(query.Get("state"))) != 1 {
 		return "", "", refused("this login was not begun in this browser, or too long ago", "begin it again at the console")
 	}
-	if query.Get("error") != "" && a.RoleScope { // a provider may offer a scope and deny it to this client
+	if query.Get("error") != "" && a.RoleScope {
+		// A provider may offer a scope but deny it to this client. Retry without the added scope.
 		address, kept, err := p.begin(ctx, false)
 		return "", "", cmp.Or[error](err, retryError{address, kept})
 	}
@@ -157,7 +166,7 @@ func (p *Provider) End(ctx context.Context, kept string, query url.Values) (name
 	answer, err := client.Exchange(ctx, query.Get("code"), oauth2.VerifierOption(a.Verifier))
 	if err != nil {
 		var told *oauth2.RetrieveError
-		if errors.As(err, &told) { // whose text has the whole answer
+		if errors.As(err, &told) { // The error's own text contains the whole response.
 			err = fmt.Errorf("it answered %s %s", told.Response.Status, told.ErrorCode)
 		}
 		return "", "", unavailable(err)

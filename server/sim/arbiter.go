@@ -10,7 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/server/coordinator"
 )
 
-// arbiter is the node that keeps the reservations: the first that runs, which with a log is the leader.
+// arbiter returns the node that keeps the row reservations, or nil. It is the first node with a running coordinator. In
+// a world with a Raft log, that is the leader.
 func (w *world) arbiter() *node {
 	if i := slices.IndexFunc(w.nodes, func(n *node) bool { return n.up }); i >= 0 {
 		return w.nodes[i]
@@ -18,7 +19,9 @@ func (w *world) arbiter() *node {
 	return nil
 }
 
-// askArbiter is coordinator.Config.Arbiter. Where messages are lost, so are links, and nodes disagree on the arbiter.
+// askArbiter implements coordinator.Config.Arbiter by forwarding the request over the simulated network. In worlds that
+// lose messages, it sometimes declines to forward. That simulates a lost link, with which nodes disagree about the
+// arbiter.
 func (n *node) askArbiter(from coordinator.Caller, m protocol.Message, head ext.Head, done func(protocol.Message, ext.Head, error)) bool {
 	w, life, to := n.w, n.life, n.w.arbiter()
 	if !n.up || to == n || w.chance(2*w.plan.Loss) {

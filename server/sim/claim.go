@@ -6,8 +6,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// deliverClaimed carries a call through a proxy that may repeat it. Each delivery claims the call at the coordinator,
-// and runs it only if it is the first.
+// deliverClaimed delivers a service call through a proxy that may duplicate it. Each delivery claims the call at the
+// coordinator, and runs the call only if its claim is the first.
 func (t *transaction) deliverClaimed(to participant, run func()) {
 	w, key, ran := t.w, t.w.newName(), false
 	arrive := func() {
@@ -34,10 +34,11 @@ func (t *transaction) deliverClaimed(to participant, run func()) {
 	}
 }
 
-// isClaim reports whether a branch only records a claim. No participant here has branches that only read.
+// isClaim reports whether a branch only records the claim of a call. The status is enough to recognize it, because no
+// simulated participant has read-only branches.
 func isClaim(b *storage.Branch) bool { return b.Status == protocol.BranchPhaseOneRDONLY }
 
-// answeredClaim checks that a delivery is told that it is the first exactly if its claim is the durable one.
+// answeredClaim checks that a delivery is reported to be the first if and only if its claim is stored durably.
 func (t *truth) answeredClaim(xid string, claim ext.Claim, first bool) {
 	durable := false
 	if r := t.records[xid]; r != nil {

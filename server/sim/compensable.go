@@ -8,14 +8,13 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// compensable is a resource manager in Seata's saga annotation mode with a fence:
-// the call itself moves the money, a rollback moves it back, and a commit asks
-// nothing of it.
+// compensable simulates a resource manager in Seata's saga annotation mode, with a fence table. The call itself moves
+// the money, and a rollback moves it back. A commit sends it no request.
 type compensable struct {
 	process
 	total int64
 	fence map[int64]fenceState
-	// moved is what calls that stand have moved.
+	// moved maps a branch ID to the amount that its call has moved, until the call is compensated.
 	moved    map[int64]int64
 	requests int
 }
@@ -73,7 +72,7 @@ func (c *compensable) obey(m protocol.Message) protocol.Message {
 	return result(o, decided, done(decided), "")
 }
 
-// balance leaves out the calls that wait for an operator.
+// balance implements participant. It excludes the calls of transactions that wait for an operator.
 func (c *compensable) balance() int64 {
 	sum := c.total
 	for id, delta := range c.moved {
@@ -84,7 +83,7 @@ func (c *compensable) balance() int64 {
 	return sum
 }
 
-// stands reports whether the branch's call was carried out and not taken back.
+// stands reports whether the branch's call has run and has not been compensated.
 func (c *compensable) stands(branchID int64) bool { return c.fence[branchID] == tried }
 
 func (c *compensable) unfinished() []string {

@@ -11,33 +11,34 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// opening is what every row holds at first.
+// opening is the initial balance of every row and account.
 const opening = 1_000
 
-// database is a resource manager in AT mode: rows, an undo log, and local
-// transactions that lock the row they change.
+// database simulates a resource manager in AT mode. It has rows, an undo log, and local transactions that lock the row
+// that they change.
 type database struct {
 	process
 	rows []int64
 	undo map[int64]image
-	// defence marks branches rolled back before their local commit, which must
-	// not come any more.
+	// defence marks the branches that were rolled back before their local commit. If that commit still arrives, it must
+	// fail.
 	defence map[int64]bool
-	// dirty marks branches whose row somebody foreign changed after them;
-	// foreign sums what they changed.
+	// dirty marks the branches whose row was later changed by a foreign write, a write outside all global transactions.
+	// foreign is the total amount of those writes.
 	dirty   map[int64]bool
 	foreign int64
-	// locked rows belong to an open local transaction; a crash ends it.
+	// locked marks the rows that an open local transaction has locked. A crash releases them.
 	locked map[int]bool
-	// statements are those under way that reserve their rows.
+	// statements lists the running statements that are modeled by type statement.
 	statements []*statement
 }
 
-// image is one undo record.
+// image is one undo record, with the row's values before and after the branch.
 type image struct {
 	row           int
 	before, after int64
-	// byAmount: it is the change of a counter.
+	// byAmount marks the change of a counter. It is undone by reversing the amount instead of restoring the before
+	// image.
 	byAmount bool
 }
 
@@ -57,16 +58,17 @@ func (d *database) crash() {
 	d.process.crash()
 	clear(d.locked)
 	for _, s := range d.statements {
-		s.release(protocol.ReleaseConnection) // as the gateway does
+		s.release(protocol.ReleaseConnection) // The gateway does this when a connection ends.
 	}
 	d.statements = nil
 }
 
-// maxLockTries bounds how often a statement that met a lock is run again.
+// maxLockTries limits the attempts of a statement that runs into locks.
 const maxLockTries = 6
 
 func (d *database) work(in scope, row int, delta int64, done func(bool)) {
-	// Two parallel calls of one transaction could overwrite each other, as they would in plain SQL.
+	// Parallel transactions do not use loadAndSave, because two of their calls could overwrite each other, as they
+	// would in plain SQL.
 	if in.qiao && d.w.plan.ReadMemory > 0 && d.w.rush == nil && !slices.ContainsFunc(d.w.transactions, func(t *transaction) bool { return t.xid == in.xid && t.parallel }) {
 		d.loadAndSave(in.xid, row, delta, done)
 		return
@@ -82,8 +84,8 @@ func (d *database) work(in scope, row int, delta int64, done func(bool)) {
 	d.try(in, row, delta, maxLockTries, done)
 }
 
-// try is work for Java and for older SDKs. It runs the statement once, as one local transaction that ends
-// with the registration of the branch and the local commit.
+// try implements work for clients that do not reserve rows: Java and older SDKs. Each attempt is one local transaction,
+// which ends with the branch registration and the local commit. A lock conflict leads to another attempt.
 func (d *database) try(in scope, row int, delta int64, tries int, done func(bool)) {
 	if tries == 0 {
 		done(false)
@@ -115,7 +117,9 @@ func (d *database) try(in scope, row int, delta int64, tries int, done func(bool
 		case r.Code != protocol.ResultSuccess:
 			d.locked[row] = false
 			retry()
-		case d.w.chance(0.05): // the local transaction fails, or its COMMIT has no answer: Java's clients do not tell these apart
+		case d.w.chance(0.05):
+			// The local transaction fails, or its COMMIT takes effect but gets no response. Java clients report both as
+			// a failure.
 			if d.locked[row] = false; r.BranchID%2 == 0 {
 				d.commitLocally(row, before, delta, r.BranchID, d.isDebit(delta))
 			}
@@ -129,7 +133,8 @@ func (d *database) try(in scope, row int, delta int64, tries int, done func(bool
 	})
 }
 
-// checkLocks asks whether a row is free, or its whole table, so that the answer is checked.
+// checkLocks sends a lock query for a row or its whole table. It ignores the result, because the purpose is to let
+// truth check the response.
 func (d *database) checkLocks(xid string, row int) {
 	m := &protocol.GlobalLockQuery{XID: xid, ResourceID: d.name, Type: protocol.TypeAT, LockKey: lockKey(row)}
 	r := request{from: d.caller(), message: m}
@@ -147,11 +152,11 @@ func (d *database) lockWait() ext.Millis {
 	return ext.Millis{N: d.w.plan.LockWait.Milliseconds(), Valid: d.w.plan.LockWait > 0}
 }
 
-// isDebit reports whether a change shares its row and is undone by its amount.
+// isDebit reports whether a change is a counter's debit, which takes a shared lock and is undone by its amount.
 func (d *database) isDebit(delta int64) bool { return d.w.plan.Counters && delta < 0 }
 
-// checkPending checks that a branch builds on no change of another transaction that may still be undone, unless both
-// change a counter in the same direction. So no credit is spent before it commits.
+// checkPending checks that a branch does not build on another transaction's change that may still be undone. The
+// exception is two changes of a counter in the same direction. A credit can therefore not be spent before it commits.
 func (d *database) checkPending(row int, delta, branchID int64, byAmount bool) {
 	for _, id := range slices.Sorted(maps.Keys(d.undo)) {
 		u, x := d.undo[id], d.w.truth.ids[id]
@@ -164,6 +169,8 @@ func (d *database) checkPending(row int, delta, branchID int64, byAmount bool) {
 	}
 }
 
+// commitLocally commits a branch's local transaction: it writes the row and the undo record. It returns false if the
+// branch has already been rolled back.
 func (d *database) commitLocally(row int, before, delta, branchID int64, byAmount bool) bool {
 	d.locked[row] = false
 	if d.defence[branchID] {
@@ -203,7 +210,8 @@ var (
 	errBusy  = errors.New("a local transaction has locked the row")
 )
 
-// rollBack puts the before image back if the after image is still there, or adds the amount of a debit.
+// rollBack undoes a branch. It restores the before image if the row still has the after image. For a counter, it
+// reverses the amount instead.
 func (d *database) rollBack(branchID int64) error {
 	u, ok := d.undo[branchID]
 	switch {
@@ -243,8 +251,7 @@ func (d *database) writeForeign() {
 	}
 }
 
-// balance leaves out what is not the transactions' doing: foreign writes, and
-// what branches did that wait for an operator.
+// balance implements participant. It excludes foreign writes, and the changes of branches that wait for an operator.
 func (d *database) balance() int64 {
 	sum := -d.foreign
 	for id, u := range d.undo {

@@ -2,7 +2,7 @@ package sim
 
 import "time"
 
-// event is something that happens at a moment of virtual time.
+// event is a function that is scheduled to run at a moment of virtual time.
 type event struct {
 	at  time.Duration
 	seq uint64
@@ -13,8 +13,8 @@ func (e *event) before(o *event) bool {
 	return e.at < o.at || e.at == o.at && e.seq < o.seq
 }
 
-// eventQueue is a binary heap: earliest first, and of one moment in the order
-// in which they were pushed.
+// eventQueue is a binary heap of events, ordered by time. Events with the same time keep the order in which they were
+// pushed.
 type eventQueue struct {
 	heap []event
 	seq  uint64

@@ -6,25 +6,26 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// operation is what a client wanted of a transaction and was told, as the client has seen it. A test checks whether all
-// that clients saw of a transaction can have happened in some order.
+// operation records one request and its response as the client saw them. A linearizability test (history_test.go)
+// checks that all operations on a transaction fit one sequential order.
 type operation struct {
 	xid string
-	// wants is the decision that was asked for, undecided for a query; registers: a branch is to be added.
+	// wants is the requested decision, or undecided for a status query. registers is true for a branch registration.
 	wants     decision
 	registers bool
-	// said is what the answer tells; forgotten: that nobody knows the transaction (any more).
+	// said is the decision that the response reports. forgotten is true if the response was that the transaction is
+	// unknown, or no longer known.
 	said      decision
 	forgotten bool
 	answered  bool
-	// called and returned are in virtual time; what has no answer may still take effect at any time.
+	// called and returned are virtual times. An operation without a response may take effect at any time after called.
 	called, returned int64
 }
 
-// never is when an answer comes that does not.
+// never is the return time of an operation that got no response.
 const never = math.MaxInt64
 
-// observe notes a request, and its answer when that is there.
+// observe adds a request to the history, and returns a function that records its response.
 func (w *world) observe(m protocol.Message) (answered func(protocol.Message)) {
 	o := &operation{called: int64(w.now), returned: never}
 	switch m := m.(type) {

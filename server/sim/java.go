@@ -7,23 +7,24 @@ import (
 	"github.com/qiao-tx/qiao/server/coordinator"
 )
 
-// Seata's default retries of a lock conflict.
+// Seata's default number of retries after a lock conflict, and their interval.
 const (
 	javaRetries  = 30
 	javaInterval = 10 * time.Millisecond
 )
 
-// javaStyle is how a Java service writes a row.
+// javaStyle is the way in which a Java service writes a row.
 type javaStyle int
 
 const (
-	javaAutocommit    javaStyle = iota // rolls back between its registrations
-	javaForUpdate                      // rolls back between its lock queries, and goes on as javaTransactional
-	javaTransactional                  // keeps the row locked between its registrations
+	javaAutocommit    javaStyle = iota // rolls back locally between registration attempts
+	javaForUpdate                      // rolls back locally between lock queries, then continues as javaTransactional
+	javaTransactional                  // keeps the row locked between registration attempts
 	javaStyles
 )
 
-// javaStatement is a change of one row by Seata's client, in a rush. It locks the row in the database before it asks.
+// javaStatement simulates Seata's Java client changing one row, in the final contention phase (see rush). The client
+// locks the row in the database first, and then polls for the global lock.
 type javaStatement struct {
 	*statement
 	style    javaStyle

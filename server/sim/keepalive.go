@@ -8,14 +8,15 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// minSilence allows for jumps of a node's clock, each of which may shorten a lease by a part of one poll.
+// minSilence is the shortest time without a keep-alive after which a rollback is accepted as correct. It is less than
+// ext.GoneAfter, because each jump of a node's clock may shorten the initiator's lease by a part of one poll interval.
 const minSilence = ext.GoneAfter - time.Second
 
 func (t *transaction) keepsAlive() bool {
 	return t.w.plan.KeepAlives && t.qiao && !t.saga && t.w.rush == nil
 }
 
-// keepAlive tells every node, as the SDK does, until the client is done or dead.
+// keepAlive sends keep-alives to every node, as the SDK does, until the client has finished or died.
 func (t *transaction) keepAlive() {
 	t.w.after(500*time.Millisecond, func() {
 		if t.over {
@@ -29,7 +30,7 @@ func (t *transaction) keepAlive() {
 	})
 }
 
-// linger has some clients die, and others outlast a lease, before they decide.
+// linger delays the decision, so that some clients outlast the keep-alive lease. Some clients die instead of deciding.
 func (t *transaction) linger() {
 	if t.w.chance(0.3) {
 		t.wants = undecided
@@ -37,13 +38,13 @@ func (t *transaction) linger() {
 	t.w.after(t.w.between(0, 2*ext.GoneAfter), func() { t.decide(t.wants) })
 }
 
-// hearing is what one coordinator has heard of an initiator.
+// hearing records when one node last heard from a transaction's initiator, and in which life of that node.
 type hearing struct {
 	life int
 	last time.Duration
 }
 
-// heard follows the leases that an answer grants.
+// heard records the keep-alive lease that a node grants by responding to a begin or a keep-alive.
 func (t *truth) heard(n *node, r request, answer protocol.Message) {
 	x := ext.ParseKeepAlive(r.head).XIDs
 	if x == "" {
@@ -59,20 +60,21 @@ func (t *truth) heard(n *node, r request, answer protocol.Message) {
 		b.heard = make(map[*node]hearing)
 	}
 	if h, ok := b.heard[n]; ok && t.w.now-h.last >= minSilence {
-		b.lapsed = true // its rollback may be on the way to the store
+		b.lapsed = true // The keep-alive came too late, and a rollback may already be on its way to the store.
 	} else if ok && h.life != n.life {
 		t.w.reach("a lease is granted anew")
 	}
 	b.heard[n] = hearing{n.life, t.w.now}
 }
 
-// abandoned reports whether a rollback rightly says that the initiator is gone.
+// abandoned reports whether a transaction was rolled back because its initiator is gone, and the initiator has really
+// been silent for long enough.
 func (t *truth) abandoned(r *record) bool {
 	silent := r.lapsed
 	for _, h := range r.heard {
 		silent = silent || t.w.now-h.last >= minSilence
 	}
-	// A tombstone has no labels.
+	// A finished transaction's tombstone has no labels, so its rollback cause cannot be checked.
 	if !silent || !r.state.Finished() && !strings.Contains(r.state.Global.RollbackCause(), "initiator is gone") {
 		return false
 	}

@@ -17,12 +17,14 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// What befalls the log that nodes keep together, and what it must be in spite of that.
+// This file injects faults into the Raft log, and checks that the log stays correct in spite of them.
 
-// electing is held by the one world that runs: Raft takes its random times from a source that is the whole process's.
+// electing ensures that only one world runs at a time. Raft draws its election timeouts from crypto/rand.Reader, which
+// the whole process shares.
 var electing sync.Mutex
 
-// seedElections has the elections of the next world follow from its seed, until the result is called.
+// seedElections replaces crypto/rand.Reader with a seeded source, so that elections are deterministic. The returned
+// function restores the original.
 func seedElections(seed uint64) (end func()) {
 	electing.Lock()
 	before := crand.Reader
@@ -35,14 +37,15 @@ func seedElections(seed uint64) (end func()) {
 	}
 }
 
-// scheduleLogFaults sets those going that only a log meets.
+// scheduleLogFaults schedules the faults that are specific to the Raft log: leadership transfers, partitions and full
+// disks.
 func (w *world) scheduleLogFaults() {
 	w.every(w.plan.Election, func() {
 		other := w.nodes[w.rng.IntN(len(w.nodes))]
 		if leader := w.sure(); leader != nil && leader.n != other && leader.n.stillUntil <= w.now {
 			w.faults[badElection]++
 			w.logf("node %d is to lead", other.index)
-			_ = leader.raft.Transfer(other.member.id) // the other may not vote
+			_ = leader.raft.Transfer(other.member.id) // This fails if the other node is not a voter.
 			leader.roundAt(0)
 		}
 	})
@@ -63,10 +66,10 @@ func (w *world) scheduleLogFaults() {
 	})
 }
 
-// mend ends what has befallen the log.
+// mend heals all network partitions.
 func (w *world) mend() { clear(w.cut) }
 
-// part cuts links between nodes, or mends them all.
+// part replaces the current network partition with a random new partition, or with none.
 func (w *world) part() {
 	clear(w.cut)
 	one, other := w.nodes[w.rng.IntN(len(w.nodes))], w.nodes[w.rng.IntN(len(w.nodes))]
@@ -101,13 +104,14 @@ func (w *world) part() {
 	w.logf("partition: %s (%d, %d, %b)", shape[n], one.index, other.index, half)
 }
 
-// entry tells two entries of a log apart.
+// entry is the fingerprint of a log entry, used to compare entries across nodes.
 type entry struct {
 	term uint64
 	sum  uint32
 }
 
-// committed records an entry that a node applies. The first one makes it true, and all others must apply the same.
+// committed records a log entry that a node applies. The first node to apply an index defines the entry, which is then
+// applied to truth. All other nodes must apply the same entry.
 func (t *truth) committed(n *node, e *quorum.Committed) {
 	this := entry{e.Term, crc32.ChecksumIEEE(e.Data)}
 	if first, known := t.entries[e.Index]; known {
@@ -127,7 +131,7 @@ func (t *truth) committed(n *node, e *quorum.Committed) {
 	}
 	for i, b := range batches {
 		if b.XID == "" {
-			continue // a note, which belongs to the step before it
+			continue // A Batch without an XID is a note, which belongs to the preceding Batch.
 		}
 		whole := *b
 		for _, note := range batches[i+1:] {
@@ -136,11 +140,11 @@ func (t *truth) committed(n *node, e *quorum.Committed) {
 			}
 			whole.Notes = append(whole.Notes, note.Notes...)
 		}
-		_ = t.Apply(context.Background(), &whole) // the nodes answer the same
+		_ = t.Apply(context.Background(), &whole) // A Batch that fails here fails on the nodes too.
 	}
 }
 
-// checkLogs checks that all nodes hold in the end what is true.
+// checkLogs checks at the end of a run that every node has applied the whole log and has the same state as truth.
 func (w *world) checkLogs() {
 	if !w.plan.Log {
 		return
@@ -150,7 +154,7 @@ func (w *world) checkLogs() {
 		return
 	}
 	behind := func(n *node) bool { return n.member.raft != nil && n.member.applied < w.truth.last }
-	for range 100 { // the others hear with the next heartbeat that the last entry is committed
+	for range 100 { // Followers learn from the next heartbeat that the last entry is committed.
 		if slices.ContainsFunc(w.nodes, behind) {
 			w.runUntil(w.now + 10*time.Millisecond)
 		}
@@ -167,7 +171,7 @@ func (w *world) checkLogs() {
 	}
 }
 
-// compare compares what a node holds with what is true.
+// compare checks that a snapshot of a node's state matches truth.
 func (t *truth) compare(n *node) {
 	ctx := context.Background()
 	held := memory.New()
@@ -180,7 +184,7 @@ func (t *truth) compare(n *node) {
 		return
 	}
 	for _, r := range t.sorted() {
-		want, _ := t.Load(ctx, r.state.XID) // from memory, as the other
+		want, _ := t.Load(ctx, r.state.XID) // Both stores are in memory, so Load cannot fail.
 		if got, _ := held.Load(ctx, r.state.XID); !reflect.DeepEqual(got, want) {
 			t.w.violate("log", "%s: node %d holds %+v, true is %+v", r.state.XID, n.index, got, want)
 		}

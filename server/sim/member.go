@@ -15,8 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// member is a node's part in the log that the nodes keep together. All of it is the code of the default store, from the
-// Batch down to the bytes; the member is its loop, disk, network and clock.
+// member is one node's replica of the Raft log. It runs the production code of the default store, from the Batch down
+// to the bytes on disk. It simulates only that code's event loop, disk, network and clock.
 type member struct {
 	n  *node
 	id uint64
@@ -24,35 +24,38 @@ type member struct {
 	rate int
 	fate fate
 
-	// What a crash leaves.
+	// disk and saved survive a crash.
 	disk  *simdisk.Disk
 	saved saved
-	// founds: it began the log with the others, and has had its disk since.
+	// founds is true if the member is one of the cluster's founders and still has its original disk.
 	founds bool
-	// rots damages the disk with the next crash, if set; rotten: that has happened.
+	// rots, if set, corrupts the disk at the next crash. rotten is true once corruption has been injected into this
+	// disk.
 	rots   func()
 	rotten bool
 
-	// The process, which has a life of its own: node.life is that of the coordinator.
+	// The remaining fields belong to the running process. life numbers its starts and crashes. It is separate from
+	// node.life, which does the same for the coordinator.
 	life     int
 	log      *journal.Journal
-	raft     *quorum.Node // nil while the process does not run
+	raft     *quorum.Node // nil while the process is not running
 	machine  *replica.Machine
 	standing quorum.Standing
 	leads    *replica.Leadership
 	messages []quorum.Message
 	requests []*replica.Request
-	arrived  []saved
-	failed   error
-	// finish ends the snapshot that is being written, or is nil.
+	// arrived holds the snapshots that have been received but not yet installed.
+	arrived []saved
+	failed  error
+	// finish completes the snapshot that is being written. It is nil if there is none.
 	finish func()
-	// applied is the last entry that the machine has seen.
+	// applied is the index of the last entry that was passed to the state machine.
 	applied uint64
-	// applying counts the entries that it has left to the background.
+	// applying counts the entries that are being applied in the background.
 	applying int
-	// landed are the proposals that are yet to be answered, in order.
+	// landed holds the completed proposals whose callbacks have yet to run, in order.
 	landed []*replica.Flight
-	// busy is until when the disk is at work, next when the loop goes round again.
+	// busy is the time until which the disk is busy. next is the time of the next scheduled round of the event loop.
 	busy, next time.Duration
 }
 
@@ -64,7 +67,7 @@ type saved struct {
 
 const (
 	electionTimeout = time.Second
-	// segmentBytes is small, so that logs have several files, which come and go.
+	// segmentBytes is small, so that log files are created and deleted even in a short run.
 	segmentBytes = 4 << 10
 )
 
@@ -81,10 +84,10 @@ func newMember(n *node) *member {
 	return &member{n: n, id: n.w.lastID, founds: true, disk: simdisk.New(), rate: 90 + n.w.rng.IntN(21)}
 }
 
-// Clock implements replica.Host. It has nothing to do with the time of day.
+// Clock implements replica.Host. It is a monotonic clock, independent of the node's wall clock.
 func (m *member) Clock() time.Duration { return time.Hour + m.n.w.now*time.Duration(m.rate)/100 }
 
-// start opens what the disk has.
+// start starts the process, and recovers its state from the disk.
 func (m *member) start() {
 	m.life++
 	m.messages, m.requests, m.arrived, m.failed = nil, nil, nil, nil
@@ -121,7 +124,8 @@ func (m *member) open() (err error) {
 	return err
 }
 
-// stopped ends the process after an error of its log, which only a disk that fails may cause.
+// stopped crashes the node after an error of its log. The error is a violation unless an injected disk fault explains
+// it.
 func (m *member) stopped(err error) {
 	if !m.damaged(err) && !errors.Is(err, errFullDisk) {
 		m.n.w.violate("log", "node %d stops: %v", m.n.index, err)
@@ -130,7 +134,8 @@ func (m *member) stopped(err error) {
 	m.n.crash()
 }
 
-// crash ends the process or the machine, which loses what was not synced, and ends the connections to the other nodes, of which most notice it.
+// crash kills either the process or the whole machine. A machine crash may lose writes that were not synced. Most other
+// nodes notice that their connection to this node has ended.
 func (m *member) crash() {
 	for _, n := range m.n.w.nodes {
 		if o := n.member; o != nil && o != m && !m.n.w.chance(0.3) {
@@ -157,7 +162,8 @@ func (m *member) crash() {
 	}
 }
 
-// roundAt has the loop go round at a time, or earlier.
+// roundAt schedules a round of the event loop at the given time, or when the disk is free again. It does nothing if an
+// earlier round is already scheduled.
 func (m *member) roundAt(at time.Duration) {
 	w := m.n.w
 	at = max(at, m.busy, w.now)
@@ -179,7 +185,7 @@ func (m *member) roundAt(at time.Duration) {
 	})
 }
 
-// round is what the loop of replica.Store does.
+// round runs one iteration of the event loop, as replica.Store does in production.
 func (m *member) round() {
 	now := m.Clock()
 	for _, msg := range m.messages {
@@ -205,7 +211,8 @@ func (m *member) round() {
 	m.roundAt((m.raft.Wake()-time.Hour)*100/time.Duration(m.rate) + 1)
 }
 
-// save writes a snapshot of this moment, which takes a while, and drops the log up to the one before.
+// save takes a snapshot of the current state. Writing it takes some virtual time, after which the log is compacted up
+// to the previous snapshot.
 func (m *member) save() error {
 	if m.finish != nil {
 		return nil
@@ -220,7 +227,7 @@ func (m *member) save() error {
 		var text bytes.Buffer
 		err := content.Write(&text)
 		content.Release()
-		if base.Index > m.saved.base.Index { // else a leader's has come in the meantime
+		if base.Index > m.saved.base.Index { // A newer snapshot may have arrived from the leader in the meantime.
 			m.saved = saved{base, text.Bytes()}
 		}
 		if err == nil {
@@ -240,7 +247,7 @@ func (m *member) save() error {
 	return nil
 }
 
-// content is the state as a snapshot has it.
+// content returns the current state, encoded as a snapshot.
 func (m *member) content() ([]byte, error) {
 	if m.finish != nil {
 		m.finish()
@@ -280,7 +287,7 @@ func (m *member) Send(msg quorum.Message) {
 	})
 }
 
-// sent tells the node what became of a snapshot.
+// sent reports to Raft whether a snapshot was delivered. It ignores other messages.
 func (m *member) sent(msg *quorum.Message, arrived bool) {
 	if msg.Type != raftpb.MsgSnap {
 		return
@@ -321,7 +328,8 @@ func (m *member) Apply(entries []quorum.Committed) {
 	m.machine.Commit(entries)
 }
 
-// background stands in for a goroutine that applies an entry. Those of several entries start in any order.
+// background replaces the goroutine that applies an entry in production. If several entries are pending, they start in
+// random order.
 func (m *member) background(apply func()) {
 	w, life := m.n.w, m.life
 	if m.applying++; m.applying > 1 {
@@ -337,7 +345,7 @@ func (m *member) background(apply func()) {
 	})
 }
 
-// idle reports whether the log owes its coordinator no answer, and will take no further Batch.
+// idle reports whether the log has no callbacks outstanding for the coordinator, and will accept no further Batch.
 func (m *member) idle() bool { return m.leads == nil && len(m.requests)+len(m.landed) == 0 }
 
 // Stands implements quorum.World.
@@ -416,7 +424,7 @@ func (m *member) Err() error { return m.failed }
 // Refusal implements replica.Host.
 func (m *member) Refusal() error { return storage.ErrUnavailable }
 
-// link is the way of one node's messages to another.
+// link is the network connection from one node to another, in one direction.
 type link struct{ from, to *node }
 
 func (w *world) memberOf(id uint64) *member {
@@ -428,7 +436,8 @@ func (w *world) memberOf(id uint64) *member {
 	return nil
 }
 
-// sure is the node that is sure to lead, or nil. There may be one at most, and it knows all that is committed (I9).
+// sure returns the member that is certain to be the leader, or nil. It also checks I9: there is at most one such
+// member, and it has applied every committed entry.
 func (w *world) sure() *member {
 	var sure *member
 	for _, n := range w.nodes {

@@ -13,23 +13,23 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// Members come and go: disks are lost or damaged, and operators take nodes out of the cluster and back. What follows from
-// that is for the store's own rules to say (replica.View).
+// This file simulates membership changes. Disks are lost or corrupted, and operators remove nodes from the cluster and
+// add them again. The store's production rules (replica.View) decide how the cluster reacts.
 
-// fate is what becomes of a node as a member.
+// fate is a node's stage in being removed from the cluster.
 type fate int
 
 const (
 	stays fate = iota
-	// leaves: operators do not want it any more, and will stop it.
+	// leaves means that operators have asked for the node's removal, and will stop it when it has lost its vote.
 	leaves
-	// gone: it was stopped.
+	// gone means that the node has been stopped.
 	gone
 )
 
 func (n *node) name() string { return strconv.Itoa(n.index) }
 
-// scheduleMembers has members come and go, and the leader arrange them.
+// scheduleMembers schedules disk losses and node removals, and starts the leader's periodic membership changes.
 func (w *world) scheduleMembers() {
 	if !w.plan.Log || w.plan.Nodes == 1 {
 		return
@@ -38,7 +38,7 @@ func (w *world) scheduleMembers() {
 	w.every(w.plan.LostDisk, func() {
 		n := w.nodes[w.rng.IntN(len(w.nodes))]
 		if !w.whole() || !n.alive {
-			return // operators repair one node at a time, as a majority is needed
+			return // Operators repair one node at a time, because the cluster needs a majority.
 		}
 		w.faults[lostDisk]++
 		if w.rng.IntN(2) == 0 && n.member.rot() {
@@ -59,7 +59,7 @@ func (w *world) scheduleMembers() {
 	})
 }
 
-// whole reports whether all nodes vote, with the disks that they have now.
+// whole reports whether the cluster has a leader, and every node is a voter with its current disk.
 func (w *world) whole() bool {
 	leader := w.sure()
 	if leader == nil {
@@ -77,7 +77,7 @@ func (w *world) whole() bool {
 	return true
 }
 
-// arrange has the leader make the next change of members, again and again.
+// arrange lets the leader and the operators take their next step in any membership change, and then reschedules itself.
 func (w *world) arrange() {
 	if leader := w.sure(); leader != nil && leader.n.stillUntil <= w.now {
 		leader.arrange()
@@ -88,7 +88,7 @@ func (w *world) arrange() {
 	w.after(electionTimeout/4, w.arrange)
 }
 
-// arrange is what replica.Store does a few times a second while it leads.
+// arrange makes the next membership change, as replica.Store does a few times per second while it leads.
 func (m *member) arrange() {
 	w := m.n.w
 	v := replica.View{Self: m.n.name(), Names: w.directories, Now: m.raft.Applied().Members, Answers: make(map[string]uint64), Behind: make(map[uint64]uint64)}
@@ -119,7 +119,8 @@ func (m *member) arrange() {
 	m.roundAt(0)
 }
 
-// operate is what operators do about a node.
+// operate plays the operators' part in removing a node. They stop it once it has lost its vote, and later bring it back
+// with an empty disk.
 func (m *member) operate() {
 	w := m.n.w
 	switch m.fate {
@@ -127,7 +128,7 @@ func (m *member) operate() {
 		leader := w.sure()
 		if leader == nil || leader == m || slices.Contains(leader.raft.Applied().Members.Voters, m.id) ||
 			slices.Contains(leader.raft.Applied().Members.VotersOutgoing, m.id) {
-			return // it still votes
+			return // The node may still be a voter.
 		}
 		w.logf("node %d is stopped for good", m.n.index)
 		m.fate = gone
@@ -143,7 +144,7 @@ func (m *member) operate() {
 	}
 }
 
-// empty gives the node an empty disk. With that it is another member.
+// empty gives the node an empty disk, and with it a new Raft ID.
 func (m *member) empty() {
 	m.n.w.lastID++
 	m.id = m.n.w.lastID
@@ -151,7 +152,8 @@ func (m *member) empty() {
 	m.rotten = false
 }
 
-// rot flips a bit of the log, before its last file, and reports whether there is such a file.
+// rot arranges for the next crash to flip a bit in one of the log's files other than the last. It returns false if the
+// log has only one file.
 func (m *member) rot() bool {
 	names, _ := m.disk.Names()
 	if len(names) < 2 {
@@ -168,7 +170,7 @@ func (m *member) rot() bool {
 	return true
 }
 
-// damaged reports whether an error is the consequence of a flipped bit, for which the node gets an empty disk.
+// damaged reports whether an error was caused by an injected bit flip. If so, it gives the node an empty disk.
 func (m *member) damaged(err error) bool {
 	if !m.rotten || !errors.Is(err, journal.ErrDamaged) {
 		return false
@@ -178,7 +180,7 @@ func (m *member) damaged(err error) bool {
 	return true
 }
 
-// founders are the members with which the log begins.
+// founders returns the cluster's initial Raft configuration.
 func (w *world) founders() (all raftpb.ConfState) {
 	for _, n := range w.nodes {
 		all.Voters = append(all.Voters, n.member.id)

@@ -11,8 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// The records say what a store must answer. Whatever it keeps beside the
-// transactions (row locks, the order of due times) follows from them.
+// This file checks the store against a model. The row locks and due times that a store keeps can be derived from its
+// transactions, so the records in truth determine every result that the store must return.
 
 // Due implements storage.Store.
 func (t *truth) Due(ctx context.Context, now int64, limit int) ([]string, error) {
@@ -30,8 +30,8 @@ func (t *truth) Due(ctx context.Context, now int64, limit int) ([]string, error)
 	return due, nil
 }
 
-// checkRows checks that the store holds the row locks of the transaction's
-// branches, and none that they have not.
+// checkRows checks the row locks of a transaction after a Batch. The store must hold exactly the locks that the
+// transaction's branches have.
 func (t *truth) checkRows(r *record, before *storage.State) {
 	for _, b := range slices.Concat(before.Branches, r.state.Branches) {
 		for _, row := range rowKeys(b.ResourceID, b.LockKey) {
@@ -71,7 +71,7 @@ func locks(s *storage.State, row storage.RowKey) bool {
 	})
 }
 
-// holder returns a lock on the row of another transaction than xid, or nil.
+// holder returns a lock on the row that belongs to a transaction other than xid, or nil.
 func (t *truth) holder(xid string, row storage.RowKey) *storage.Lock {
 	if held, ok := errors.AsType[*storage.LockHeld](t.CheckLocks(context.Background(), xid, []storage.RowKey{row})); ok {
 		return &held.Holder
@@ -85,13 +85,15 @@ func (t *truth) parkedHolds(d *database, row int) bool {
 	return held != nil && t.records[held.XID].parked()
 }
 
-// answeredQuery checks the answer to a lock query, at the moment it is given. Reservations are checked in the rush.
+// answeredQuery checks the response to a lock query at the moment when it is sent. Reservations are checked separately,
+// by rush.
 func (t *truth) answeredQuery(n *node, r request, lockable bool) {
 	q, op := r.message.(*protocol.GlobalLockQuery), ext.OpOf(r.head)
 	if op == ext.OpClaim {
 		t.answeredClaim(q.XID, ext.ParseClaim(r.head), lockable)
 	}
-	// A read may miss an entry that is still being applied, as nobody has been told of that.
+	// A query may miss an entry that is still being applied in the background. That is correct, because the entry has
+	// not been acknowledged yet.
 	if op != ext.OpCheckRows && op != ext.OpCheckTables || n.member != nil && n.member.applying > 0 {
 		return
 	}
@@ -99,18 +101,19 @@ func (t *truth) answeredQuery(n *node, r request, lockable bool) {
 	for xid, other := range t.records {
 		switch {
 		case xid == q.XID:
-		case op == ext.OpCheckTables: // a database has one table
+		case op == ext.OpCheckTables: // Each simulated database has only one table.
 			free = free && !slices.ContainsFunc(other.state.Branches, func(b storage.Branch) bool { return b.Locked && b.ResourceID == q.ResourceID })
 		default:
 			free = free && !locks(&other.state, rowKeys(q.ResourceID, q.LockKey)[0])
 		}
 	}
-	if lockable != free && (lockable || r.wait() == 0 && r.from.Qiao) { // a query that waits, or Java's, may also be refused for a reservation
+	if lockable != free && (lockable || r.wait() == 0 && r.from.Qiao) {
+		// A query that waits, or a Java client's query, may also be refused because of a reservation.
 		t.w.violate("I4", "%s was told that %s of %s is lockable: %t", q.XID, q.LockKey, q.ResourceID, lockable)
 	}
 }
 
-// checkBranches checks what a Batch makes of branches as a whole.
+// checkBranches checks that a transaction's branches are consistent with its status after a Batch.
 func (t *truth) checkBranches(r *record, b *storage.Batch, before *storage.State) {
 	status := txn.Status(&r.state)
 	for i := range r.state.Branches {
@@ -131,7 +134,7 @@ func (t *truth) checkBranches(r *record, b *storage.Batch, before *storage.State
 	}
 }
 
-// report notes that a saga's client tells how it ended.
+// report records that a saga's client has reported its final outcome.
 func (t *truth) report(xid string, s protocol.GlobalStatus) {
 	if r := t.records[xid]; r != nil && (s == protocol.StatusCommitted || s == protocol.StatusRollbacked) {
 		r.reported[decisionOf(s)] = true

@@ -10,48 +10,48 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Mutant is a defect built in at a seam of the coordinator, to show that the
-// checker sees it. Production code knows nothing of mutants.
+// Mutant is a defect that is injected at one of the coordinator's interfaces, to show that the simulator's checks
+// detect it. Production code knows nothing of mutants.
 type Mutant uint8
 
 // The mutants.
 const (
 	NoMutant Mutant = iota
-	// NoRevision: the store takes a Batch whatever revision it was computed from.
+	// NoRevision makes the store accept a Batch that was computed from an outdated revision.
 	NoRevision
-	// NoLockCheck: the store gives every row lock, held or not.
+	// NoLockCheck makes the store grant every row lock, even if it is held.
 	NoLockCheck
-	// EffectsBeforePersist: the store acknowledges a Batch before it is durable.
+	// EffectsBeforePersist makes the store acknowledge a Batch before it is durable.
 	EffectsBeforePersist
-	// MovedSwallowed: the store reports success when the transaction has moved on.
+	// MovedSwallowed makes the store report success instead of storage.ErrMoved.
 	MovedSwallowed
-	// IDsReused: the store does not tell which ids were used.
+	// IDsReused makes the store forget which IDs have been used.
 	IDsReused
-	// LocksKept: the decision to commit does not release the locks.
+	// LocksKept makes a commit decision keep its locks.
 	LocksKept
-	// LocksDropped: the decision to roll back releases all locks.
+	// LocksDropped makes a rollback decision release all locks at once.
 	LocksDropped
-	// BranchesDropped: a Batch loses the branch it adds.
+	// BranchesDropped makes a Batch lose the branch that it adds.
 	BranchesDropped
-	// NeverDue: no transaction is ever due.
+	// NeverDue clears the due time of every transaction, so there are no timeouts or retries.
 	NeverDue
-	// RequestKeysIgnored: a repeated registration is not recognised.
+	// RequestKeysIgnored keeps the coordinator from recognizing a repeated registration.
 	RequestKeysIgnored
-	// OrdersForged: a phase-two request is answered without being carried out.
+	// OrdersForged reports success for a phase-two request without delivering it.
 	OrdersForged
-	// OrdersSwapped: a rollback is ordered as a commit.
+	// OrdersSwapped sends a commit request in place of a rollback request.
 	OrdersSwapped
-	// TrueStatusToJava: a commit is answered with the true status.
+	// TrueStatusToJava responds to a commit with the real status, which a Java client may mistake for success.
 	TrueStatusToJava
-	// OutcomesForgotten: a finished transaction is as one that never was.
+	// OutcomesForgotten makes a finished transaction look as if it had never existed.
 	OutcomesForgotten
-	// EvidenceDropped: a transaction that waits for an operator does not say why.
+	// EvidenceDropped removes the reason from a transaction that waits for an operator.
 	EvidenceDropped
-	// DirtyRetried: a transaction that waits for an operator is tried again.
+	// DirtyRetried retries a transaction that should wait for an operator.
 	DirtyRetried
 )
 
-// brokenStore is a store with the mutant's defect.
+// brokenStore wraps a store and adds a mutant's defect.
 type brokenStore struct {
 	storage.Store
 	w      *world
@@ -76,10 +76,10 @@ func (s *brokenStore) Apply(ctx context.Context, b *storage.Batch) error {
 	return err
 }
 
-// change returns the Batch that the mutant makes of b.
+// change returns a copy of b with the mutant's defect applied.
 func (s *brokenStore) change(b *storage.Batch) *storage.Batch {
 	c := *b
-	c.LeadsTo(nil) // or the stale result would give every mutant away
+	c.LeadsTo(nil) // Drop the cached result of the original Batch. It is stale, and would reveal every mutant trivially.
 	switch s.mutant {
 	case NoLockCheck:
 		c.Add = slices.Clone(b.Add)
@@ -146,7 +146,7 @@ func (s *hastyStore) Submit(b *storage.Batch, done func(error)) error {
 	return nil
 }
 
-// head returns what the mutant makes of a request's head.
+// head returns a request's head map with the mutant's defect applied.
 func (m Mutant) head(r request) ext.Head {
 	if _, registers := r.message.(*protocol.BranchRegister); registers && m == RequestKeysIgnored {
 		e := ext.ParseRegister(r.head)
@@ -156,7 +156,7 @@ func (m Mutant) head(r request) ext.Head {
 	return r.head
 }
 
-// answer returns what the mutant makes of an answer to a client.
+// answer returns a response to a client with the mutant's defect applied.
 func (m Mutant) answer(a protocol.Message, head map[string]string) protocol.Message {
 	c, ok := a.(*protocol.GlobalCommitResult)
 	if m != TrueStatusToJava || !ok || head == nil {
@@ -166,7 +166,8 @@ func (m Mutant) answer(a protocol.Message, head map[string]string) protocol.Mess
 	return &protocol.GlobalCommitResult{TxResult: c.TxResult, Status: outcome.Status}
 }
 
-// order returns what the mutant makes of a phase-two request, or the answer it forges.
+// order returns a phase-two request with the mutant's defect applied. If forged is not nil, it is the response, and the
+// request must not be delivered.
 func (m Mutant) order(o protocol.Message) (order, forged protocol.Message) {
 	body, decided := orderOf(o)
 	switch {

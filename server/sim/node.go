@@ -15,8 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// The times of the simulated coordinators are short, so that a run sees many
-// time-outs and retries.
+// machine configures the simulated coordinators. Its durations are short, so that a run sees many timeouts and retries.
 var machine = txn.Machine{AnswerMillis: 4_000, RetryMillis: 200, RetryMaxMillis: 2_000, NotFoundGraceMillis: notFoundGrace.Milliseconds()}
 
 const (
@@ -25,36 +24,37 @@ const (
 	pollEvery     = 250 * time.Millisecond
 )
 
-// node is one process with a coordinator, over the store that all nodes share; where
-// they keep that themselves, only the leader has one. A crash loses everything but the store.
+// node simulates one server process. With a shared store, every node runs a coordinator. With a Raft log, only the
+// leader does. A crash loses everything except the store.
 type node struct {
 	w       *world
 	index   int
 	address string
 	mutant  Mutant
-	// life numbers the process's starts. What an earlier life left behind (a
-	// task, an answer on its way) finds another number and does nothing.
+	// life is a generation number that increases whenever the coordinator is stopped or restarted. Work left over from
+	// an earlier life, such as a task or a reply in flight, sees a different number and does nothing.
 	life int
-	// alive: the process runs; up: its coordinator does.
+	// alive is true while the process runs, and up is true while its coordinator runs.
 	alive, up bool
 	tasks     []*task
-	// unanswered are the requests of this life that got no answer yet.
+	// unanswered holds the requests of this life that have no response yet, by their arrival number.
 	unanswered map[uint64]request
 	requests   uint64
-	// pending counts the work of this life that is scheduled without a task, or waits for the arbiter.
+	// pending counts the work of this life that is scheduled without a task, or that waits for the arbiter.
 	pending int
-	// lastAnswers collects the answers while the coordinator closes, which it gives in the order of a map.
+	// lastAnswers collects the responses while the coordinator closes. The coordinator produces them in map iteration
+	// order, so they are sorted before they are sent.
 	lastAnswers map[uint64]func()
-	// skew is how far the clock is off; bootSkew what would make it show the
-	// time of the last start again.
+	// skew is the error of the node's clock. bootedAt is the time that the clock showed at the last start, to which a
+	// crash may set it back.
 	skew     time.Duration
 	bootedAt time.Time
-	// stillUntil is when a node that stalls goes on.
+	// stillUntil is the time when a suspended node resumes.
 	stillUntil time.Duration
 
 	coordinator *coordinator.Coordinator
 
-	// member is the node's part in the log, nil in worlds without one.
+	// member is the node's replica of the Raft log. It is nil in worlds with a shared store.
 	member *member
 }
 
@@ -81,13 +81,13 @@ func (n *node) start() {
 	n.decide(n.store(n.life), &dispatcher{n: n, life: n.life})
 }
 
-// lead makes the coordinator of a leadership.
+// lead starts a coordinator for a new term of leadership.
 func (n *node) lead(leads *replica.Leadership) {
 	n.stop()
 	n.decide(leads, lead.Fenced(&dispatcher{n: n, life: n.life}, leads))
 }
 
-// decide makes a coordinator.
+// decide creates and starts the node's coordinator.
 func (n *node) decide(store storage.Store, orders coordinator.Dispatcher) {
 	life := n.life
 	n.unanswered = make(map[uint64]request)
@@ -130,7 +130,7 @@ func (n *node) decide(store storage.Store, orders coordinator.Dispatcher) {
 	})
 }
 
-// poll stands in for the tickers of the due-loop and of RecheckLocks.
+// poll periodically calls Poll and RecheckLocks, in place of the production coordinator's tickers.
 func (n *node) poll(life int) {
 	n.w.after(n.w.between(pollEvery/2, pollEvery), func() {
 		if n.life != life {
@@ -149,15 +149,15 @@ func (n *node) poll(life int) {
 	})
 }
 
-// stop ends the coordinator wherever it is; who asked it something gets no answer.
+// stop ends the coordinator abruptly. Pending requests get no response.
 func (n *node) stop() {
 	n.life++
 	n.up, n.coordinator, n.unanswered, n.pending = false, nil, nil, 0
 	n.kill()
 }
 
-// crash kills the process. It comes back after a while, perhaps with its clock
-// set back to the very moment of its last start.
+// crash kills the process, and schedules its restart. The restart may set the clock back to the exact time of the
+// previous start.
 func (n *node) crash() {
 	n.w.logf("node %d crashes", n.index)
 	n.alive = false
@@ -183,13 +183,13 @@ func (n *node) jumpClock() {
 	n.w.logf("node %d: clock off by %s", n.index, n.skew)
 }
 
-// standStill stops the process for a while. What arrives meanwhile waits.
+// standStill suspends the process for a few seconds, as SIGSTOP would. Messages that arrive in the meantime wait.
 func (n *node) standStill() {
 	n.stillUntil = n.w.now + n.w.between(time.Second, 10*time.Second)
 	n.w.logf("node %d stands still until %s", n.index, n.stillUntil)
 }
 
-// awake runs f now, or when the process goes on.
+// awake runs f now, or when the suspended process resumes.
 func (n *node) awake(f func()) {
 	if wait := n.stillUntil - n.w.now; wait > 0 {
 		n.w.after(wait, func() { n.awake(f) })
@@ -198,8 +198,8 @@ func (n *node) awake(f func()) {
 	f()
 }
 
-// request carries a client's message to the node and the answers, of which
-// there may be several or none, back.
+// request sends a client's message to the node over the simulated network. Because messages may be lost or duplicated,
+// answer may be called any number of times.
 func (n *node) request(r request, answer func(protocol.Message, map[string]string)) {
 	n.w.deliver(r.once, func() { n.awake(func() { n.take(r, answer) }) })
 }
@@ -230,7 +230,7 @@ func (n *node) take(r request, answer func(protocol.Message, map[string]string))
 	})
 }
 
-// answered checks an answer as it leaves the node.
+// answered checks a response as it leaves the node.
 func (n *node) answered(id uint64, r request, m protocol.Message, head ext.Head) {
 	w, life := n.w, n.life
 	if _, open := n.unanswered[id]; !open {
@@ -247,7 +247,7 @@ func (n *node) answered(id uint64, r request, m protocol.Message, head ext.Head)
 	presumed := w.presumed
 	w.truth.answered(n, r, m, head)
 	if w.presumed > presumed && w.plan.NodeCrash > 0 && w.strikes(crashedNode, 0.03) {
-		w.after(0, func() { // when that is not durable yet
+		w.after(0, func() { // Crash while the acknowledged begin is not durable yet.
 			if n.life == life {
 				n.crash()
 			}
@@ -255,7 +255,7 @@ func (n *node) answered(id uint64, r request, m protocol.Message, head ext.Head)
 	}
 }
 
-// forward passes a request on to the node that this one takes for the leader.
+// forward passes a request on to the node that this node believes to be the leader.
 func (n *node) forward(r request, answer func(protocol.Message, map[string]string)) {
 	if n.member == nil || r.forwarded {
 		return
@@ -266,13 +266,14 @@ func (n *node) forward(r request, answer func(protocol.Message, map[string]strin
 	}
 }
 
-// request is a message of a client with what belongs to it.
+// request is a client's message, with its sender and head map.
 type request struct {
 	from    coordinator.Caller
 	message protocol.Message
 	head    map[string]string
-	once    bool
-	// forwarded: another node passed it on.
+	// once forbids the network to duplicate the message.
+	once bool
+	// forwarded is true if another node has passed the request on.
 	forwarded bool
 }
 
@@ -281,12 +282,13 @@ func (r request) reserves() bool {
 	return query && ext.OpOf(r.head) == ext.OpReserve
 }
 
-// wait is how long a node may keep the request.
+// wait returns how long the client allows the request to wait for locks.
 func (r request) wait() time.Duration {
 	return time.Duration(ext.ParseCheckRows(r.head).Wait.N) * time.Millisecond
 }
 
-// dispatcher is the way of one life's phase-two requests to the resource managers.
+// dispatcher sends a coordinator's phase-two requests to the simulated resource managers. It belongs to one life of a
+// node.
 type dispatcher struct {
 	n    *node
 	life int

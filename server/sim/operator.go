@@ -11,8 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// operators are people who act on transactions at random, in some worlds. They have dice of
-// their own, so that the other worlds are as they would be without them.
+// operators simulates people who perform random actions on transactions, in a third of the worlds. They have their own
+// random source, so that they do not change the course of the worlds in which they are inactive.
 type operators struct {
 	w    *world
 	dice *rand.Rand
@@ -30,7 +30,7 @@ func newOperators(w *world, seed uint64) *operators {
 
 var kinds = []operator.Kind{operator.Retry, operator.Stop, operator.Resume, operator.Rollback, operator.Resolve, operator.Resolve}
 
-// act has somebody do something to a transaction, whether it fits or not.
+// act performs a random action on a random open transaction, whether or not the action is appropriate.
 func (o *operators) act() {
 	live := slices.DeleteFunc(o.w.truth.sorted(), func(r *record) bool { return r.state.Finished() })
 	if len(live) == 0 {
@@ -54,7 +54,7 @@ func (o *operators) act() {
 	o.ask(r.state.XID, a)
 }
 
-// ask gives an action to some node that decides.
+// ask submits an action to a random node whose coordinator is running.
 func (o *operators) ask(x string, a operator.Action) {
 	up := slices.DeleteFunc(slices.Clone(o.w.nodes), func(n *node) bool { return !n.up || n.stillUntil > o.w.now })
 	if len(up) == 0 {
@@ -70,9 +70,9 @@ func (o *operators) ask(x string, a operator.Action) {
 	})
 }
 
-// putRight does by hand what was decided about a branch, if that can be done while its service
-// may act, too: rows that others have changed are kept as they are, and the data of a service
-// that does not run are corrected, with its fence.
+// putRight carries out the decision for a branch by hand, and reports whether it succeeded. It makes only repairs that
+// are safe although the service may act too. Rows that a foreign write has changed are kept as they are. The data and
+// fence of a TCC or compensable service are corrected only while that service is down.
 func (o *operators) putRight(r *record, b *storage.Branch) bool {
 	if r.decision == undecided || r.saga() {
 		return false
@@ -88,7 +88,7 @@ func (o *operators) putRight(r *record, b *storage.Branch) bool {
 	return false
 }
 
-// finish does at a participant what was decided.
+// finish applies the decision directly at a participant, and reports whether it took effect.
 func (o *operators) finish(r *record, b *storage.Branch, p participant) bool {
 	order := protocol.BranchOrder{XID: r.state.XID, BranchID: b.ID, Type: b.Type, ResourceID: b.ResourceID}
 	if r.decision == commit {
@@ -99,7 +99,8 @@ func (o *operators) finish(r *record, b *storage.Branch, p participant) bool {
 	return p.outcome(b.ID) == r.decision
 }
 
-// keep deletes the undo record of a branch whose row others have changed.
+// keep deletes the undo record of a branch whose row has had a foreign write, and so accepts the row as it is. It
+// returns false for any other branch.
 func (d *database) keep(branchID int64) bool {
 	u, there := d.undo[branchID]
 	if !there || !d.dirty[branchID] {
@@ -110,7 +111,7 @@ func (d *database) keep(branchID int64) bool {
 	return true
 }
 
-// resume has the retries go on that somebody has stopped, and reports whether there were any.
+// resume resumes the retries of all transactions that an operator has stopped, and reports whether there were any.
 func (o *operators) resume() (any bool) {
 	for _, r := range o.w.truth.sorted() {
 		if txn.IsStopped(&r.state) && !r.state.Finished() {

@@ -6,38 +6,39 @@ import (
 	"github.com/qiao-tx/qiao/server/coordinator"
 )
 
-// participant is a resource manager with its one resource.
+// participant is a simulated resource manager with a single resource.
 type participant interface {
 	resource() string
 	// running is false between a crash and the restart.
 	running() bool
-	// crash loses what is volatile, restart goes on from what is durable.
+	// crash discards the volatile state, and restart continues from the durable state.
 	crash()
 	restart()
-	// work does phase one of a change by delta in the global transaction, and reports whether it was done; after a
-	// crash it never tells.
+	// work runs phase one of a branch that changes a balance by delta, and calls done with the outcome. If the
+	// participant crashes first, done is never called.
 	work(in scope, row int, delta int64, done func(ok bool))
 	// query sends a lock query.
 	query(r request, answered func(lockable bool))
-	// obey carries a phase-two request out and returns the answer.
+	// obey carries out a phase-two request and returns the response.
 	obey(order protocol.Message) protocol.Message
-	// outcome is what became of a branch.
+	// outcome returns whether a branch was committed or rolled back, or undecided if neither has happened.
 	outcome(branchID int64) decision
-	// balance sums what the participant owns; unfinished names what is left
-	// over of branches that have not ended.
+	// balance returns the total of the participant's money. unfinished describes the leftovers of branches that have
+	// not ended.
 	balance() int64
 	unfinished() []string
 }
 
-// process is what participants have in common.
+// process holds the state and behavior that all participants share.
 type process struct {
 	w    *world
 	name string
+	// life increases with each crash, so that callbacks from before the crash can be ignored.
 	life int
 	up   bool
-	// ended is what became of each branch.
+	// ended maps a branch ID to the decision that was carried out for it.
 	ended map[int64]decision
-	// told is what each transaction was told, whichever branch.
+	// told maps an XID to the decision that was received for any of its branches.
 	told map[string]decision
 }
 
@@ -55,7 +56,7 @@ func (p *process) crash() {
 	p.up = false
 }
 
-// restart also registers the resource again with every node.
+// restart brings the process back up, and registers its resource again with every node.
 func (p *process) restart() {
 	p.w.logf("%s starts", p.name)
 	p.up = true
@@ -66,7 +67,7 @@ func (p *process) restart() {
 	}
 }
 
-// alive wraps a continuation so that a crash loses it.
+// alive wraps a callback so that it is dropped if the process crashes before it runs.
 func (p *process) alive(f func()) func() {
 	life := p.life
 	return func() {
@@ -80,16 +81,16 @@ func (p *process) caller() coordinator.Caller {
 	return coordinator.Caller{ClientID: "rm:10.0.1.1:50000", ApplicationID: "rm", Group: "default", Qiao: true}
 }
 
-// register registers a branch. answered gets nil when no answer came; it is not
-// called after a crash of the participant.
+// register registers a branch. answered receives nil if there was no response. It is not called if the participant has
+// crashed in the meantime.
 func (p *process) register(m *protocol.BranchRegister, key string, answered func(*protocol.BranchRegisterResult)) {
 	p.registerWith(ext.Register{RequestKey: key}, m, answered)
 }
 
-// registerWith is register with more in the request's head.
+// registerWith is like register, but takes all extensions for the request's head map.
 func (p *process) registerWith(e ext.Register, m *protocol.BranchRegister, answered func(*protocol.BranchRegisterResult)) {
 	c := call{request: request{from: p.caller(), message: m, head: e.Head()}, tries: 3}
-	if e.RequestKey == "" && m.Type != protocol.TypeAT { // a second copy would be a second branch
+	if e.RequestKey == "" && m.Type != protocol.TypeAT { // Without a request key, a duplicate would register a second branch.
 		c.tries, c.request.once = 1, true
 	}
 	life := p.life
@@ -102,7 +103,7 @@ func (p *process) registerWith(e ext.Register, m *protocol.BranchRegister, answe
 	})
 }
 
-// query implements participant. No answer counts as a refusal; after a crash answered is not called.
+// query implements participant. A missing response counts as a refusal. answered is not called after a crash.
 func (p *process) query(r request, answered func(lockable bool)) {
 	life := p.life
 	p.w.call(call{request: r, tries: 2}, func(answer protocol.Message) {
@@ -112,14 +113,15 @@ func (p *process) query(r request, answered func(lockable bool)) {
 	})
 }
 
-// reportFailed tells that phase one of a branch failed. Under AT its client may not know.
+// reportFailed reports to the coordinator that phase one of a branch has failed. Under AT, a client may also send this
+// report when it does not know the outcome.
 func (p *process) reportFailed(m *protocol.BranchRegister, branchID int64) {
 	p.w.call(call{tries: 2, request: request{from: p.caller(), message: &protocol.BranchReport{
 		XID: m.XID, BranchID: branchID, ResourceID: p.name, Type: m.Type, Status: protocol.BranchPhaseOneFailed,
 	}}}, func(protocol.Message) {})
 }
 
-// end records that a branch has ended, and that no transaction is told both.
+// end records that a branch has ended, and checks that its transaction has not received the opposite decision (I1).
 func (p *process) end(o protocol.BranchOrder, d decision) {
 	if before := p.told[o.XID]; before != undecided && before != d {
 		p.w.violate("I1", "%s: %s was told to %s and to %s", o.XID, p.name, before, d)
@@ -128,7 +130,7 @@ func (p *process) end(o protocol.BranchOrder, d decision) {
 	p.ended[o.BranchID] = d
 }
 
-// orderOf reads a phase-two request.
+// orderOf returns the body of a phase-two request, and the decision that it carries.
 func orderOf(m protocol.Message) (protocol.BranchOrder, decision) {
 	if c, ok := m.(*protocol.BranchCommit); ok {
 		return c.BranchOrder, commit
@@ -136,7 +138,7 @@ func orderOf(m protocol.Message) (protocol.BranchOrder, decision) {
 	return m.(*protocol.BranchRollback).BranchOrder, rollback
 }
 
-// result builds the answer to a phase-two request.
+// result builds the response to a phase-two request.
 func result(o protocol.BranchOrder, d decision, s protocol.BranchStatus, why string) protocol.Message {
 	head := protocol.OK()
 	head.Message = why
@@ -147,7 +149,7 @@ func result(o protocol.BranchOrder, d decision, s protocol.BranchStatus, why str
 	return &protocol.BranchRollbackResult{BranchOutcome: outcome}
 }
 
-// done and again are the statuses of a phase-two request that was carried out, and of one that has to be sent again.
+// done returns the status of a phase-two request that has been carried out.
 func done(d decision) protocol.BranchStatus {
 	if d == commit {
 		return protocol.BranchPhaseTwoCommitted
@@ -155,6 +157,7 @@ func done(d decision) protocol.BranchStatus {
 	return protocol.BranchPhaseTwoRollbacked
 }
 
+// again returns the status of a phase-two request that has failed and must be retried.
 func again(d decision) protocol.BranchStatus {
 	if d == commit {
 		return protocol.BranchPhaseTwoCommitFailedRetryable
@@ -162,7 +165,7 @@ func again(d decision) protocol.BranchStatus {
 	return protocol.BranchPhaseTwoRollbackFailedRetryable
 }
 
-// nonsense is an answer of a confused resource manager that did nothing.
+// nonsense returns a random invalid response, as from a faulty resource manager that has done nothing.
 func (p *process) nonsense(o protocol.BranchOrder, d decision) protocol.Message {
 	switch p.w.rng.IntN(5) {
 	case 0:

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// fault is a kind of trouble that a world may meet.
+// fault is a kind of failure that the simulator injects.
 type fault int
 
 const (
@@ -30,69 +30,70 @@ const (
 	faultKinds
 )
 
-// plan is what kind of world a seed makes. Each seed draws its own mix, so that
-// some worlds have one fault in plenty and others none.
+// plan holds the parameters of a world: its size, its fault rates, and the features that its clients use. Each seed
+// draws a different mix, so a fault is frequent in some worlds and absent in others.
 type plan struct {
 	Nodes, Databases, Actions, Compensables, XADatabases int
-	// Rows of each database; few rows make many lock conflicts.
+	// Rows is the number of rows in each database. Fewer rows cause more lock conflicts.
 	Rows, Transactions int
-	// Faults last this long.
+	// Trouble is the duration of the phase in which faults are injected.
 	Trouble time.Duration
 	// Probabilities per message.
 	Loss, Duplicate, Late float64
-	// Probabilities per call of the store: it is slow, it fails with the
-	// outcome unknown, it refuses.
+	// Probabilities per store call that it is slow, fails with an unknown outcome, or is refused.
 	SlowStore, StoreFails, StoreRefuses float64
-	// Probability that a node stalls after a call of the store, as under SIGSTOP, and goes on seconds later.
+	// Standstill is the probability that a node is suspended for some seconds after a store call, as by SIGSTOP.
 	Standstill float64
-	// Probability that a resource manager answers a phase-two request with nonsense.
+	// Nonsense is the probability that a resource manager sends an invalid response to a phase-two request.
 	Nonsense float64
-	// Probability that a resource manager takes long over a phase-two request: longer than it is waited for, perhaps.
+	// SlowOrder is the probability that a resource manager is slow to handle a phase-two request, possibly exceeding
+	// the timeout.
 	SlowOrder float64
 	// Mean times between crashes of a node and of a resource manager, and
 	// between jumps of a node's clock; 0 means none.
 	NodeCrash, ParticipantCrash, ClockJump time.Duration
-	// ForeignWrite is the mean time between writes to a row by somebody outside
-	// of all global transactions; 0 means none.
+	// ForeignWrite is the mean time between row writes from outside all global transactions; 0 means none.
 	ForeignWrite time.Duration
-	// Retention is how long a finished transaction answers with its outcome.
+	// Retention is how long the outcome of a finished transaction can still be queried.
 	Retention time.Duration
-	// MaxSkew is how far a node's clock may be off. ClocksStay: it is never set right.
+	// MaxSkew is the largest error of a node's clock. With ClocksStay, the clocks are never corrected.
 	MaxSkew    time.Duration
 	ClocksStay bool
-	// SendsAgain: the store sends a Batch again whose answer was lost, as a database and Redis.
+	// SendsAgain makes the store resend a Batch whose response was lost, as the SQL and Redis stores do.
 	SendsAgain bool
-	// Log: the nodes keep the store themselves, in the default store's log, and one of them leads and
-	// decides. Else they share one that is as Redis or a database.
+	// Log makes the nodes replicate the default store's Raft log, so that only the leader runs a coordinator. Otherwise
+	// they share a store that models Redis or a database.
 	Log bool
-	// Mean times, in worlds with a log, between leaders that give their lead away, between partitions, and
-	// between disks that are full for a while, are lost or damaged, and between nodes that operators take out; 0 means never.
+	// Mean times, in worlds with a Raft log, between leadership transfers, partitions, temporarily full disks, lost or
+	// corrupted disks, and node removals; 0 means never.
 	Election, Partition, FullDisk, LostDisk, Removal time.Duration
-	// LockWait is how long clients of ours let a coordinator keep a registration that meets a
-	// lock; 0: they do not say.
+	// LockWait is how long Qiao's clients let a registration wait for a lock at the coordinator. With 0, they do not
+	// ask to wait.
 	LockWait time.Duration
-	// Parallel: branches of different resources are ordered at once.
+	// Parallel makes the coordinator send phase-two requests to different resources concurrently.
 	Parallel bool
-	// Counters: debits ask for shared locks, which only a log grants, and are undone by their amount.
+	// Counters makes debits request shared locks, and be undone by their amount. Only the Raft log grants shared locks.
 	Counters bool
-	// Rising: clients that reserve share their credits too, in a lock group. The others stand for older SDKs.
+	// Rising makes clients that reserve rows take shared locks for credits too, in a separate lock group. The other
+	// clients represent older SDKs.
 	Rising bool
-	// Reserves: clients of ours queue for rows before they lock them, as the SDK does by default.
+	// Reserves makes Qiao's clients queue for rows before they lock them, as the SDK does by default.
 	Reserves bool
-	// Claims: calls of services may be delivered twice, and clients of ours claim them.
+	// Claims lets service calls be delivered twice. Qiao's clients then claim each call, so that it runs only once.
 	Claims bool
-	// Receipts: clients of ours commit with receipts, and their calls leave orphans.
+	// Receipts makes Qiao's clients commit with receipts, and lets their calls leave orphan branches.
 	Receipts bool
-	// ReadMemory, unless 0, has clients of ours load and save rows as under preset 2. It is the size of that memory.
+	// ReadMemory, if not 0, makes Qiao's clients load and save rows as under preset 2. It is the size of the
+	// coordinator's memory of reads.
 	ReadMemory int
-	// KeepAlives: transactions of our clients are rolled back when these fall silent.
+	// KeepAlives makes Qiao's clients send keep-alives, so that a transaction is rolled back when its client falls
+	// silent.
 	KeepAlives bool
-	// BackgroundFrom is from how many Batches a leader applies an entry in the background; 0 means never.
+	// BackgroundFrom is the number of Batches from which a leader applies a log entry in the background; 0 means never.
 	BackgroundFrom int
 }
 
-// shortRetention is longer than a client retries, and short enough to pass
-// within a run.
+// shortRetention is longer than a client's retries, and short enough to expire within a run.
 const shortRetention = 20 * time.Second
 
 func newPlan(rng *rand.Rand) plan {
@@ -150,14 +151,14 @@ func newPlan(rng *rand.Rand) plan {
 	return p
 }
 
-// ledApart makes the world one of three nodes that lead in turn and whose clocks differ
-// by up to d.
+// ledApart changes the plan to three nodes that take turns as leader, with clocks that permanently differ by up to d.
 func (p *plan) ledApart(d time.Duration) {
 	p.Nodes, p.Log, p.Election = 3, true, 4*time.Second
 	p.MaxSkew, p.ClocksStay, p.ClockJump = d/2, true, 0
 }
 
-// suspends makes the world one of three nodes whose leaders are suspended, and nothing else.
+// suspends changes the plan to three nodes whose only fault is that the leader is suspended, with the given
+// probability.
 func (p *plan) suspends(often float64) {
 	calm := plan{
 		Nodes: 3, Databases: p.Databases, Actions: p.Actions, Compensables: p.Compensables, XADatabases: p.XADatabases, Rows: p.Rows, Transactions: p.Transactions,

@@ -10,19 +10,20 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// loadAndSave is a change of one row as an application under preset 2 makes it: a plain query, a pause, and an UPDATE
-// with a value that the application has computed from the query's result.
+// loadAndSave simulates an application under preset 2 that does a read-modify-write of one row. It runs a plain query,
+// pauses, and then writes a value that it has computed from the query's result.
 type loadAndSave struct {
 	d     *database
 	xid   string
 	row   int
 	delta int64
 	done  func(ok bool)
-	// requestsLeft bounds its requests.
+	// requestsLeft limits the number of requests to the coordinator.
 	requestsLeft int
 	queued       bool
 
-	// value is the query's result at readAt, and pending are the branches whose undo records of the row existed then.
+	// value is the result of the query, which ran at readAt. pending lists the branches that had an undo record for the
+	// row at that time.
 	value   int64
 	readAt  time.Duration
 	pending []int64
@@ -34,7 +35,8 @@ func (d *database) loadAndSave(xid string, row int, delta int64, done func(bool)
 
 func fingerprint(n int64) uint64 { return uint64(n)<<1 | 1 }
 
-// send calls answered with the answer and its head map. Without an answer, the message is nil.
+// send sends a request, and repeats it while there is no response. It calls answered with the response and its head
+// map, or with nil when requestsLeft is used up.
 func (s *loadAndSave) send(m protocol.Message, head ext.Head, answered func(protocol.Message, ext.Head)) {
 	s.requestsLeft--
 	if s.requestsLeft < 0 {
@@ -109,8 +111,10 @@ func (s *loadAndSave) checkRead(cursor int64, proven bool) {
 	})
 }
 
-// verifyCommitted checks an accepted read. A real coordinator measures ext.Decided.CleanFor on the monotonic clock, which
-// the simulated nodes lack, so a read during a jump of a clock is left out.
+// verifyCommitted checks that an accepted read has seen only committed changes (I16).
+//
+// It skips a read during which a clock has jumped. A real coordinator measures ext.Decided.CleanFor on the monotonic
+// clock, which the simulated coordinators lack.
 func (s *loadAndSave) verifyCommitted() {
 	w := s.d.w
 	for _, id := range s.pending {

@@ -11,35 +11,40 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// scope is one run of a service's handler.
+// scope describes one run of a service's handler within a global transaction.
 type scope struct {
 	xid string
-	// qiao: the service uses our SDK.
+	// qiao is true if the service uses Qiao's SDK.
 	qiao bool
-	// mark ends its request keys. It is empty unless the initiator takes receipts.
+	// mark is the suffix of the request keys of the scope's branches. It is empty unless the initiator collects
+	// receipts.
 	mark string
 }
 
-// knowledge is what an initiator that takes receipts knows of its transaction.
+// knowledge holds an initiator's view of its transaction. Its receipt lists the work that the initiator knows of, and
+// is sent with the commit. A checked commit must be rolled back if the transaction has any other work, called an
+// orphan.
 type knowledge struct {
 	checked bool
 	receipt ext.Receipt
-	// accepted are the scopes whose success it has heard of. The checks use these, and not the receipt.
+	// accepted lists the scopes whose success the initiator has heard of. The simulator's checks rely on this list, not
+	// on the receipt.
 	accepted []uint64
-	// orphaned: there was other work when the deciding Batch began.
+	// orphaned is true if the transaction had an orphan branch when the deciding Batch began.
 	orphaned bool
 }
 
 func (t *transaction) takeReceipts() {
-	_, id, _ := xid.Parse(t.xid) // a coordinator has made it
+	_, id, _ := xid.Parse(t.xid) // The XID comes from a coordinator, so it is valid.
 	t.knows = &knowledge{checked: t.w.rng.IntN(4) > 0, receipt: ext.Receipt{Transaction: id}}
 	t.w.truth.about(t.xid).knows = t.knows
 }
 
-// workWithReceipt is work, with the mistakes of proxies and applications that leave orphans.
+// workWithReceipt calls a service like work, and collects its receipt. It injects the mistakes of proxies and
+// applications that leave orphan branches.
 func (t *transaction) workWithReceipt(s step, finish func(ok bool)) {
 	w, k, path := t.w, t.knows, t.w.newName()+"."
-	// run calls a handler whose reply does not count unless it is passed to accept.
+	// run calls a handler. The initiator learns of its work only if the reply is passed to accept.
 	run := func(s step, path string, replied func(id uint64, ok bool)) {
 		id := w.rng.Uint64()
 		t.invoke(s, ext.Mark{Scope: id, Path: path}.String(), func(ok bool) { replied(id, ok) })
@@ -58,7 +63,7 @@ func (t *transaction) workWithReceipt(s step, finish func(ok bool)) {
 	}
 	soon := w.between(0, time.Second) >> w.rng.IntN(8)
 	switch n := w.rng.IntN(20); {
-	case n < 2: // a service in the middle forwards the call's header, and drops the receipt
+	case n < 2: // An intermediate service forwards the call's header, but drops the receipt.
 		run(s, path+"1.", func(id uint64, ok bool) {
 			if ok {
 				k.accepted, k.receipt.Unverified = append(k.accepted, id), append(k.receipt.Unverified, path)
@@ -67,7 +72,8 @@ func (t *transaction) workWithReceipt(s step, finish func(ok bool)) {
 		})
 	case n == 2: // a successful reply is lost, and the call is repeated
 		lost := s
-		if !k.checked { // this orphan commits, and the books must still show other defects
+		if !k.checked {
+			// This orphan will commit. It must move no money, so that the balance check can still find other defects.
 			lost.delta = 0
 		}
 		run(lost, path, func(_ uint64, ok bool) {
@@ -90,7 +96,7 @@ func (t *transaction) workWithReceipt(s step, finish func(ok bool)) {
 			w.after(soon, func() { run(t.step(s.delta), path, ignore) })
 			accept(id, ok)
 		})
-	default: // it falls back only after an error
+	default: // the caller falls back only after an error
 		run(s, path, func(id uint64, ok bool) {
 			if ok {
 				accept(id, ok)
@@ -114,7 +120,8 @@ func (t *truth) checkKnown(r *record, b *storage.Batch, before *storage.State) {
 			missing = slices.DeleteFunc(missing, func(id uint64) bool { return id == mark.Scope })
 		case branch.Status != protocol.BranchPhaseOneFailed:
 			k.orphaned = true
-			// A report of its failure may be in this very Batch, before the commit or after it.
+			// Use the status after this Batch, which may itself contain the branch's failure report, before or after
+			// the commit.
 			if checkedCommit && r.branches[branch.ID].Status != protocol.BranchPhaseOneFailed {
 				t.w.violate("I15", "%s: committed with branch %d, which its initiator does not know of", b.XID, branch.ID)
 			}
@@ -129,11 +136,11 @@ func (t *truth) checkKnown(r *record, b *storage.Batch, before *storage.State) {
 		t.w.reach("a checked commit has unverified and folded calls")
 	}
 	if k.checked && k.orphaned && r.asked[commit] {
-		r.asked[rollback] = true // any other rollback of a commit violates I13
+		r.asked[rollback] = true // Only an orphan justifies rolling back a requested commit. Any other rollback violates I13.
 	}
 }
 
-// answeredReceipt checks the verdict on a commit with a receipt.
+// answeredReceipt checks the coordinator's verdict on whether a commit's receipt matches the branches.
 func (t *truth) answeredReceipt(x string, v ext.Verdict) {
 	switch k := t.about(x).knows; {
 	case !v.Compared:

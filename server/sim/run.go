@@ -12,62 +12,66 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Options of a run.
+// Options configures a run. The zero value gives the default mix of faults.
 type Options struct {
-	// Trace gets a line for everything that happens; nil for none.
+	// Trace, if not nil, receives a line of text for every event.
 	Trace io.Writer
-	// Mutant is the defect to build in, for a test of the checker.
+	// Mutant is a defect to inject, in order to test the checks.
 	Mutant Mutant
-	// ClocksApart, when not 0, makes a world whose nodes elect one after the other, with
-	// clocks that differ by up to this, to the end.
+	// ClocksApart, if not 0, selects a world of three nodes that take turns as leader. Their clocks differ by up to
+	// this duration for the whole run.
 	ClocksApart time.Duration
-	// Suspended, when not 0, makes a world of three nodes in which nothing else happens than that leaders are suspended:
-	// after an entry, with this probability.
+	// Suspended, if not 0, selects a world of three nodes whose only fault is the suspension of leaders. It is the
+	// probability of a suspension after a log entry.
 	Suspended float64
-	// Receipts adds receipts to the world, and calls that are repeated, abandoned or late.
+	// Receipts makes clients commit with receipts, and adds calls that are repeated, abandoned or late.
 	Receipts bool
-	// Reads has clients load and save rows as under preset 2, in the worlds with a log.
+	// Reads makes clients load and save rows as under preset 2. It applies only to worlds with a Raft log.
 	Reads bool
 	// KeepAlives adds initiators that send keep-alives, and are slow or die.
 	KeepAlives bool
 }
 
-// Report is what a run showed.
+// Report is the result of a run.
 type Report struct {
-	// Violations of the invariants, the earliest first; none is a pass.
+	// Violations lists the violated invariants, the earliest first. The run has passed if it is empty.
 	Violations []string
-	// Hash is the trace's: equal seeds have equal hashes.
+	// Hash is the hash of the trace. Runs with the same seed and options have the same hash.
 	Hash uint64
-	// Committed, RolledBack and Undecided count transactions, Parked those of
-	// them that wait for an operator; Batches what became durable.
+	// Committed, RolledBack and Undecided count the transactions by decision. Parked counts the transactions that wait
+	// for an operator, and Batches counts the durable Batches.
 	Committed, RolledBack, Undecided, Parked, Batches int
-	// Presumed counts the transactions whose begin was acknowledged before it was durable, Lost those of them that never became so.
+	// Presumed counts the transactions whose begin was acknowledged before it was durable. Lost counts how many of
+	// these begins never became durable.
 	Presumed, Lost int
 	// Simulated is how much virtual time passed.
 	Simulated time.Duration
-	// Faults counts what befell the world, by kind.
+	// Faults counts the injected faults by kind.
 	Faults [faultKinds]int
-	// Reached counts situations that the checks need, such as a hand-off or a deadlock, by their names.
+	// Reached counts, by name, the situations that the checks need to be meaningful, such as a handoff or a deadlock.
 	Reached map[string]int
-	// history is what clients saw.
+	// history lists the requests and responses that clients saw.
 	history []*operation
 }
 
-// settling is how long everything has to end once the faults have stopped: the
-// longest time-out of a transaction, the largest skew and some rounds.
+// settling is the time within which all transactions must end after the faults have stopped. It covers the longest
+// transaction timeout, the largest clock skew, and some rounds of phase two.
 const settling = 3 * time.Minute
 
-// afterwards is for how many quiet seconds messages may still be on their way,
-// and must change nothing.
+// afterwards is the number of seconds for which a world keeps running after it has come to rest. Late messages may
+// still arrive in that time, and must change nothing.
 const afterwards = 11
 
-// Run lives through the world of a seed. Equal seeds and options give equal
-// runs, to the last line of the trace.
+// Run simulates the world of a seed, and reports any violations. The same seed and options always give the same run,
+// down to the last line of the trace.
+//
+// A run first injects faults while clients run transactions. It then stops the faults and waits for all transactions to
+// end. If clients reserve rows, a phase of heavy contention follows (see rush.go). Last, the final state is checked.
 func Run(seed uint64, o Options) Report {
 	defer seedElections(seed)()
 	defer func() {
 		if p := recover(); p != nil {
-			panic(fmt.Sprintf("seed %d: %v", seed, p)) // which runs it again
+			panic(fmt.Sprintf("seed %d: %v", seed, p)) // Name the seed, so that the run can be repeated.
 		}
 	}()
 	w := newWorld(seed, o)
@@ -82,7 +86,7 @@ func Run(seed uint64, o Options) Report {
 	}
 	settled := false
 	if w.plan.Retention == shortRetention {
-		// Tombstones expire only while somebody goes on deciding.
+		// Tombstones expire only while new transactions advance the store's time.
 		w.every(2*time.Second, func() {
 			w.after(2*shortRetention, func() {
 				if !settled {
@@ -116,7 +120,8 @@ func Run(seed uint64, o Options) Report {
 	return w.report()
 }
 
-// scheduleFaults sets the crashes and clock jumps going.
+// scheduleFaults schedules the recurring faults, such as crashes, clock jumps and foreign writes, and the operators'
+// actions.
 func (w *world) scheduleFaults() {
 	for _, n := range w.nodes {
 		w.every(w.plan.NodeCrash, func() {
@@ -159,7 +164,7 @@ func (w *world) scheduleFaults() {
 	}
 }
 
-// every runs f again and again while there are faults; mean 0 means never.
+// every runs f repeatedly, at random intervals around mean, until the faults stop. A mean of 0 means never.
 func (w *world) every(mean time.Duration, f func()) {
 	if mean == 0 {
 		return
@@ -172,7 +177,8 @@ func (w *world) every(mean time.Duration, f func()) {
 	})
 }
 
-// calm stops the faults: clocks are right, unless they stay as they are, and what crashed comes back by itself.
+// calm stops the faults. It heals partitions, and corrects the clocks unless ClocksStay is set. Crashed processes
+// restart by themselves.
 func (w *world) calm() {
 	w.logf("the faults stop")
 	w.faulty = false
@@ -186,7 +192,8 @@ func (w *world) calm() {
 	}
 }
 
-// atRest reports whether every transaction has ended, and every client.
+// atRest reports whether all clients have finished, every transaction has ended or waits for an operator, and any Raft
+// cluster is complete.
 func (w *world) atRest() bool {
 	if w.plan.Log && !w.whole() {
 		return false
@@ -207,7 +214,7 @@ func (w *world) atRest() bool {
 	return true
 }
 
-// checkEnd checks what must hold when everything has come to rest.
+// checkEnd checks the invariants that must hold when the world has come to rest.
 func (w *world) checkEnd() {
 	for _, r := range w.truth.sorted() {
 		if r.parked() {
@@ -250,8 +257,8 @@ func (w *world) checkEnd() {
 	}
 }
 
-// checkParked checks a transaction that waits for an operator: foreign writes
-// are the reason, it says so, and it has kept its locks (I4, I11).
+// checkParked checks a transaction that waits for an operator. The cause must be a foreign write, the transaction's
+// evidence must name that cause, and it must have kept its locks (I4, I11).
 func (w *world) checkParked(r *record) {
 	dirty := false
 	for _, d := range w.databases {
@@ -290,7 +297,7 @@ func (w *world) report() Report {
 	return r
 }
 
-// String is one line about the run.
+// String returns a one-line summary of the run.
 func (r Report) String() string {
 	return fmt.Sprintf("%d committed, %d rolled back, %d undecided, %d parked, %d batches in %s, hash %016x, %d violations",
 		r.Committed, r.RolledBack, r.Undecided, r.Parked, r.Batches, r.Simulated, r.Hash, len(r.Violations))

@@ -11,44 +11,49 @@ import (
 )
 
 const (
-	// reservationLease is the coordinator's.
+	// reservationLease equals the coordinator's lease for a reservation.
 	reservationLease = 10 * time.Second
-	// maxStall is how long a rush may go without a statement that ends. It allows for a rollback that first has to
-	// displace a waiter, but neither for a lease nor for rushWait: no time-out may stand in for a wake-up.
+	// maxStall is the longest time in a rush without any statement ending. It is long enough for a rollback that must
+	// first displace a waiter. It is shorter than a lease and than rushWait, so that a timeout cannot hide a missed
+	// wake-up.
 	maxStall = 8 * time.Second
 	rushWait = time.Minute
 )
 
-// rush is a world's last phase, in which many writers want a few rows at once. Under faults a reservation promises
-// nothing, and any wait may time out. Without them the queue has to be exclusive, fair and prompt, on the very nodes
-// that have been through the faults.
+// rush is the last phase of a world, in which many writers compete for a few rows without any faults. It tests the lock
+// queue.
 //
-// The methods that statements call do nothing on a nil rush.
+// While faults are injected, a reservation guarantees nothing and any wait may time out, so little can be checked.
+// Without faults, the queue must be exclusive, fair and prompt. The rush checks this on the same nodes that have been
+// through the faults.
+//
+// The methods that statements call are safe to use on a nil rush.
 type rush struct {
 	w *world
-	// ordered: all take their rows in one order, so there is no deadlock.
+	// ordered means that all writers take their rows in the same order, so there can be no deadlock.
 	ordered bool
-	// mixed: some writers are Java's. They may pass reservations, so turns are neither exclusive nor in order.
+	// mixed means that some writers are Java clients. They may overtake reservations, so turns are neither exclusive
+	// nor in order.
 	mixed bool
-	// turns are the reservations that their holders have not yet used or given up.
+	// turns lists the granted reservations that their holders have not yet used or released.
 	turns []turn
-	// served are the transactions that have had a turn.
+	// served marks the transactions that have been granted a reservation.
 	served map[string]bool
 }
 
-// turn is a reservation, wanted or granted.
+// turn is a row reservation, either requested or granted.
 type turn struct {
 	xid, holder string
-	// rows tells for each row whether it is shared.
+	// rows maps each reserved row to whether it is shared.
 	rows map[storage.RowKey]bool
-	// group is that of the shared rows.
+	// group is the lock group of the shared rows.
 	group string
 }
 
 func (w *world) turnOf(r request) turn {
 	m, e := r.message.(*protocol.GlobalLockQuery), ext.ParseReserve(r.head)
 	t := turn{m.XID, e.Holder, map[storage.RowKey]bool{}, ""}
-	for end, group := range e.Groups.All() { // a statement has a prefix or one group
+	for end, group := range e.Groups.All() { // A statement has either a shared prefix or one lock group.
 		e.Shared, t.group = end, group
 	}
 	for _, row := range rowKeys(m.ResourceID, m.LockKey) {
@@ -69,7 +74,7 @@ func (t turn) conflicts(other turn) bool {
 	return false
 }
 
-// runRush starts from a world at rest, and brings it to rest again.
+// runRush runs a rush. The world must be at rest, and is at rest again afterwards unless a check fails.
 func (w *world) runRush(mixed bool) {
 	w.runUntil(max(w.now, w.leasesEnd))
 	r := &rush{w: w, mixed: mixed, ordered: w.rng.IntN(2) == 0, served: map[string]bool{}}
@@ -95,10 +100,11 @@ func (w *world) runRush(mixed bool) {
 			w.violate("liveness", "without faults, no statement has ended for %s", maxStall)
 		}
 	}
-	w.runUntil(w.now + time.Second) // for the last releases
+	w.runUntil(w.now + time.Second) // Let the last releases arrive.
 }
 
-// probe returns the rows that no failed rollback holds, and checks that the faults have left no reservation of them.
+// probe returns the rows that are not locked by a failed rollback. It checks that each can be reserved, which shows
+// that the faults have left no reservation behind.
 func (r *rush) probe() (free []step) {
 	w := r.w
 	for _, d := range w.databases {
@@ -132,10 +138,12 @@ func (r *rush) newWriter(rows []step) *transaction {
 	}
 	first, second := rows[i], rows[j]
 	first.delta = 1
-	if w.rng.IntN(2) == 0 && !(r.ordered && i == j) { // two that upgrade a shared lock deadlock
+	if w.rng.IntN(2) == 0 && !(r.ordered && i == j) {
+		// Two writers that both upgrade a shared lock would deadlock, which an ordered rush must avoid.
 		first.delta = -1
 	}
-	if w.plan.Counters && j > 0 && w.rng.IntN(8) > 0 { // most take from one counter, or they would seldom share it
+	if w.plan.Counters && j > 0 && w.rng.IntN(8) > 0 {
+		// Most writers use the same counter. Otherwise they would seldom share a row.
 		first = step{rows[0].at, rows[0].row, -1}
 		if w.plan.Rising && w.rng.IntN(3) > 0 {
 			first.delta = 1
@@ -150,12 +158,12 @@ func (r *rush) newWriter(rows []step) *transaction {
 	return t
 }
 
-// allowsOther reports whether a statement may lock a row besides its own.
+// allowsOther reports whether a statement may lock the given row in addition to the row that it changes.
 func (r *rush) allowsOther(d *database, row int) bool {
 	return r == nil || !r.ordered && !r.w.truth.parkedHolds(d, row)
 }
 
-// endTurns forgets the turns of a holder, and reports whether it had one.
+// endTurns forgets the granted reservations of a local transaction, and reports whether it had any.
 func (r *rush) endTurns(holder string) bool {
 	if r == nil {
 		return false
@@ -165,7 +173,8 @@ func (r *rush) endTurns(holder string) bool {
 	return len(r.turns) < before
 }
 
-// answered checks the answer to a reservation as it leaves the node that has the queue. id is its place of arrival.
+// answered checks the response to a reservation as it leaves the node that keeps the queue. id is the request's arrival
+// number at that node.
 func (r *rush) answered(n *node, id uint64, q request, granted bool, conflict ext.Conflict) {
 	w, t := r.w, r.w.turnOf(q)
 	switch {
@@ -180,7 +189,8 @@ func (r *rush) answered(n *node, id uint64, q request, granted bool, conflict ex
 			w.violate("queue", "rows are taken in order, yet %s", conflict.Deadlock)
 		}
 	case q.wait() == 0:
-	case q.message.(*protocol.GlobalLockQuery).ApplicationData == holdsLocks: // it may have had to yield to a rollback
+	case q.message.(*protocol.GlobalLockQuery).ApplicationData == holdsLocks:
+		// A client with local locks may have had to yield to a rollback.
 	default:
 		w.violate("queue", "%s could wait, and was refused: %s", t.xid, conflict.Message)
 	}
@@ -208,7 +218,8 @@ func (r *rush) checkExclusive(t turn) {
 	}
 }
 
-// checkFair checks that a transaction for which nobody can be waiting has overtaken no earlier reservation.
+// checkFair checks that a transaction has not overtaken an earlier conflicting reservation. It skips transactions that
+// have already had rows, because other transactions may be waiting for them, and they may then skip the line.
 func (r *rush) checkFair(n *node, id uint64, t turn) {
 	if record := r.w.truth.records[t.xid]; r.served[t.xid] || record != nil && len(record.branches) > 0 {
 		return

@@ -6,10 +6,10 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// sagaApp is the application that drives sagas and takes the phase-two requests for them.
+// sagaApp simulates the application that drives sagas and receives their phase-two requests.
 type sagaApp struct {
 	process
-	// did is what it carried out for each saga.
+	// did records, by XID and indexed by decision, which phase-two requests the application has carried out.
 	did map[string][3]bool
 }
 
@@ -37,8 +37,8 @@ func (*sagaApp) unfinished() []string { return nil }
 // sagaName marks a saga's global transaction.
 const sagaName = "$Saga_order"
 
-// report ends a saga as its client wants, or hands it to the coordinator, or
-// leaves it to the time-out.
+// report ends a saga at random in one of three ways: the client reports the outcome, hands the saga to the coordinator
+// for retries, or leaves it to time out.
 func (t *transaction) report() {
 	var s protocol.GlobalStatus
 	switch t.w.rng.IntN(5) {
@@ -56,7 +56,7 @@ func (t *transaction) report() {
 	}
 	t.w.truth.report(t.xid, s)
 	t.ask(&protocol.GlobalReport{Global: protocol.Global{XID: t.xid}, Status: s}, decisionOf(s))
-	if t.w.chance(0.5) { // the client turns it round, or ends it
+	if t.w.chance(0.5) { // The client reports again, which may reverse the saga's direction or end it.
 		t.late++
 		t.w.after(t.w.between(0, time.Second), func() {
 			t.late--

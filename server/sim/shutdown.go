@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// drained has the coordinator refuse new transactions, and reports whether no request is under way.
+// drained makes the coordinator refuse new transactions, and reports whether it has no request in progress.
 func (n *node) drained() bool {
 	ctx, cancel := context.WithCancel(context.Background())
-	cancel() // so that Drain looks once
+	cancel() // With a cancelled context, Drain checks once and does not wait.
 	return n.coordinator.Drain(ctx) == nil
 }
 
-// shutDown stops the process in order, as SIGTERM does, with a deadline for draining.
+// shutDown stops the process gracefully, as on SIGTERM. It waits until the deadline for the coordinator to drain.
 func (n *node) shutDown(deadline time.Duration) {
 	w, life := n.w, n.life
 	if n.stillUntil > w.now || !n.drained() && w.now < deadline {
@@ -29,8 +29,10 @@ func (n *node) shutDown(deadline time.Duration) {
 	n.crash()
 }
 
-// close closes the coordinator, which has to answer every request. Close blocks while the store or a task is at work,
-// and the world has one thread: in that case nothing happens, and the caller's stop is a crash.
+// close closes the coordinator, and checks that it has responded to every request.
+//
+// Coordinator.Close blocks while the store or a task is busy, which would hang the world's only thread. In that case
+// close does nothing, and the caller's shutdown amounts to a crash.
 func (n *node) close() {
 	if !n.up || n.pending > 0 || len(n.tasks) > 0 || n.member != nil && !n.member.idle() || len(n.w.broken) > 0 {
 		return

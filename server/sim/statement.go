@@ -10,32 +10,34 @@ import (
 	"github.com/qiao-tx/qiao/server/coordinator"
 )
 
-// The SDK's default waits: for a turn, and for global locks while it holds local ones.
+// The SDK's default timeouts. queueWait applies to a reservation, and holdWait to waiting for global locks while
+// holding local locks.
 const (
 	queueWait = 3 * time.Second
 	holdWait  = 100 * time.Millisecond
 )
 
-// localLockWait is the database's time-out for the lock of a row.
+// localLockWait is the database's timeout for a row lock.
 const localLockWait = 500 * time.Millisecond
 
 // holdsLocks is the application data of a caller that keeps local locks while it waits.
 const holdsLocks = `{"` + protocol.DataAutoCommit + `":false}`
 
-// statement is a change of one row as the Go SDK makes it: it queues for its rows without local locks, runs in the
+// statement simulates the Go SDK changing one row. It queues for its rows without holding local locks, runs in the
 // database, and registers its branch.
 type statement struct {
 	d     *database
 	xid   string
 	row   int
 	delta int64
-	// rises: it credits a counter that its service has declared "up".
+	// rises is true if the statement credits a counter that its service has declared "up".
 	rises bool
-	// other is the lock key of a second row that it only locks, or empty.
+	// other is the lock key of a second row, which the statement locks but does not change. It may be empty.
 	other string
-	// explicit: the application has begun the local transaction, and reads the other row after it has changed the first.
+	// explicit is true if the application has begun the local transaction itself. It then reads the other row after it
+	// has changed the first.
 	explicit bool
-	// holder names the present local transaction, and ends with the mark of its scope.
+	// holder identifies the current local transaction. It ends with mark, the mark of the statement's scope.
 	holder, mark string
 	locked       bool
 	deadline     time.Duration
@@ -51,18 +53,20 @@ func (d *database) newStatement(xid string, row int, done func(bool)) *statement
 	return s
 }
 
-// execute is work for a client that reserves.
+// execute implements work for a client that reserves its rows.
 func (d *database) execute(in scope, row int, delta int64, done func(bool)) {
 	w := d.w
 	s := d.newStatement(in.xid, row, done)
 	s.mark, s.holder = in.mark, s.holder+in.mark
 	s.delta, s.explicit = delta, w.rng.IntN(2) == 0
-	// In an ordered rush nobody may upgrade a lock, as a credit and a debit of one row would.
+	// An ordered rush must have no lock upgrades, and a shared credit and debit of the same row would need one.
 	s.rises = w.plan.Rising && delta > 0 && (w.rush == nil || !w.rush.ordered)
 	if other := w.rng.IntN(min(len(d.rows), 3)); w.rng.IntN(2) == 0 && other != row && w.rush.allowsOther(d, other) {
 		s.other = lockKey(other)
 	}
-	if !s.explicit && w.plan.Log { // the registration itself sees the queue
+	if !s.explicit && w.plan.Log {
+		// With a Raft log, the registration itself is checked against the queue, so an autocommit statement need not
+		// reserve first.
 		s.run()
 		return
 	}
@@ -80,7 +84,7 @@ func (d *database) visit(row int) {
 	s := d.newStatement("", row, func(bool) {})
 	s.reserve(s.allRows(), s.timeLeft(), func(bool) {
 		switch {
-		case d.w.chance(0.3): // only the lease ends it
+		case d.w.chance(0.3): // Leave the reservation to expire.
 		case d.w.rng.IntN(2) == 0:
 			s.release(protocol.ReleaseHolder)
 		default:
@@ -99,7 +103,7 @@ func (s *statement) allRows() string {
 	return lockKey(s.row) + ";" + s.other
 }
 
-// firstRows are those that it knows before it runs.
+// firstRows returns the lock key of the rows that the statement knows of before it runs.
 func (s *statement) firstRows() string {
 	if s.explicit {
 		return lockKey(s.row)
@@ -107,7 +111,7 @@ func (s *statement) firstRows() string {
 	return s.allRows()
 }
 
-// shared is the shared prefix of one of its lock keys.
+// shared returns the length of the prefix of a lock key whose rows need only a shared lock.
 func (s *statement) shared(key string) int {
 	if key == s.other || !s.d.isDebit(s.delta) {
 		return 0
@@ -115,7 +119,7 @@ func (s *statement) shared(key string) int {
 	return len(lockKey(s.row))
 }
 
-// groups are those of one of its lock keys. Some get lost, as they do at an older node.
+// groups returns the lock groups for a lock key. It sometimes drops them, as an older node would.
 func (s *statement) groups(key string) (groups protocol.LockGroups) {
 	if key == s.other || !s.rises || s.d.w.rush == nil && s.d.w.chance(0.1) {
 		return ""
@@ -125,7 +129,8 @@ func (s *statement) groups(key string) (groups protocol.LockGroups) {
 
 func (s *statement) timeLeft() time.Duration { return max(s.deadline-s.d.w.now, 0) }
 
-// hint tells the coordinator whether the statement keeps its local lock if it has to wait.
+// hint returns the application data, which shows the coordinator whether the statement keeps its local lock while it
+// waits.
 func (s *statement) hint() string {
 	if s.explicit && s.locked {
 		return holdsLocks
@@ -133,7 +138,8 @@ func (s *statement) hint() string {
 	return ""
 }
 
-// ask sends a lock query. Each local transaction has a connection of its own, which can end alone.
+// ask sends a lock query. Each local transaction has a separate client ID, so that its connection can end
+// independently.
 func (s *statement) ask(key string, head ext.Head, answered func(lockable bool)) {
 	s.d.query(request{
 		from: coordinator.Caller{ClientID: "rm:10.0.1.1:" + s.holder, Qiao: true}, head: head,
@@ -150,7 +156,8 @@ func (s *statement) release(scope string) {
 	s.ask("", ext.Release{Scope: scope, Holder: s.holder}.Head(), func(bool) {})
 }
 
-// queue restarts the statement when it is its turn. If that does not come, it may run all the same.
+// queue releases the local lock, waits for a reservation, and then restarts the statement. An explicit transaction may
+// also run if the reservation is refused.
 func (s *statement) queue() {
 	s.d.w.reach("a statement restarts")
 	s.unlock()
@@ -166,7 +173,7 @@ func (s *statement) queue() {
 
 func (s *statement) run() { s.lock(s.d.w.now + localLockWait) }
 
-// lock waits for the row in the database, and goes on.
+// lock waits for the row's local lock until the given time, and then continues with the statement.
 func (s *statement) lock(until time.Duration) {
 	d, w := s.d, s.d.w
 	switch {
@@ -175,7 +182,8 @@ func (s *statement) lock(until time.Duration) {
 	case d.locked[s.row]:
 		s.fail()
 	case w.rng.IntN(25) == 0 && (w.faulty || w.plan.Log):
-		// The service hangs, and the rollback ends its turn. On a shared store that may be left to the lease.
+		// The service hangs, and the transaction's rollback must end its reservation. On a shared store the reservation
+		// may last until its lease expires, so this case is skipped there once the faults have stopped.
 		w.rush.endTurns(s.holder)
 		s.end(false)
 	default:
@@ -188,11 +196,12 @@ func (s *statement) lock(until time.Duration) {
 	}
 }
 
-// readOther is a SELECT … FOR UPDATE in a transaction that cannot restart.
+// readOther locks the second row, like a SELECT … FOR UPDATE in a transaction that cannot restart.
 func (s *statement) readOther() {
 	wait := s.timeLeft()
 	if r := s.d.w.rush; r != nil && r.mixed {
-		// Java may have passed it at the first row, and wait for that again in the database, where no coordinator sees it.
+		// A Java client may have overtaken this statement at the first row, and may now be waiting for that row again
+		// in the database. The coordinator cannot see this deadlock, so only a timeout ends it.
 		wait = min(wait, queueWait)
 	}
 	s.reserve(s.other, wait, s.orFail(func() {

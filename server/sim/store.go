@@ -9,7 +9,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// store is the way of one life to the store that all share, where there is no log.
+// store returns the connection to the shared store for one life of the node. It is used in worlds without a Raft log.
 func (n *node) store(life int) storage.Store {
 	var s storage.Store = n.w.truth
 	if n.mutant != NoMutant {
@@ -28,15 +28,15 @@ var (
 	errCrashed        = errors.New("this process has crashed")
 )
 
-// distantStore parks the task at every call, fails now and then, and, when the
-// node crashes meanwhile, leaves it to the seed whether the call was carried out.
+// distantStore simulates a store that is reached over a network. It parks the calling task at every call, and sometimes
+// fails. If the node crashes during a call, the seed decides whether the call takes effect.
 type distantStore struct {
 	storage.Store
 	n    *node
 	life int
 }
 
-// arrives reports whether a call gets to the store, and with which error it returns otherwise.
+// arrives simulates a call's way to the store. It returns an error if the call does not get there.
 func (s *distantStore) arrives() error {
 	w := s.n.w
 	w.park()
@@ -51,7 +51,7 @@ func (s *distantStore) arrives() error {
 	return nil
 }
 
-// returns reports whether the answer gets back.
+// returns simulates the response's way back from the store. It returns an error if the response is lost.
 func (s *distantStore) returns() error {
 	w := s.n.w
 	if s.n.life == s.life && w.strikes(standstill, w.plan.Standstill) {
@@ -97,8 +97,10 @@ func (s *distantStore) Apply(ctx context.Context, b *storage.Batch) error {
 	}
 }
 
-// sendAgain is for a Batch whose answer, err, was lost. A mark reports whether it was carried out, until another node
-// goes on: then the transaction has moved, for all that the store can tell.
+// sendAgain simulates resending a Batch whose response was lost. err is the result of the first attempt.
+//
+// The real stores keep a mark that shows whether the Batch was applied, but only until another node changes the
+// transaction. After that, they can only report ErrMoved.
 func (s *distantStore) sendAgain(ctx context.Context, b *storage.Batch, err error) error {
 	s.n.w.parkFor(s.n.w.between(0, time.Second))
 	if s.n.life != s.life {
@@ -146,7 +148,7 @@ func (s *distantStore) LastID(ctx context.Context) (int64, error) {
 	return s.Store.LastID(ctx)
 }
 
-// submitter takes Batches for the distant store without waiting.
+// submitter implements the asynchronous Submit for a distantStore, by running Apply as a task.
 type submitter struct {
 	storage.Store
 	distant *distantStore

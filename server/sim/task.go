@@ -6,19 +6,20 @@ import (
 	"time"
 )
 
-// task is work of a node that may wait for the store: a coroutine that runs
-// only while the world lets it, and parks at every call of the store.
+// task is a piece of a node's work that may wait for the store. It is a coroutine that runs only when the world resumes
+// it, and parks at every store call.
 type task struct {
 	next  func() (struct{}, bool)
 	yield func(struct{}) bool
-	// pause is how much longer than a call of the store it waits this time.
+	// pause is an extra delay for the current park, on top of the store's latency.
 	pause time.Duration
-	// dead: the node crashed. The task runs on to its end without a pause, and
-	// the node's seams swallow all it does.
+	// dead is set when the node has crashed. The task then runs to its end without parking, and the simulated
+	// interfaces discard its effects.
 	dead, done bool
 }
 
-// spawn starts a task of the node. Where there is a log nothing waits for the store, so it needs no coroutine.
+// spawn runs f as a task of the node. With a Raft log no code waits for the store, so f is a plain event instead of a
+// coroutine.
 func (n *node) spawn(f func()) {
 	if life := n.life; n.member != nil {
 		n.pending++
@@ -33,7 +34,7 @@ func (n *node) spawn(f func()) {
 		return
 	}
 	t := &task{}
-	// stop is not needed: every task is run to its end, by a crash if need be.
+	// The stop function is not needed, because every task runs to its end, at the latest in kill.
 	t.next, _ = iter.Pull(func(yield func(struct{}) bool) {
 		t.yield = yield
 		f()
@@ -42,7 +43,7 @@ func (n *node) spawn(f func()) {
 	n.w.after(n.w.between(0, time.Millisecond), func() { n.step(t) })
 }
 
-// step lets the task run to its next park.
+// step runs a task until it parks again or ends.
 func (n *node) step(t *task) {
 	if t.done {
 		return
@@ -64,14 +65,14 @@ func (n *node) step(t *task) {
 	n.tasks = slices.Delete(n.tasks, i, i+1)
 }
 
-// park lets others run before the task goes on.
+// park suspends the running task for the duration of a store call, so that other events can run.
 func (w *world) park() {
 	if t := w.running; !t.dead {
 		t.yield(struct{}{})
 	}
 }
 
-// parkFor lets others run for a time.
+// parkFor is like park, with an additional delay of d.
 func (w *world) parkFor(d time.Duration) {
 	w.running.pause = d
 	w.park()

@@ -8,17 +8,19 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// tccAction is a resource manager in TCC mode with a fence: try reserves, confirm
-// moves, cancel forgets.
+// tccAction simulates a resource manager in TCC mode, with a fence table. Try reserves an amount, confirm applies it,
+// and cancel discards it.
 type tccAction struct {
 	process
 	total int64
 	fence map[int64]fenceState
-	// reserved is what try set aside.
+	// reserved maps a branch ID to the amount that its try has reserved.
 	reserved map[int64]int64
 	requests int
 }
 
+// fenceState is a branch's state in the fence table. The zero value means that there is no record. suspended means that
+// the rollback arrived before the try, which must then fail.
 type fenceState uint8
 
 const (

@@ -9,26 +9,26 @@ import (
 	"github.com/qiao-tx/qiao/server/coordinator"
 )
 
-// transaction is one transaction manager with its one global transaction: money
-// moves between participants, so whatever happens the sum stays.
+// transaction simulates a transaction manager that runs one global transaction. The transaction moves money between
+// participants, so the total must stay the same whatever happens.
 type transaction struct {
 	w      *world
 	number int
-	// qiao: the client is one of ours; else it is Java's.
+	// qiao is true for a Qiao client, and false for Seata's Java client.
 	qiao  bool
 	saga  bool
 	steps []step
-	// parallel: it calls all services at once.
+	// parallel is true if the client calls all services concurrently.
 	parallel bool
-	// wants is how it ends when all steps succeed; undecided means that the
-	// client dies before it says.
+	// wants is the decision that the client requests if all steps succeed. undecided means that the client dies before
+	// it requests one.
 	wants decision
 	xid   string
-	// over: the client has nothing left to do.
+	// over is true once the client has nothing left to do.
 	over bool
-	// late counts the requests that it will repeat after a long while.
+	// late counts the requests that the client will still repeat after a long delay.
 	late int
-	// knows is nil unless it takes receipts.
+	// knows is nil unless the client collects receipts.
 	knows *knowledge
 }
 
@@ -54,7 +54,7 @@ func newTransaction(w *world, number int) *transaction {
 	return t
 }
 
-// beginAnother is a transaction that begins now.
+// beginAnother creates a transaction and begins it immediately.
 func beginAnother(w *world) *transaction {
 	t := newTransaction(w, len(w.transactions))
 	t.begin()
@@ -151,7 +151,7 @@ func (t *transaction) together() {
 	}
 }
 
-// work calls a service; finish learns once whether it did its part in time.
+// work calls a service. It calls finish once, with true if the service has succeeded in time.
 func (t *transaction) work(s step, finish func(ok bool)) {
 	if t.knows != nil {
 		t.workWithReceipt(s, finish)
@@ -160,7 +160,7 @@ func (t *transaction) work(s step, finish func(ok bool)) {
 	}
 }
 
-// invoke is one attempt at work, whose branch gets the mark.
+// invoke makes one attempt to call a service. mark is appended to the request key of the branch.
 func (t *transaction) invoke(s step, mark string, finish func(ok bool)) {
 	open := true
 	once := func(ok bool) {
@@ -203,12 +203,13 @@ func (t *transaction) decide(d decision) {
 	}
 }
 
-// status asks how the transaction stands.
+// status queries the transaction's status. The response is checked when it leaves the node.
 func (t *transaction) status() {
 	m := &protocol.GlobalStatusRequest{Global: protocol.Global{XID: t.xid}}
 	t.w.call(call{tries: 1, request: request{from: t.caller(), message: m}}, func(protocol.Message) {})
 }
 
+// ask sends m, which requests the decision d. It sometimes repeats the request much later.
 func (t *transaction) ask(m protocol.Message, d decision) {
 	t.w.truth.ask(t.xid, d)
 	c := call{request: request{from: t.caller(), message: m}, tries: 3}
@@ -218,7 +219,7 @@ func (t *transaction) ask(m protocol.Message, d decision) {
 	first := c
 	first.first = func(m protocol.Message, head map[string]string) { t.w.truth.presumed(t.xid, m, head) }
 	t.w.call(first, func(protocol.Message) { t.over = true })
-	if t.w.chance(0.15) { // the answer was lost on the way to a client who comes back
+	if t.w.chance(0.15) { // The response was lost, and the client asks again much later.
 		t.late++
 		t.w.after(t.w.between(time.Second, 4*shortRetention), func() {
 			t.w.call(c, func(protocol.Message) { t.late-- })
@@ -226,19 +227,19 @@ func (t *transaction) ask(m protocol.Message, d decision) {
 	}
 }
 
-// call is a request that is repeated while no answer comes.
+// call is a request that is retried until it gets a response, for at most tries attempts.
 type call struct {
 	request
 	tries int
-	// first, when not nil, gets the answer if the first request has one.
+	// first, if not nil, receives the response if it belongs to the first attempt.
 	first func(protocol.Message, map[string]string)
 }
 
-// patience is how long a client waits for one answer, beyond the wait that it has asked for.
+// patience is a client's timeout for one response, in addition to any lock wait that it has requested.
 const patience = 1500 * time.Millisecond
 
-// call asks one node after the other; answered gets the first answer, or nil
-// after the last try.
+// call sends a request to a random node, and retries after each timeout. answered receives the first response, or nil
+// after the last attempt.
 func (w *world) call(c call, answered func(protocol.Message)) {
 	told := w.observe(c.message)
 	w.try(c, func(m protocol.Message) {

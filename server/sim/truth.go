@@ -14,7 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// decision is which way a transaction went.
+// decision states whether a transaction commits, rolls back, or is still undecided.
 type decision uint8
 
 const (
@@ -25,62 +25,66 @@ const (
 
 func (d decision) String() string { return [...]string{"undecided", "commit", "rollback"}[d] }
 
-// truth stands before the store of all nodes and follows what becomes durable. Every Batch is checked against what came
-// before it and against what really happened at the participants; every answer and phase-two request against what is
-// durable.
+// truth is the simulator's checker. It wraps an in-memory store that receives every Batch that becomes durable, and so
+// knows the true state of every transaction.
+//
+// Each Batch is checked against the preceding state, and against the real events at the participants. Each response and
+// phase-two request is checked against the durable state.
 type truth struct {
 	storage.Store
 	w       *world
 	records map[string]*record
-	// begun are the transactions whose begin was acknowledged, by their XIDs.
+	// begun records the clients' view of each transaction, by XID, even if its begin is not durable.
 	begun map[string]*begun
-	// answers counts the begins that were acknowledged with an XID.
+	// answers counts, for each XID, the begin responses that have returned it.
 	answers map[string]int
-	// ids are all that were ever stored, with the XID they belong to.
+	// ids maps every transaction ID and branch ID that was ever stored to its XID.
 	ids map[int64]string
-	// entries are those of the log, last the newest of them.
+	// entries holds the fingerprints of the committed log entries by index, and last is the highest index.
 	entries map[uint64]entry
 	last    uint64
-	// clock is the latest that a Batch was decided at: the time of the store.
+	// clock is the store's time, which is the latest timestamp of any Batch.
 	clock int64
 }
 
-// begun is what clients did about a transaction that may not be durable.
+// begun records the clients' requests and observations for a transaction, which may not be durable.
 type begun struct {
-	// asked: a client wanted this decision.
+	// asked records, indexed by decision, whether a client has requested that decision.
 	asked [3]bool
-	// unknown: a client was told that there is no such transaction, before there was.
+	// unknown is true if a client was informed that the transaction does not exist, before its begin was durable.
 	unknown bool
-	// givenUp: a client took it for rolled back, as its first request to commit met nothing.
+	// givenUp is true if the client considers the transaction rolled back, because its first commit request did not
+	// find it.
 	givenUp bool
-	// knows is nil unless its client takes receipts.
+	// knows is nil unless the client collects receipts.
 	knows *knowledge
-	// heard has the last keep-alive at each node. lapsed: one has come too late.
+	// heard holds the last keep-alive at each node. lapsed is true if a keep-alive has arrived too late.
 	heard  map[*node]hearing
 	lapsed bool
 }
 
-// record is what became of one transaction.
+// record holds the durable state and history of one transaction.
 type record struct {
 	state    storage.State
 	decision decision
 	*begun
-	// was: the decision was durable once, which for all but sagas means that it is.
+	// was records, indexed by decision, whether that decision has ever been durable. Only a saga can change its
+	// decision afterwards.
 	was [3]bool
-	// reported: a saga's client told this end itself.
+	// reported records, indexed by decision, whether a saga's client has reported that outcome itself.
 	reported [3]bool
-	// finishedAt is the store's time of the last Batch, movedAt the world's of
-	// the latest.
+	// finishedAt is the store's time of the Batch that finished the transaction. movedAt is the virtual time of its
+	// most recent Batch.
 	finishedAt int64
 	movedAt    time.Duration
-	// branches are all that were ever registered, with their last status.
+	// branches holds every branch that was ever registered, with its last status.
 	branches map[int64]storage.Branch
 }
 
-// saga: its client may change the decision.
+// saga reports whether the transaction is a saga, whose client may change the decision.
 func (r *record) saga() bool { return r.state.Global.Name == sagaName }
 
-// parked: it waits for an operator.
+// parked reports whether the transaction has failed and waits for an operator.
 func (r *record) parked() bool {
 	switch r.state.Global.Status {
 	case protocol.StatusCommitFailed, protocol.StatusRollbackFailed, protocol.StatusTimeoutRollbackFailed:
@@ -135,7 +139,9 @@ func (t *truth) applied(b *storage.Batch) {
 	}
 	byHand := len(b.Notes) > 0
 	if byHand {
-		r.asked[rollback] = true // if it is undecided, as the decision is final
+		// An operator may roll back an undecided transaction. A decision that already exists is checked separately to
+		// be final.
+		r.asked[rollback] = true
 	}
 	if r.parked() && !r.saga() && after.Global.Status != before.Global.Status && !byHand {
 		t.w.violate("I11", "%s: was %s, became %s without an operator", b.XID, before.Global.Status, txn.Status(&after))
@@ -168,7 +174,7 @@ func (t *truth) applied(b *storage.Batch) {
 	t.checkRows(r, &before)
 }
 
-// Finished implements coordinator.Recorder: the history gets only outcomes that are durable.
+// Finished implements coordinator.Recorder. It checks that the history receives only durable outcomes.
 func (t *truth) Finished(_ *storage.State, b *storage.Batch) {
 	if r := t.records[b.XID]; r == nil || !r.state.Finished() || txn.Status(&r.state) != b.Finish.Outcome {
 		t.w.violate("I2", "%s: the history is told of the end %s, which is not durable", b.XID, b.Finish.Outcome)
@@ -178,7 +184,7 @@ func (t *truth) Finished(_ *storage.State, b *storage.Batch) {
 // InDoubt implements coordinator.Recorder.
 func (*truth) InDoubt(*storage.Batch) {}
 
-// about is what is known of a transaction beside its state.
+// about returns the clients' record of a transaction, creating it if necessary.
 func (t *truth) about(xid string) *begun {
 	if t.begun[xid] == nil {
 		t.begun[xid] = &begun{}
@@ -186,6 +192,7 @@ func (t *truth) about(xid string) *begun {
 	return t.begun[xid]
 }
 
+// used records an ID, and checks that it has never been used before (I8).
 func (t *truth) used(id int64, xid string) {
 	if other, dup := t.ids[id]; dup {
 		t.w.violate("I8", "id %d of %s was used before, by %s", id, xid, other)
@@ -193,6 +200,7 @@ func (t *truth) used(id int64, xid string) {
 	t.ids[id] = xid
 }
 
+// added checks and records a newly registered branch.
 func (t *truth) added(r *record, b *storage.Batch, branch storage.Branch) {
 	t.used(branch.ID, b.XID)
 	if r.decision != undecided {
@@ -206,7 +214,7 @@ func (t *truth) added(r *record, b *storage.Batch, branch storage.Branch) {
 	r.branches[branch.ID] = branch
 }
 
-// decided follows the decision, which may be taken once.
+// decided records a new decision. It checks that the decision is justified, and that only a saga ever changes it.
 func (t *truth) decided(r *record, b *storage.Batch) {
 	now := decisionOf(txn.Status(&r.state))
 	if now == r.decision {
@@ -229,8 +237,8 @@ func (t *truth) decided(r *record, b *storage.Batch) {
 	}
 }
 
-// removed checks that a branch is forgotten, and its locks with it, only when
-// its participant has done what was decided.
+// removed checks that a branch, and with it its locks, is removed only after its participant has carried out the
+// decision.
 func (t *truth) removed(r *record, batch *storage.Batch, b *storage.Branch) {
 	if last := r.branches[b.ID]; hasFailed(&last) {
 		return
@@ -259,11 +267,12 @@ func hasFailed(b *storage.Branch) bool {
 	return b.Status == protocol.BranchPhaseOneFailed && !mayHaveCommitted(b)
 }
 
-// mayHaveCommitted reports whether a branch whose client says that it failed has to be asked.
+// mayHaveCommitted reports whether a branch that is reported as failed may still have committed locally, and so needs a
+// phase-two request.
 func mayHaveCommitted(b *storage.Branch) bool { return b.Type == protocol.TypeAT && b.RequestKey == "" }
 
-// checkLocks checks I4 after a Batch: a commit releases everything at once, a
-// rollback nothing that is not rolled back (removed checks when that may go).
+// checkLocks checks I4 after a Batch. A commit must release all locks at once. A rollback must keep the locks of every
+// remaining branch; removed checks when a branch may be removed.
 func (t *truth) checkLocks(r *record, before *storage.State) {
 	for i := range r.state.Branches {
 		b := &r.state.Branches[i]
@@ -276,7 +285,7 @@ func (t *truth) checkLocks(r *record, before *storage.State) {
 	}
 }
 
-// decisionOf reads the decision from a status.
+// decisionOf returns the decision that a status implies.
 func decisionOf(s protocol.GlobalStatus) decision {
 	switch s {
 	case protocol.StatusCommitting, protocol.StatusCommitRetrying, protocol.StatusAsyncCommitting,
@@ -286,12 +295,12 @@ func decisionOf(s protocol.GlobalStatus) decision {
 		protocol.StatusTimeoutRollbacking, protocol.StatusTimeoutRollbackRetrying,
 		protocol.StatusTimeoutRollbacked, protocol.StatusTimeoutRollbackFailed, protocol.StatusStopRollbackOrRollbackRetry:
 		return rollback
-	default: // Begin, or Finished of a transaction that nobody knows
+	default: // Begin, or Finished for an unknown transaction
 		return undecided
 	}
 }
 
-// ask notes that a client asks for a decision.
+// ask records that a client requests a decision.
 func (t *truth) ask(xid string, d decision) { t.about(xid).asked[d] = true }
 
 // ordered checks a phase-two request as it leaves a node.
@@ -309,14 +318,14 @@ func (t *truth) ordered(order protocol.Message) {
 	}
 }
 
-// inTurn checks that a phase-two request comes after those for the branches before it: a commit takes the synchronous
-// branches as they were registered and then the others, a rollback takes all in the reverse order. In parallel worlds
-// that holds for the branches of each resource.
+// inTurn checks that phase-two requests are sent in the right order. A commit handles the synchronous branches in the
+// order of registration, and then the asynchronous AT branches. A rollback handles all branches in reverse order. With
+// plan.Parallel, the order applies within each resource.
 func (t *truth) inTurn(r *record, id int64, d decision) {
 	branches := r.state.Branches
 	place := slices.IndexFunc(branches, func(b storage.Branch) bool { return b.ID == id })
 	if place < 0 || r.state.Finished() {
-		return // a late copy
+		return // a late duplicate
 	}
 	asynchronous := func(i int) bool { return d == commit && branches[i].Type == protocol.TypeAT }
 	for i := range branches {
@@ -333,11 +342,11 @@ func (t *truth) inTurn(r *record, id int64, d decision) {
 	}
 }
 
-// orderLife is how long a phase-two request may take to leave: as long as its answer is awaited, and a place in the
-// queue.
+// orderLife is the longest permitted delay between a Batch and a phase-two request that follows from it. It covers the
+// timeout for the response, plus time in the send queue.
 const orderLife = 5*time.Second + time.Millisecond
 
-// answered checks an answer as it leaves a node.
+// answered checks a response as it leaves a node.
 func (t *truth) answered(n *node, r request, answer protocol.Message, head ext.Head) {
 	t.heard(n, r, answer)
 	switch m := answer.(type) {
@@ -377,8 +386,8 @@ func (t *truth) answered(n *node, r request, answer protocol.Message, head ext.H
 	}
 }
 
-// answeredBegin checks that an XID is a new one, and durable if it is a saga's, or where the log does not see to it that it becomes
-// so before anything that follows.
+// answeredBegin checks that a begin returns a new XID. The begin must also be durable, unless the store is the Raft
+// log, which writes it before any later Batch. A saga's begin must always be durable.
 func (t *truth) answeredBegin(xid, name string) {
 	if t.answers[xid]++; t.answers[xid] > 1 {
 		t.w.violate("I8", "%s was given to two clients", xid)
@@ -392,14 +401,15 @@ func (t *truth) answeredBegin(xid, name string) {
 	}
 }
 
-// denied takes note that a client was told that there is no such transaction.
+// denied records that a client was informed that the transaction does not exist.
 func (t *truth) denied(xid string) {
 	if t.records[xid] == nil {
 		t.about(xid).unknown = true
 	}
 }
 
-// presumed is what tm makes of the answer to its first request to commit: a transaction that is not there was rolled back.
+// presumed interprets the response to a client's first commit request as package tm does: a transaction that does not
+// exist counts as rolled back. It checks that this transaction has not committed.
 func (t *truth) presumed(xid string, answer protocol.Message, head map[string]string) {
 	outcome, _ := ext.ParseOutcome(head)
 	if _, commits := answer.(*protocol.GlobalCommitResult); !commits || !outcome.NeverCommitted {
@@ -411,8 +421,8 @@ func (t *truth) presumed(xid string, answer protocol.Message, head map[string]st
 	}
 }
 
-// remembered checks that nobody is told Finished, which is what an unknown
-// transaction answers, of one that is on record and within its retention.
+// remembered checks responses with the status Finished, which means that the transaction is unknown. That status is
+// wrong for a transaction that is still open or within its retention.
 func (t *truth) remembered(xid string, result protocol.TxResult, s protocol.GlobalStatus) {
 	r := t.records[xid]
 	if s != protocol.StatusFinished || result.Code != protocol.ResultSuccess {
@@ -427,8 +437,9 @@ func (t *truth) remembered(xid string, result protocol.TxResult, s protocol.Glob
 	}
 }
 
-// saidToJava is what Java's transaction manager makes of the answer to a GlobalCommit: 6, 7, 13 and 14 mean that
-// it did not commit, everything else that it did, but for 15, of which the caller takes care.
+// saidToJava returns the decision that Java's transaction manager infers from the response to a GlobalCommit. The
+// statuses 6, 7, 13 and 14 mean that the transaction did not commit, and all others mean that it did. The exception is
+// 15 (Finished), which the caller must handle.
 func saidToJava(s protocol.GlobalStatus) decision {
 	switch s {
 	case protocol.StatusTimeoutRollbacking, protocol.StatusTimeoutRollbackRetrying,
@@ -438,10 +449,10 @@ func saidToJava(s protocol.GlobalStatus) decision {
 	return commit
 }
 
-// answeredCommit checks what Java's transaction manager makes of an answer.
+// answeredCommit checks that a Java client would infer the true decision from the response to a commit (I10).
 func (t *truth) answeredCommit(xid string, s protocol.GlobalStatus) {
 	if s == protocol.StatusFinished {
-		return // nobody knows
+		return // The transaction is unknown, so the response implies no decision.
 	}
 	said := saidToJava(s)
 	if r := t.records[xid]; r == nil || !r.was[said] {
@@ -449,7 +460,7 @@ func (t *truth) answeredCommit(xid string, s protocol.GlobalStatus) {
 	}
 }
 
-// claimed checks a status that a client was told.
+// claimed checks that a status in a response implies no decision other than a durable one.
 func (t *truth) claimed(xid string, s protocol.GlobalStatus) {
 	said := decisionOf(s)
 	if r := t.records[xid]; said != undecided && (r == nil || !r.was[said]) {
@@ -457,7 +468,7 @@ func (t *truth) claimed(xid string, s protocol.GlobalStatus) {
 	}
 }
 
-// sorted are the records in the order of their XIDs.
+// sorted returns the records in the order of their XIDs.
 func (t *truth) sorted() []*record {
 	all := make([]*record, 0, len(t.records))
 	for _, xid := range slices.Sorted(maps.Keys(t.records)) {
@@ -466,7 +477,7 @@ func (t *truth) sorted() []*record {
 	return all
 }
 
-// describe is a Batch on one line of the trace.
+// describe formats a Batch for one line of the trace.
 func describe(b *storage.Batch) string {
 	var text []byte
 	if g := b.Global; g != nil {

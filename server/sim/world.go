@@ -12,12 +12,12 @@ import (
 	"github.com/qiao-tx/qiao/storage/memory"
 )
 
-// epoch is when every world begins.
+// epoch is the wall-clock time at which every world starts.
 var epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// world is all there is. One thread runs it: the next event in virtual time,
-// to its end, then the next. Whatever could happen at once in reality happens
-// here in an order that the seed chose.
+// world holds the entire state of one simulation run. A single thread takes the next event in virtual time, runs it to
+// completion, and then takes the next. Events that would be concurrent in reality happen here in an order that the seed
+// determines.
 type world struct {
 	// clockJumpedAt is when the clock of a running node was last set.
 	clockJumpedAt time.Duration
@@ -26,24 +26,24 @@ type world struct {
 	rng    *rand.Rand
 	now    time.Duration
 	events eventQueue
-	// running is the task under way, nil outside of tasks.
+	// running is the task that is currently executing, or nil.
 	running *task
-	// faulty: messages are lost, nodes crash. False at the end, when everything
-	// has to come to rest.
+	// faulty is true while faults are injected. It becomes false towards the end of the run, so that the world can come
+	// to rest.
 	faulty bool
 	faults [faultKinds]int
 
 	truth *truth
 	saga  *sagaApp
 	nodes []*node
-	// cut are the links between nodes that lose everything.
+	// cut marks the links between nodes that lose all messages.
 	cut map[link]bool
-	// directories are the names of nodes by the ids of their disks, lastID the newest of those.
+	// directories maps the Raft ID of each disk to its node's name. lastID is the most recently assigned ID.
 	directories map[uint64]string
 	lastID      uint64
 	operators   *operators
-	// services take part in transactions; participants are they and the
-	// application that drives sagas.
+	// services lists the participants that transactions call. participants also includes the application that drives
+	// sagas.
 	services, participants []participant
 	databases              []*database
 	transactions           []*transaction
@@ -54,14 +54,16 @@ type world struct {
 	reached map[string]int
 	names   int
 
-	// rush is nil before that phase.
+	// rush is nil until the final phase of heavy contention begins.
 	rush *rush
-	// leasesEnd is when all reservations so far have expired; progressAt is when a statement last ended.
+	// leasesEnd is the time by which all reservations so far will have expired. progressAt is the time when a statement
+	// last ended.
 	leasesEnd, progressAt time.Duration
 
-	trace  io.Writer
-	hash   hashWriter
-	line   []byte
+	trace io.Writer
+	hash  hashWriter
+	line  []byte
+	// broken lists the violations that have been found.
 	broken []string
 }
 
@@ -114,15 +116,16 @@ func newWorld(seed uint64, o Options) *world {
 	return w
 }
 
+// reach counts a situation that the checks depend on, so that tests can verify that the seeds produce it.
 func (w *world) reach(situation string) { w.reached[situation]++ }
 
-// newName returns a number that nothing else in the world has.
+// newName returns a number, as a string, that is unique within the world.
 func (w *world) newName() string {
 	w.names++
 	return strconv.Itoa(w.names)
 }
 
-// after has f run when d has passed.
+// after schedules f to run when d has passed in virtual time.
 func (w *world) after(d time.Duration, f func()) { w.events.push(w.now+d, f) }
 
 // runUntil runs events up to a moment of virtual time.
@@ -145,14 +148,14 @@ func (w *world) logf(format string, args ...any) {
 	w.line = append(fmt.Appendf(w.line, format, args...), '\n')
 	_, _ = w.hash.Write(w.line) // a hash never fails
 	if w.trace != nil {
-		_, _ = w.trace.Write(w.line) // the trace is for reading along only
+		_, _ = w.trace.Write(w.line) // The trace is only a debugging aid.
 	}
 }
 
-// maxViolations bounds what one run reports; the first ones tell the story.
+// maxViolations limits the violations that one run reports. The first few are the most informative.
 const maxViolations = 10
 
-// violate reports that an invariant does not hold.
+// violate records that an invariant does not hold.
 func (w *world) violate(invariant, format string, args ...any) {
 	text := invariant + ": " + fmt.Sprintf(format, args...)
 	w.logf("VIOLATION %s", text)
@@ -161,10 +164,10 @@ func (w *world) violate(invariant, format string, args ...any) {
 	}
 }
 
-// chance is true with probability p, and never when the faults have stopped.
+// chance returns true with probability p. It always returns false after the faults have stopped.
 func (w *world) chance(p float64) bool { return w.faulty && w.rng.Float64() < p }
 
-// strikes is chance for a fault, which it counts.
+// strikes is like chance, and also counts the fault if it occurs.
 func (w *world) strikes(f fault, p float64) bool {
 	if !w.chance(p) {
 		return false
@@ -177,9 +180,9 @@ func (w *world) between(low, high time.Duration) time.Duration {
 	return low + time.Duration(w.rng.Int64N(int64(high-low)+1))
 }
 
-// deliver is the network: f runs when the message arrives, which may be late,
-// twice or never. A message that must not be doubled (one over a connection
-// whose sender takes no second copy for the same) is once.
+// deliver simulates sending a message over the network, and runs f when it arrives. The message may be delayed,
+// duplicated or lost. Set once for a message that must not be duplicated, because it travels over a connection on which
+// a second copy would not be recognized as a duplicate.
 func (w *world) deliver(once bool, f func()) {
 	if w.strikes(lostMessage, w.plan.Loss) {
 		w.logf("lost")

@@ -9,20 +9,21 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// branchTimeout is how long phase one of an XA branch may take; notFoundGrace how
-// long a coordinator waits for one to appear: longer, whatever its clock does.
+// branchTimeout is how long phase one of an XA branch may take. notFoundGrace is how long a coordinator waits for a
+// branch that the database does not know to appear. It must exceed branchTimeout even if the coordinator's clock is
+// off.
 const (
 	branchTimeout = 2 * time.Second
 	notFoundGrace = 15 * time.Second
 )
 
-// xaDatabase is a resource manager in XA mode: its database prepares branches,
-// which survive a crash, and forgets those that it has not prepared.
+// xaDatabase simulates a resource manager in XA mode. Prepared branches survive a crash, and all other open branches
+// are lost.
 type xaDatabase struct {
 	process
 	rows     []int64
 	branches map[int64]*xaBranch
-	// locked rows belong to a branch until that ends.
+	// locked maps a row to the branch that has locked it, until that branch ends.
 	locked   map[int]*xaBranch
 	requests int
 }
@@ -54,7 +55,7 @@ func newXADatabase(w *world, index int) *xaDatabase {
 	return d
 }
 
-// crash ends the sessions, and with them what is not prepared.
+// crash ends the database sessions, which rolls back the branches that are not prepared.
 func (d *xaDatabase) crash() {
 	d.process.crash()
 	for _, id := range slices.Sorted(maps.Keys(d.branches)) {
@@ -77,7 +78,7 @@ func (d *xaDatabase) work(in scope, row int, delta int64, done func(bool)) {
 	if in.qiao {
 		d.requests++
 		key = fmt.Sprintf("%s-%d", d.name, d.requests) + in.mark
-		m.ApplicationData = fmt.Sprint(d.life) // the sessions of this life
+		m.ApplicationData = fmt.Sprint(d.life) // identifies the sessions of this life of the process
 	}
 	began := d.w.now
 	d.register(m, key, func(r *protocol.BranchRegisterResult) {
@@ -91,14 +92,14 @@ func (d *xaDatabase) work(in scope, row int, delta int64, done func(bool)) {
 		}
 		row := row % len(d.rows)
 		if d.branches[r.BranchID] != nil || d.locked[row] != nil || d.w.now > began+branchTimeout {
-			fail() // a rollback came first, or the row is another's
+			fail() // A rollback came first, another branch has locked the row, or the time is up.
 			return
 		}
 		b := &xaBranch{row: row, delta: delta}
 		d.branches[r.BranchID], d.locked[row] = b, b
 		d.w.after(d.w.latency(), d.alive(func() {
 			switch {
-			case b.state == xaRolledBack: // by phase two
+			case b.state == xaRolledBack: // rolled back by phase two
 				done(false)
 			case d.w.now > began+branchTimeout || d.w.chance(0.05):
 				d.finish(b, xaRolledBack)
@@ -130,8 +131,9 @@ func (d *xaDatabase) obey(m protocol.Message) protocol.Message {
 	case b != nil:
 		d.finish(b, xaRolledBack)
 	default:
-		// Phase one must not start any more in this life. Sessions of an earlier one
-		// are gone; a client that does not say which cannot tell.
+		// The branch is unknown. Record it as rolled back, so that its phase one can no longer start. The sessions of
+		// an earlier life are gone, but a client that has not recorded its life in the branch cannot be sure of that,
+		// and responds with XAER_NOTA.
 		d.branches[o.BranchID] = &xaBranch{state: xaRolledBack, row: -1}
 		if o.ApplicationData == "" {
 			return result(o, decided, protocol.BranchPhaseTwoRollbackFailedXAERNOTARetryable, "XAER_NOTA")
@@ -141,8 +143,8 @@ func (d *xaDatabase) obey(m protocol.Message) protocol.Message {
 	return result(o, decided, done(decided), "")
 }
 
-// outcome is also what the database does by itself: a branch that is not there
-// counts as rolled back.
+// outcome implements participant. It includes the database's own rollbacks: a branch that does not exist counts as
+// rolled back.
 func (d *xaDatabase) outcome(branchID int64) decision {
 	b := d.branches[branchID]
 	switch {

@@ -11,17 +11,20 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// action is one part of a transition. Its name is what STATES.md prints.
+// action is one operation that a row of the transition table performs. It either adds a change to the step's Batch or
+// emits an Effect.
 type action struct {
+	// name describes the action in STATES.md.
 	name string
 	run  func(*step)
-	// to is where the action moves a transaction; nil when it stays.
+	// to returns the status that the action gives a transaction whose status is from. It is used to draw the diagram in
+	// STATES.md, and is nil if the action has no arrow there.
 	to func(from protocol.GlobalStatus) protocol.GlobalStatus
-	// effect: the action adds to the Effects, not to the Batch.
+	// effect is true if the action emits Effects, and false if it changes the Batch.
 	effect bool
 }
 
-// What goes into the Batch.
+// These actions add changes to the Batch.
 var (
 	open = action{name: "create the transaction with its time-out", to: always(protocol.StatusBegin), run: func(st *step) {
 		e := st.event.(*Begin)
@@ -122,12 +125,13 @@ var (
 	}}
 )
 
+// always returns an action.to function for an action that leads to the same status from every status.
 func always(to protocol.GlobalStatus) func(protocol.GlobalStatus) protocol.GlobalStatus {
 	return func(protocol.GlobalStatus) protocol.GlobalStatus { return to }
 }
 
-// become moves the transaction to a status and has the due-loop look at it
-// again should no answer come.
+// become returns an action that sets the transaction's status. The action also schedules a Tick after AnswerMillis, so
+// that the phase-two requests are sent again if no response arrives.
 func become(to protocol.GlobalStatus) action {
 	return action{name: "become " + to.String(), to: always(to), run: func(st *step) {
 		g := st.global()
@@ -141,7 +145,8 @@ func become(to protocol.GlobalStatus) action {
 	}}
 }
 
-// finish ends the transaction: only a tombstone with the outcome stays.
+// finish returns an action that ends the transaction. The store deletes the transaction, and keeps only a tombstone
+// with the outcome.
 func finish(outcome protocol.GlobalStatus) action {
 	return action{name: "finish " + outcome.String(), to: always(outcome), run: func(st *step) {
 		if st.s.Global.Status == protocol.StatusBegin {
@@ -164,7 +169,8 @@ func (st *step) storeCause() {
 		cause = e.Cause
 	}
 	if cause != "" {
-		for i := range st.s.Branches { // the cause outlives them
+		for i := range st.s.Branches {
+			// The cause is kept longer than the branches, so hide the credentials while their resource ids are known.
 			id := st.s.Branches[i].ResourceID
 			cause = strings.ReplaceAll(cause, id, protocol.HideCredentials(id))
 		}
@@ -173,8 +179,9 @@ func (st *step) storeCause() {
 	}
 }
 
-// withParticipants returns the labels with the applications of the branches, which phase two removes one by one. A
-// single branch stays to the end.
+// withParticipants returns the transaction's labels plus a label that lists the applications of its branches. Phase two
+// removes the branches one by one, so the list could not be computed later. A transaction with a single branch needs no
+// label, because that branch stays until the end.
 func withParticipants(s *storage.State) storage.Labels {
 	if len(s.Branches) < 2 {
 		return s.Global.Labels
@@ -182,6 +189,7 @@ func withParticipants(s *storage.State) storage.Labels {
 	return s.Global.Labels.With(storage.LabelParticipants, s.Participants())
 }
 
+// finishWith adds the transaction's tombstone to the Batch, and emits Ended.
 func finishWith(st *step, outcome protocol.GlobalStatus) {
 	st.draft.finish = storage.Tombstone{Outcome: outcome, ExpiresAt: st.now + st.RetentionMillis}
 	st.batch.Finish = &st.draft.finish
@@ -189,7 +197,7 @@ func finishWith(st *step, outcome protocol.GlobalStatus) {
 	st.emit(Ended{Status: outcome})
 }
 
-// What leaves once the Batch is durable.
+// These actions emit Effects, which the coordinator carries out once the Batch is durable.
 var (
 	orderCommit = action{effect: true, name: "request commits", run: func(st *step) { st.sendPhaseTwo(false) }}
 
@@ -252,7 +260,7 @@ var (
 	}}
 )
 
-// drop forgets the branches that pick names.
+// drop removes the branches for which pick returns true, without a phase-two request.
 func (st *step) drop(pick func(*storage.Branch) bool) {
 	for i := range st.s.Branches {
 		if b := &st.s.Branches[i]; pick(b) {
@@ -261,7 +269,8 @@ func (st *step) drop(pick func(*storage.Branch) bool) {
 	}
 }
 
-// sendPhaseTwo sends the next phase-two requests of the state that the batch leads to.
+// sendPhaseTwo emits the next round of phase-two requests. It chooses them from the state after the Batch, so it must
+// run after all actions that change the Batch.
 func (st *step) sendPhaseTwo(rollback bool) {
 	orders := st.commitOrders
 	if rollback {
@@ -270,7 +279,7 @@ func (st *step) sendPhaseTwo(rollback bool) {
 	st.emit(Send{Rollback: rollback, Orders: orders(st.after()), First: st.firstRound()})
 }
 
-// backoff is the wait before the next round when attempts have failed.
+// backoff returns the delay before the next round of phase two, in milliseconds, given the number of failed attempts.
 func (m Machine) backoff(attempts int32) int64 {
 	first, limit := time.Duration(m.RetryMillis)*time.Millisecond, time.Duration(m.RetryMaxMillis)*time.Millisecond
 	return backoff.Delay(int(attempts)-1, first, limit).Milliseconds()

@@ -2,13 +2,16 @@ package txn
 
 import "github.com/qiao-tx/qiao/protocol"
 
-// CommitAnswer is the status that a Java transaction manager is given for a
-// GlobalCommit when the true one is s. Java takes every status for success but
-// 6, 7, 13, 14 and 15 (TransactionalTemplate.commitTransaction of 1.7 and later;
-// the gateway sees to older versions), so a transaction that is not committed
-// never answers another. GlobalRollback needs
-// no such care: Java reports 11, 13 and 15 as done, 4 to 7 as going on, 12, 14
-// and 17 as failed, and warns of every other status.
+// CommitAnswer returns the status with which the coordinator replies to a GlobalCommit when the transaction's real
+// status is s.
+//
+// Seata's Java transaction manager treats every status as success except 6, 7, 13, 14 and 15: the four TimeoutRollback
+// statuses and Finished. (This is TransactionalTemplate.commitTransaction of 1.7 and later; the gateway handles older
+// versions.) So a transaction that is not committed must reply with one of these five. For example, Rollbacked is sent
+// as TimeoutRollbacked.
+//
+// The reply to a GlobalRollback needs no translation. Java reports 11, 13 and 15 as done, 4 to 7 as in progress, and
+// 12, 14 and 17 as failed. It logs a warning for every other status.
 func CommitAnswer(s protocol.GlobalStatus) protocol.GlobalStatus {
 	switch s {
 	case protocol.StatusAsyncCommitting, protocol.StatusCommitted:
@@ -24,7 +27,7 @@ func CommitAnswer(s protocol.GlobalStatus) protocol.GlobalStatus {
 		return protocol.StatusTimeoutRollbacked
 	case protocol.StatusRollbackFailed, protocol.StatusTimeoutRollbackFailed:
 		return protocol.StatusTimeoutRollbackFailed
-	default: // a failed commit, a transaction nobody knows, a status of others
+	default: // a failed commit, an unknown transaction, or a status set by another program
 		return protocol.StatusFinished
 	}
 }

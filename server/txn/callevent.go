@@ -9,9 +9,13 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Services that know no receipts leave work that the comparison cannot judge. The events of the Go services around them
-// show some of it to be orphans (see tm/DESIGN.md).
+// Some services, such as those that use Seata's Java client, return no receipt (the list of work that a reply accounts
+// for). The comparison in receipt.go cannot check their branches. The Go services that call them, or are called by
+// them, therefore send call events, such as "my caller hung up". This file uses those events to find orphans: branches
+// with work that no successful call accounts for. See tm/DESIGN.md.
 
+// callEventOf decodes the call event in a registration, and reports whether there is one. Call events are stored as
+// claims (see claim.go).
 func callEventOf(resourceID, requestKey string) (ext.CallEvent, bool) {
 	if resourceID != ClaimPrefix+ext.CallEventService {
 		return ext.CallEvent{}, false
@@ -19,12 +23,13 @@ func callEventOf(resourceID, requestKey string) (ext.CallEvent, bool) {
 	return ext.ParseCallEvent(ext.Claim{RequestKey: strings.TrimPrefix(requestKey, ClaimPrefix)})
 }
 
-// CallEventOf returns the event that a stored branch stands for, if it does.
+// CallEventOf decodes the call event that is stored in branch b, and reports whether b holds one.
 func CallEventOf(b *storage.Branch) (ext.CallEvent, bool) {
 	return callEventOf(b.ResourceID, b.RequestKey)
 }
 
-// findUnverifiedOrphans returns a mismatch if a branch has work for a call that was given up or has failed.
+// findUnverifiedOrphans returns a mismatch if a branch has work for a call that was abandoned by its caller or has
+// failed. Otherwise it returns nil.
 func findUnverifiedOrphans(s *storage.State, periods ext.Periods, calls ext.CallNames) *Mismatch {
 	if orphans := abandonedWork(s); len(orphans) > 0 {
 		m := orphanMismatch(s, orphans, calls, ": its caller had hung up or timed out")
@@ -39,8 +44,10 @@ func findUnverifiedOrphans(s *storage.State, periods ext.Periods, calls ext.Call
 	return nil
 }
 
-// abandonedWork returns the branches with work of the handlers whose callers have given up, and of the services behind them.
+// abandonedWork returns the ids of the branches with work for an abandoned call, that is, a call whose caller hung up
+// or timed out. It includes the branches of the handler itself, and of the services that the handler called.
 func abandonedWork(s *storage.State) (ids []int64) {
+	// runs holds the paths of the abandoned handler runs.
 	var runs map[string]bool
 	for i := range s.Branches {
 		if e, ok := CallEventOf(&s.Branches[i]); ok && (e.Kind == ext.Abandoned || e.Kind == ext.AbandonedWork) {
@@ -61,6 +68,8 @@ func abandonedWork(s *storage.State) (ids []int64) {
 	return ids
 }
 
+// pathOrTrailOf returns a branch's position in the tree of calls, or "" if it is unknown. The position is a call path,
+// or a trail: a random path that a handler chooses if its caller accepts no receipts.
 func pathOrTrailOf(b *storage.Branch) string {
 	key := requestKeyOf(b)
 	if trail, ok := ext.ParseTrailMark(key); ok {
@@ -70,7 +79,11 @@ func pathOrTrailOf(b *storage.Branch) string {
 	return mark.Path
 }
 
-// workOfFailedCalls returns the branches with work that no receipt can list, and that only a failed call can have registered.
+// workOfFailedCalls returns the ids of the branches that have work, that no receipt can list, and that only a failed
+// call can have registered.
+//
+// Such a branch does not identify its call. So the initiator divides the list of branches into periods by registering
+// checkpoints, and periods says which kinds of calls were running in each period.
 func workOfFailedCalls(s *storage.State, periods ext.Periods) (ids []int64) {
 	if periods == "" {
 		return nil
@@ -91,7 +104,8 @@ func workOfFailedCalls(s *storage.State, periods ext.Periods) (ids []int64) {
 	return ids
 }
 
-// inPeriods yields each branch with the number of its period. A checkpoint whose request timed out may follow a later one.
+// inPeriods yields each branch with the number of its period. The number never decreases, because a checkpoint whose
+// request timed out may be stored after a later checkpoint.
 func inPeriods(s *storage.State) iter.Seq2[int, *storage.Branch] {
 	return func(yield func(int, *storage.Branch) bool) {
 		period := 0
@@ -107,8 +121,9 @@ func inPeriods(s *storage.State) iter.Seq2[int, *storage.Branch] {
 	}
 }
 
-// knowsNoReceipts reports whether a branch is from one of Seata's clients, or from a Go handler behind one. Other
-// branches without a mark are often registered by code that has only the XID, apart from any call.
+// knowsNoReceipts reports whether a branch was registered by one of Seata's clients, or by a Go handler that was called
+// through one. Other unmarked branches are excluded: they are often registered outside of any call, by code that has
+// only the XID.
 func knowsNoReceipts(b *storage.Branch) bool {
 	key := requestKeyOf(b)
 	_, behind := ext.ParseTrailMark(key)

@@ -9,10 +9,11 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Only the commit request says which call has led to a branch, and which branches its receipt does not account for.
-// The decision keeps both as labels for operators. No later step depends on them.
+// Only the commit request says which of the initiator's calls led to a branch. Only at that point is it known which
+// branches are "offenders", that is, not accounted for by the initiator's receipt. The step that decides the
+// transaction stores both facts in labels, so that operators can see them. No later step depends on these labels.
 
-// These leave room for the labels that are added later.
+// These limits leave room for the labels that later steps add.
 const (
 	maxOffenders  = 10
 	maxCallsBytes = 400
@@ -32,7 +33,9 @@ var storeCalls = action{name: "store the calls and the offending branches", run:
 	}
 }}
 
-// callsWithBranches empties the names of the calls that have led to no branch, and of those for which there is no room.
+// callsWithBranches returns the value of storage.LabelCalls: the names of the calls that led to a branch, up to
+// maxCallsBytes. Other names are replaced by empty strings, so that each name keeps its position. For example, "a b c"
+// becomes "a c" if the second call has no branch.
 func callsWithBranches(s *storage.State, calls ext.CallNames) string {
 	if calls == "" {
 		return ""
@@ -45,7 +48,8 @@ func callsWithBranches(s *storage.State, calls ext.CallNames) string {
 		if number == 0 || number > uint64(len(names)) || kept[number-1] != "" {
 			continue
 		}
-		if name := names[number-1]; size+len(name)+int(number) <= maxCallsBytes { // with the spaces before it
+		if name := names[number-1]; size+len(name)+int(number) <= maxCallsBytes {
+			// number allows for the spaces before the name
 			kept[number-1] = name
 			size += len(name)
 		}
@@ -62,8 +66,8 @@ func pathOf(b *storage.Branch) string {
 	return mark.Path
 }
 
-// CallOf names the initiator's call that has led to a branch. It returns "" if that is unknown, as it is before a commit
-// was requested.
+// CallOf returns the name of the initiator's call that led to branch b. It returns "" if the call is unknown, which is
+// always the case before the commit request.
 func CallOf(labels storage.Labels, b *storage.Branch) string {
 	return ext.CallNames(labels.Get(storage.LabelCalls)).Of(pathOf(b))
 }

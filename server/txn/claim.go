@@ -7,7 +7,10 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// ClaimPrefix begins the resource and the request key of a claim.
+// ClaimPrefix is the prefix of a claim's resource id and request key.
+//
+// A claim records which delivery of a request may run, so that a request that is delivered twice runs only once.
+// Revocations and call events are also stored as claims.
 const ClaimPrefix = "call:"
 
 // IsClaim reports whether a stored branch is a claim.
@@ -15,8 +18,10 @@ func IsClaim(b *storage.Branch) bool {
 	return b.Status == protocol.BranchPhaseOneRDONLY && strings.HasPrefix(b.ResourceID, ClaimPrefix)
 }
 
-// A claim (Register.Claim) is stored as an XA branch that only read. Every store and every release can keep such a
-// branch, and drops it at the decision without a phase-two request. From then on, claims are refused like branches.
+// These are the conditions for claims (see Register.Claim).
+//
+// A claim is stored as a read-only XA branch. Every store and every release can keep such a branch, and drops it at the
+// decision without a phase-two request. After the decision, new claims are refused like any other branch.
 var (
 	claimedByOther = &condition{"another delivery has claimed the request", func(st *step) bool {
 		e := st.event.(*Register)
@@ -26,7 +31,7 @@ var (
 		b := st.registered()
 		return b != nil && b.ApplicationData != e.ApplicationData
 	}}
-	// The claim is granted, but not stored: a saga's branches are its steps, which are idempotent.
+	// In a saga, a claim is granted without being stored. A saga's branches are its steps, and these are idempotent.
 	claimInSaga = &condition{"a request of a saga is claimed", func(st *step) bool {
 		return st.event.(*Register).Claim && IsSaga(st.s)
 	}}

@@ -8,8 +8,9 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// condition chooses between the rows for one event.
+// condition is a predicate that selects among the rows of the transition table for the same event.
 type condition struct {
+	// name describes the condition in STATES.md.
 	name  string
 	holds func(*step) bool
 }
@@ -18,7 +19,9 @@ var (
 	timeUp = &condition{"the time-out has passed", func(st *step) bool {
 		return st.now >= st.s.Global.Deadline()
 	}}
-	// An earlier release that has adopted a write of Java's schedules a long time-out at the largest that it knows.
+	// dueEarly can hold on a shared store. When an earlier release adopts a transaction that a Java coordinator has
+	// written, it caps a long timeout at the largest value that it supports. The transaction is then due before its
+	// real deadline.
 	dueEarly = &condition{"the transaction is due before its time-out", func(st *step) bool {
 		g := &st.s.Global
 		return g.DueAt != 0 && g.DueAt <= st.now
@@ -52,8 +55,9 @@ var (
 		return g.DueAt != 0 && g.DueAt <= st.now
 	}}
 
-	// noStep keeps others out after a decision or the time-out. The application of a saga goes on with it then, and registers further steps
-	// (SagaCore.globalSessionStatusCheck).
+	// noStep selects the registrations that are refused after the decision or the timeout. A saga's steps are exempt,
+	// because its application continues the saga at that point and registers further steps (Java:
+	// SagaCore.globalSessionStatusCheck).
 	noStep = &condition{"the branch is no step of a saga", func(st *step) bool {
 		e := st.event.(*Register)
 		return e.Type != protocol.TypeSaga && !e.Claim || !IsSaga(st.s)
@@ -117,18 +121,20 @@ var (
 
 	notSaga          = &condition{"the transaction is not a saga", func(st *step) bool { return !IsSaga(st.s) }}
 	reportsCommitted = reported("Committed", protocol.StatusCommitted)
-	// Java ends a saga that is reported Finished as rolled back.
+	// Java's coordinator treats a saga that is reported as Finished as rolled back.
 	reportsRollbacked    = reported("Rollbacked or Finished", protocol.StatusRollbacked, protocol.StatusFinished)
 	reportsRollbackRetry = reported("RollbackRetrying, TimeoutRollbackRetrying or UnKnown",
 		protocol.StatusRollbackRetrying, protocol.StatusTimeoutRollbackRetrying, protocol.StatusUnKnown)
 	reportsCommitRetry = reported("CommitRetrying", protocol.StatusCommitRetrying)
-	// A step that was under way when somebody had the saga rolled back ends like this. An engine undoes the saga when
-	// the phase-two request arrives.
+	// reportsTooLate holds if a step was still running when the saga's rollback was requested, and the engine then
+	// reports forward progress. The report is ignored. An engine compensates the saga when the phase-two request
+	// arrives.
 	reportsTooLate = &condition{"the saga is being undone, and the reported status is Committed or CommitRetrying", func(st *step) bool {
 		return rollsBackOnRequest(st.s) && (reportsCommitted.holds(st) || reportsCommitRetry.holds(st))
 	}}
-	// The engine may not have got the phase-two request yet. After a failed compensation it has, and a further step is
-	// one that the application has asked for.
+	// stepTooLate refuses a new step of a saga that is being rolled back, because the engine may not have received the
+	// phase-two request yet. If a compensation has failed, the engine has received the request. A new step is then
+	// allowed, because the application has asked for it deliberately.
 	stepTooLate = &condition{"the saga is being undone, and no compensation has failed", func(st *step) bool {
 		failed := func(b storage.Branch) bool { return b.Status == protocol.BranchPhaseTwoRollbackFailedRetryable }
 		return st.event.(*Register).Type == protocol.TypeSaga && rollsBackOnRequest(st.s) && !slices.ContainsFunc(st.s.Branches, failed)
@@ -136,12 +142,13 @@ var (
 	reportsFailure = reported("CommitFailed, RollbackFailed or TimeoutRollbackFailed", phases[parked]...)
 )
 
-// rollsBackOnRequest reports whether a transaction rolls back for another reason than its time-out.
+// rollsBackOnRequest reports whether a transaction is rolling back for a reason other than its timeout.
 func rollsBackOnRequest(s *storage.State) bool {
 	status := s.Global.Status
 	return status == protocol.StatusRollbacking || status == protocol.StatusRollbackRetrying || status == protocol.StatusRollbackFailed && IsStopped(s)
 }
 
+// reported returns a condition that holds if a SagaReport carries one of the given statuses.
 func reported(name string, statuses ...protocol.GlobalStatus) *condition {
 	return &condition{"the reported status is " + name, func(st *step) bool {
 		for _, s := range statuses {
@@ -153,7 +160,8 @@ func reported(name string, statuses ...protocol.GlobalStatus) *condition {
 	}}
 }
 
-// noOrders reports whether phase two of the transaction would be empty.
+// noOrders reports whether phase two needs no request at all, because nothing returns true for every branch. A saga
+// always needs a request.
 func noOrders(s *storage.State, nothing func(*storage.Branch) bool) bool {
 	if IsSaga(s) {
 		return false
@@ -166,8 +174,11 @@ func noOrders(s *storage.State, nothing func(*storage.Branch) bool) bool {
 	return true
 }
 
-// registered is the branch that the registration has added already: an earlier copy of it,
-// or this very one, when the store lost its answer and then found that another node went on.
+// registered returns the branch that this Register event has already added, or nil.
+//
+// The request key matches if the client has repeated its request. The branch id matches if the coordinator processes
+// the same event again. That happens when the store's response to the write was lost, and the coordinator then found
+// that another node had changed the transaction.
 func (st *step) registered() *storage.Branch {
 	e := st.event.(*Register)
 	key := e.Key()
@@ -183,6 +194,8 @@ func (st *step) registered() *storage.Branch {
 // maxApplicationData is Java's limit in bytes (server.applicationDataLimit).
 const maxApplicationData = 64_000
 
+// check returns an error if the registration has an unknown branch type, too much application data, or invalid rows to
+// lock.
 func (e *Register) check() error {
 	m, ok := modeOf(e.Type)
 	if !ok {

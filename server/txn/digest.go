@@ -6,27 +6,32 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// digest is what the answers of a round amount to.
+// digest summarizes the responses to one round of phase-two requests. It is computed once for an Answers event, and the
+// conditions and actions of the transition table read it.
 type digest struct {
-	// done are branches that need no more phase-two requests.
+	// done lists the ids of the branches that have completed phase two in this round.
 	done []int64
-	// hopeless: a branch will never do as requested; failed: a phase-two request has to be sent again.
+	// hopeless is true if a branch has failed permanently, so that a retry cannot help. failed is true if a phase-two
+	// request must be retried.
 	hopeless, failed bool
-	// rest counts the branches that are left, sync those of them that are
-	// synchronous.
+	// rest is the number of branches that remain after this round. sync is the number of remaining branches that commit
+	// synchronously.
 	rest, sync int
-	// saga is what the application that drives a saga answered; sagaDone that
-	// it did as it was told.
-	saga     protocol.BranchStatus
+	// saga is the status with which a saga's application has responded.
+	saga protocol.BranchStatus
+	// sagaDone is true if the saga has committed or rolled back as requested.
 	sagaDone bool
+	// evidence is the text to store in storage.Global.Evidence. It is empty if nothing has failed, or if a saga is only
+	// waiting.
 	evidence string
 }
 
+// digestAnswers summarizes the responses in e.
 func digestAnswers(st *step, e *Answers) digest {
 	d := digest{saga: protocol.BranchUnknown, done: make([]int64, 0, len(e.Answers))}
 	var problems []Problem
 	saga, answers := IsSaga(st.s), e.Answers
-	if saga { // whichever step its order was about
+	if saga { // The response applies to the whole saga, even if the request named one step.
 		answers = slices.Clone(answers)
 		for i := range answers {
 			answers[i].BranchID = sagaBranchID
@@ -37,9 +42,10 @@ func digestAnswers(st *step, e *Answers) digest {
 		if saga {
 			d.saga = a.Status
 		} else if b := st.s.Branch(a.BranchID); b == nil || slices.Contains(d.done, a.BranchID) {
-			continue // answered before
+			continue // a duplicate response
 		} else if nothingToDo(b) {
-			verdict = branchDone // as was reported after the order had left
+			// The branch has no work, according to a report that arrived while the request was in flight.
+			verdict = branchDone
 		}
 		switch verdict {
 		case branchDone:
@@ -64,7 +70,7 @@ func digestAnswers(st *step, e *Answers) digest {
 	return d
 }
 
-// count finds out what is left after the branches that are done.
+// count sets d.rest and d.sync from the branches that are not in d.done.
 func (d *digest) count(st *step) {
 	d.rest = len(st.s.Branches) - len(d.done)
 	for i := range st.s.Branches {
@@ -79,6 +85,8 @@ func (d *digest) count(st *step) {
 	}
 }
 
+// verdict classifies the response to a phase-two request: the branch is done, has failed permanently (branchHopeless),
+// or needs a retry (branchAgain).
 type verdict uint8
 
 const (
@@ -87,8 +95,11 @@ const (
 	branchAgain
 )
 
-// verdict judges one answer to a phase-two request. A status that is no answer to that request counts as none: the
-// request is sent again.
+// verdict classifies the status s of a response to a phase-two request. A status that does not fit the request, such as
+// "committed" for a rollback, is treated as no response, so the request is retried.
+//
+// An XA branch that its database does not know (XAER_NOTA) may still appear. It is retried until the grace period after
+// the transaction's deadline has passed, and then counts as done.
 func (st *step) verdict(rollback bool, s protocol.BranchStatus) verdict {
 	switch {
 	case !rollback && s == protocol.BranchPhaseTwoCommitted,

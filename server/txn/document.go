@@ -8,7 +8,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Document prints the table of transitions as Markdown, with a picture.
+// Document returns the contents of STATES.md: the transition table as Markdown, with a state diagram.
 func Document() string {
 	var b strings.Builder
 	b.WriteString(documentHead)
@@ -39,12 +39,13 @@ StopCommitOrCommitRetry or StopRollbackOrRollbackRetry.
 
 `
 
-// edge is one arrow of the picture.
+// edge is one arrow of the state diagram.
 type edge struct {
 	from, to string
 	label    string
 }
 
+// writePicture writes the state diagram in Mermaid syntax. Edges between the same two statuses share one arrow.
 func writePicture(b *strings.Builder) {
 	b.WriteString("```mermaid\nstateDiagram-v2\n")
 	var order []edge
@@ -67,7 +68,7 @@ func writePicture(b *strings.Builder) {
 	b.WriteString("```\n\nThe picture omits a saga's reports, which move it from any state to the reported one.\n")
 }
 
-// edges lists the moves of all rows but a saga's own.
+// edges returns the status changes of all rows, except the rows that apply only to sagas.
 func edges() []edge {
 	var all []edge
 	for _, p := range []phase{absent, undecided, committing, rollingBack, parked} {
@@ -96,7 +97,8 @@ func stateName(s protocol.GlobalStatus) string {
 	return s.String()
 }
 
-// target is where the row moves a transaction, if it does.
+// target returns the status that the row gives a transaction whose status is from. moves is false if no action of the
+// row sets a status.
 func (t transition) target(from protocol.GlobalStatus) (to protocol.GlobalStatus, moves bool) {
 	for _, a := range t.do {
 		if a.to != nil {
@@ -116,7 +118,7 @@ func writePhase(b *strings.Builder, p phase) {
 		fmt.Fprintf(b, "Statuses: %s.\n\n", strings.Join(names, ", "))
 	}
 	rows := table[p]
-	if len(names) > 0 { // these phases share the last rows, which are printed once
+	if len(names) > 0 { // These phases share their last rows, which Document prints only once.
 		rows = rows[:len(rows)-len(reports)-len(sagaReports)]
 	}
 	if len(names) > 0 && p != undecided {
@@ -141,6 +143,7 @@ func writeRows(b *strings.Builder, rows []transition) {
 	}
 }
 
+// names lists the row's actions for a table cell: the effects if effects is true, and otherwise the changes.
 func (t transition) names(effects bool) string {
 	var names []string
 	for _, a := range t.do {

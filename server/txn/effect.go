@@ -5,14 +5,15 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// Effect is something to let out after the Batch of its Step is durable.
+// Effect is an output of a step, such as a reply, a phase-two request or a notification for observers. The caller must
+// not carry it out before the step's Batch is durable.
 type Effect interface{ effect() }
 
-// Reply answers the sender of the event.
+// Reply is the response to the sender of the event.
 type Reply struct {
-	// Status is the transaction's, as it is.
+	// Status is the transaction's real status, before any translation by [CommitAnswer].
 	Status protocol.GlobalStatus
-	// BranchID is the registered branch's.
+	// BranchID is the id of the registered branch, in the reply to a Register event.
 	BranchID int64
 	// Refused, when not nil, says why the request was not carried out.
 	Refused *Refusal
@@ -24,16 +25,16 @@ type Refusal struct {
 	Message string
 	// Remedy tells an operator what to do instead.
 	Remedy string
-	// Obstacle, if set, is one that a command for operators can remove.
+	// Obstacle is set if the request is blocked by a condition that an operator's command can remove.
 	Obstacle Obstacle
-	// Detail is set where a client must know more than Code.
+	// Detail is set if the client needs a more specific reason than Code.
 	Detail ext.Code
 }
 
-// Obstacle is what keeps an operator from resolving a branch.
+// Obstacle is a condition that prevents an operator from resolving a branch.
 type Obstacle string
 
-// The obstacles.
+// These are the obstacles that a [Refusal] can name.
 const (
 	RetriesRunning Obstacle = "the retries are running"
 	OtherStepFails Obstacle = "another step fails"
@@ -41,58 +42,65 @@ const (
 
 func (r *Refusal) Error() string { return r.Message }
 
-// Wait keeps the sender of the event waiting for Settled.
+// Wait postpones the reply: the sender of the event waits for a later [Settled].
 type Wait struct{}
 
-// Settled answers everybody who waits: the first round of phase two is over.
+// Settled is the reply to all callers that are waiting after a [Wait]. It is emitted when the first round of phase two
+// is over.
 type Settled struct{ Status protocol.GlobalStatus }
 
-// Send sends phase-two requests to resource managers, all at once, and gathers the answers in one Answers event.
+// Send asks the coordinator to send one round of phase-two requests to resource managers. The coordinator sends them
+// concurrently, and collects the responses in one [Answers] event.
 type Send struct {
 	Rollback bool
 	Orders   []Order
-	// First is not zero if none of the requests was sent before. Pass it on to the Answers.
+	// First is nonzero if these are commit requests and none of them was sent before. The coordinator must copy it to
+	// Answers.First. It is used to detect lost branches: see [Lost].
 	First int64
 }
 
-// Order is one phase-two message.
+// Order is a phase-two request: a request to a resource manager to commit or roll back one branch.
 type Order struct {
-	// BranchCommit is the message. One to roll back has the same form.
+	// BranchCommit is the message. A rollback request has the same fields; Send.Rollback selects the kind.
 	protocol.BranchCommit
-	// ClientID is the channel that registered the branch.
+	// ClientID identifies the client connection that registered the branch.
 	ClientID string
 	Reach    Reach
 }
 
-// Decided tells observers which way an undecided transaction went.
+// Decided notifies observers that a transaction has been decided. Status shows whether it commits or rolls back.
 type Decided struct{ Status protocol.GlobalStatus }
 
-// Ended tells observers that nothing is left to do: the transaction finished,
-// or it waits for an operator with this evidence.
+// Ended notifies observers that the coordinator has no more work for a transaction. Either the transaction has
+// finished, or it waits for an operator, and Evidence gives the reason.
 type Ended struct {
 	Status   protocol.GlobalStatus
 	Evidence string
 }
 
-// Stopped tells observers that an operator has stopped the retries.
+// Stopped notifies observers that an operator has stopped the retries of phase two.
 type Stopped struct{ Status protocol.GlobalStatus }
 
-// Resumed tells observers that a transaction which waited for an operator goes on.
+// Resumed notifies observers that phase two continues for a transaction that was waiting for an operator.
 type Resumed struct{}
 
-// Hazard tells observers that a transaction may not be atomic, or would not have been.
+// Hazard notifies observers that a transaction may not be atomic, or that a commit was refused because it would not
+// have been atomic.
 type Hazard ext.Hazard
 
-// Mismatch tells the sender of a Commit how the branches differ from the receipt. It precedes the Reply or Wait.
+// Mismatch describes how a transaction's branches differ from the receipt in a Commit event. It is meant for the sender
+// of that event, and is emitted before the Reply or Wait.
 type Mismatch struct {
 	Kind  ext.HazardKind
 	Cause string
 	// Call is the name of the initiator's call that has led to the difference, if that is known.
 	Call string
-	// Offenders are the branches that differ, as far as they are known. Service and Table are those of the first.
-	Offenders      []int64
+	// Offenders lists the ids of the branches that differ, as far as they are known.
+	Offenders []int64
+	// Service and Table describe the first offender.
 	Service, Table string
-	// Unverified: the offenders have no marks, so only the events of calls have shown the difference.
+	// Unverified is true if the offenders carry no marks that a receipt could be compared with. The difference was then
+	// inferred from call events alone (see callevent.go).
 	Unverified bool
 }
 

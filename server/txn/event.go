@@ -6,7 +6,9 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Event is something that happened to one global transaction. Large ones are pointers, and are not changed once they are decided on.
+// Event is an input of the state machine for one global transaction: a client's request, the responses of phase two, a
+// timer tick or an operator's action. Large events are pointers, and must not be modified once they have been passed to
+// Step.
 type Event interface{ kind() kind }
 
 // Begin opens a transaction that does not exist yet.
@@ -16,7 +18,8 @@ type Begin struct {
 	ApplicationID string
 	Group         string
 	Name          string
-	// TimeoutMillis below 1 means the default, one minute. Labels may have a longer one: see storage.Global.Timeout.
+	// TimeoutMillis is the transaction's timeout. A value below 1 selects Machine.DefaultTimeoutMillis. Labels may
+	// specify a longer timeout: see storage.Global.Timeout.
 	TimeoutMillis int32
 	Labels        storage.Labels
 }
@@ -29,128 +32,141 @@ type Register struct {
 	ClientID        string
 	LockKey         string
 	ApplicationData string
-	// RequestKey, when not empty, marks a registration that may be repeated.
+	// RequestKey is an optional idempotency key. A repeated registration with the same key gets the id of the existing
+	// branch.
 	RequestKey string
 	// Shared and Groups are as in storage.Branch.
 	Shared int
 	Groups protocol.LockGroups
-	// Claim: the branch only records that the delivery ApplicationData runs the request RequestKey. The reply to any
-	// other delivery has no branch id.
+	// Claim is true if the branch has no work, and only records which delivery of a request may run. RequestKey then
+	// identifies the request, and ApplicationData the delivery. The first delivery wins; the reply to any other
+	// delivery has no branch id.
 	Claim bool
 }
 
-// Report reports how phase one of a branch ended.
+// Report carries the result of a branch's phase one.
 type Report struct {
 	BranchID        int64
 	Status          protocol.BranchStatus
 	ApplicationData string
-	// Shares: phase one tells what phase two has to know, and goes on only if that is in time. Java's participants may tell it when they
-	// have done their work: it is better late than never then.
+	// Shares is true if ApplicationData holds data that phase two needs, and phase one continues only if the data is
+	// stored in time. Such a report is refused once the rollback has begun. Shares is false for Java's participants,
+	// which may send the data after they have done their work. Storing it late is then better than losing it.
 	Shares bool
 }
 
-// Commit asks for the decision to commit. Only, when not empty, is the application that must have
-// begun the transaction.
+// Commit requests the decision to commit.
 type Commit struct {
+	// Only, if not empty, names the requesting application. The request is refused if another application began the
+	// transaction.
 	Only string
-	// Receipt, when not nil, is the work that the caller knows of. If the branches differ, that is reported.
+	// Receipt, if not nil, lists the work that the caller knows of. If the registered branches differ from it, the step
+	// reports a mismatch.
 	Receipt *ext.Receipt
-	// Checked: such a difference also decides the rollback.
+	// Checked makes a mismatch roll the transaction back. Otherwise the mismatch is only reported.
 	Checked bool
-	// Calls names the caller's calls, for the report of a difference.
+	// Calls holds the names of the caller's outgoing calls, for use in the report of a mismatch.
 	Calls ext.CallNames
-	// RollbackOnXAFailure is that of Machine, for this commit.
+	// RollbackOnXAFailure enables Machine.RollbackOnXAFailure for this commit.
 	RollbackOnXAFailure bool
-	// Periods says where the branches can be from that no receipt can list.
+	// Periods says which kinds of calls were running between the caller's checkpoints. It is used to check branches
+	// that no receipt can list, such as those of Java services (see callevent.go).
 	Periods ext.Periods
-	// RollbackOnFailedCalls extends Checked to the orphans among them.
+	// RollbackOnFailedCalls makes a checked commit also roll back for orphans among those branches (see
+	// Mismatch.Unverified).
 	RollbackOnFailedCalls bool
 }
 
-// Rollback asks for the decision to roll back; Only is as in Commit.
+// Rollback requests the decision to roll back. Only has the same meaning as in [Commit].
 type Rollback struct {
 	Only string
-	// Late: the transaction took too long. It is counted as one that timed out, and ends as any other.
+	// Late is true if the rollback is requested because the transaction took too long. Statistics count it as a
+	// timeout, but it ends with the status of an ordinary rollback.
 	Late bool
 	// Cause is the application's reason. It is stored if this event decides the transaction.
 	Cause string
 }
 
-// SagaReport reports how a saga, which its client drives, stands; Only is as in Commit.
+// SagaReport carries the status of a saga, as reported by the application that runs it. Only has the same meaning as in
+// [Commit].
 type SagaReport struct {
 	Status protocol.GlobalStatus
 	Only   string
-	// Cause is why the saga failed. The first one is stored.
+	// Cause is the reason for the saga's failure. Only the first reported cause is stored.
 	Cause string
 }
 
-// Answers carries what resource managers said to the phase-two requests of one round.
+// Answers carries the resource managers' responses to one round of phase-two requests.
 type Answers struct {
-	// Rollback reports which phase-two request they answer.
+	// Rollback is true if the requests were rollback requests, and false if they were commit requests.
 	Rollback bool
 	Answers  []Answer
-	// First is that of the Send.
+	// First is a copy of Send.First.
 	First int64
 }
 
-// Answer is the end of one phase-two request. Status is BranchUnknown when no answer came, or none that makes sense;
-// Reason then says why.
+// Answer is the result of one phase-two request. If no valid response arrived, Status is BranchUnknown and Reason
+// explains why.
 type Answer struct {
 	BranchID int64
 	Status   protocol.BranchStatus
 	Reason   string
-	// SagaWaits: the saga has been continued, and waits for a signal, a timer or a later step. The request has to be sent
-	// again, but nothing has failed.
+	// SagaWaits is true if the saga has been continued, and is waiting for a signal, a timer or a later step. The
+	// request must be sent again, but this does not count as a failure.
 	SagaWaits bool
 }
 
-// Tick says that time has passed. Forced asks for phase two to be tried again
-// although its time has not come: after a restart, or when a resource came back.
+// Tick makes the machine check whether the transaction has timed out, or whether a retry of phase two is due. Forced
+// retries phase two even if it is not due. It is set after a restart, and when a resource manager reconnects.
 type Tick struct{ Forced bool }
 
-// Operate is what a person asks for. What does not fit the transaction as it stands is refused.
+// Operate is an action requested by a human operator. It is refused if it does not apply to the transaction's current
+// state.
 type Operate struct {
 	Ask Ask
-	// Branch is the branch to Resolve.
+	// Branch is the id of the branch to resolve, for AskResolve.
 	Branch int64
-	// Result is the JSON with which a resolved step of a saga ends, if any.
+	// Result is the optional JSON result of a saga step that is being resolved.
 	Result string
-	// Seen is the Version of the transaction that the person has seen; 0 is any.
+	// Seen is the [Version] of the transaction that the operator has looked at. The action is refused if the version
+	// has changed. Zero skips this check.
 	Seen uint64
-	// Reachable: a process is connected that may carry out a phase-two request to the branch late.
+	// Reachable is true if a process that serves the branch is connected. That process may still carry out an earlier
+	// phase-two request.
 	Reachable bool
-	// Cause is stored as that of the rollback, if the event starts one.
+	// Cause is stored as the cause of the rollback, if the action starts a rollback.
 	Cause string
-	// Record makes the notes that are stored with the step.
+	// Record, if not nil, builds the audit notes that are stored in the same Batch as the transition.
 	Record func(Deed) []storage.Note
 }
 
-// Ask names what an operator may ask for.
+// Ask is the kind of action that an operator requests.
 type Ask uint8
 
 const (
-	// AskRetry has the outstanding requests of phase two sent now.
+	// AskRetry sends the outstanding phase-two requests immediately.
 	AskRetry Ask = iota + 1
-	// AskStop ends the retries until AskResume.
+	// AskStop suspends the retries of phase two until AskResume.
 	AskStop
 	AskResume
 	// AskRollback rolls back an undecided transaction.
 	AskRollback
-	// AskResolve ends a branch that a person has put right.
+	// AskResolve ends a branch whose data the operator has repaired by hand.
 	AskResolve
 )
 
-// Deed is a step that an operator has caused.
+// Deed describes a transition that an operator has caused. It is passed to Operate.Record for the audit record.
 type Deed struct {
-	// At is the time of the step, in milliseconds since the Unix epoch, and Revision the
-	// revision that it began with.
-	At            int64
+	// At is the time of the step, in milliseconds since the Unix epoch.
+	At int64
+	// Revision is the transaction's revision before the step.
 	Revision      uint64
 	Before, After protocol.GlobalStatus
 	// State is the transaction before the step. It must not be changed.
 	State *storage.State
 }
 
+// kind identifies the type of an Event in the transition table.
 type kind uint8
 
 const (

@@ -7,18 +7,25 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// A saga's step has one status, which a failed compensation overwrites. An operator must still be able to tell a
-// charge that has succeeded from one in doubt, so the failure of the step itself moves into its data, a JSON object.
+// failedMark begins the application data (a JSON object) of a saga step that failed, and whose compensation then failed
+// too.
+//
+// A step has only one status, which the failed compensation overwrites. But an operator must still be able to
+// distinguish a step that succeeded, such as a completed charge, from a step whose outcome is unknown. So the step's
+// own failure is recorded in its data.
 const failedMark = `{"qiao::failed":true`
 
-// StepHadFailed reports whether a step whose compensation fails had failed itself.
+// StepHadFailed reports whether a saga step had itself failed before its compensation failed.
 func StepHadFailed(b *storage.Branch) bool { return strings.HasPrefix(b.ApplicationData, failedMark) }
 
+// hidesFailure reports whether the reported status of a failed compensation would overwrite the only record that the
+// step itself failed.
 func hidesFailure(b *storage.Branch, reported protocol.BranchStatus) bool {
 	return b.Type == protocol.TypeSaga && b.Status == protocol.BranchPhaseOneFailed &&
 		reported == protocol.BranchPhaseTwoRollbackFailedRetryable && !StepHadFailed(b)
 }
 
+// markFailed returns a step's application data with failedMark added. Data that is not a saga outline is discarded.
 func markFailed(data string) string {
 	if _, ok := protocol.ParseSagaOutline(data); ok {
 		return failedMark + "," + strings.TrimSpace(data)[1:]

@@ -6,8 +6,9 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// FailingSince returns when a transaction's phase two began to fail, in milliseconds since the Unix epoch. It returns 0
-// for one that has not failed, has ended, waits for an operator, or is a saga that only waits.
+// FailingSince returns the time of the first failure of a transaction's phase two, in milliseconds since the Unix
+// epoch. It returns 0 if the transaction has not failed, has ended, waits for an operator, or is a saga that is only
+// waiting.
 func FailingSince(s *storage.State) int64 {
 	g := &s.Global
 	if g.Evidence == "" || s.Finished() || !InPhaseTwo(g.Status) {
@@ -16,14 +17,14 @@ func FailingSince(s *storage.State) int64 {
 	if since, err := strconv.ParseInt(g.Labels.Get(storage.LabelFailing), 10, 64); err == nil {
 		return since
 	}
-	if g.Attempts > 0 { // an earlier release has recorded the failures, without the time of the first
+	if g.Attempts > 0 { // An earlier release recorded the failures, but not the time of the first.
 		return g.BeganAt
 	}
 	return 0
 }
 
-// storeFailure stores why a round has not finished the transaction. The time of the first failure is stored too, so
-// that its age survives a restart and is the same on every node.
+// storeFailure stores the reason why a round of phase two did not finish the transaction. It also stores the time of
+// the first failure, so that this time survives a restart and is the same on every node.
 func (st *step) storeFailure() {
 	g := st.global()
 	switch {

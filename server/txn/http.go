@@ -2,8 +2,9 @@ package txn
 
 import "github.com/qiao-tx/qiao/protocol"
 
-// refusesForHTTP refuses the events that would break the promise to a branch that is enlisted over HTTP: that it
-// gets exactly the call that it asked for.
+// refusesForHTTP emits a refusal and returns true if the event is not allowed for a branch that is enlisted over HTTP.
+// Such a branch is guaranteed to get exactly the phase-two callback that it registered. So no report may change it, and
+// it may not join a saga or reuse another branch's idempotency key.
 func (st *step) refusesForHTTP() bool {
 	var code protocol.ExceptionCode
 	var why string
@@ -23,6 +24,7 @@ func (st *step) refusesForHTTP() bool {
 	return why != ""
 }
 
+// cannotEnlist returns the reason to refuse a registration over HTTP, or "" if it is allowed.
 func (st *step) cannotEnlist(e *Register) string {
 	if IsSaga(st.s) {
 		return "it is a saga, whose branches only its own application ends; make the call a step of that saga"

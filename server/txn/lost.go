@@ -8,25 +8,29 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// Lost tells observers that a database has lost a branch of a committed transaction.
+// Lost notifies observers that a database has lost a branch of a committed transaction, for example in a failover.
+//
+// A resource manager reports the branch as missing when it gets the commit request. That proves a loss only if the
+// request was sent for the first time. Otherwise an earlier copy of the request may have completed the branch.
 type Lost struct {
 	BranchID                int64
 	ResourceID, BusinessKey string
-	// Service, Call and Table are those of ext.Hazard.
+	// Service, Call and Table have the same meaning as in ext.Hazard.
 	Service, Call, Table string
 }
 
 func (Lost) effect() {}
 
-// lostBranch ends the cause of the hazard. The history stores it, so it must not change.
+// lostBranch is the format of the end of the hazard's cause. It must not change, because the history stores the text
+// and ReportsLoss matches it.
 const lostBranch = "has lost its branch %d since it acknowledged phase one"
 
-// ReportsLoss reports whether the cause of a hazard is the loss of the branch.
+// ReportsLoss reports whether a hazard's cause describes the loss of the given branch.
 func ReportsLoss(cause string, branch int64) bool {
 	return strings.HasSuffix(cause, fmt.Sprintf(lostBranch, branch))
 }
 
-// Hazard is the report of the loss.
+// Hazard converts the loss to a hazard report for transaction xid.
 func (l Lost) Hazard(xid string) ext.Hazard {
 	cause := fmt.Sprintf("the transaction (business key %q) has committed, but %s "+lostBranch,
 		l.BusinessKey, protocol.HideCredentials(l.ResourceID), l.BranchID)
@@ -36,7 +40,8 @@ func (l Lost) Hazard(xid string) ext.Hazard {
 	}
 }
 
-// firstRound returns Send.First for the requests of this step.
+// firstRound returns Send.First for the requests of this step: the transaction's new due time if no request can have
+// been sent before, and otherwise 0.
 func (st *step) firstRound() int64 {
 	if st.event.kind() == onCommit || st.soleAnswers() != nil {
 		return st.after().Global.DueAt
@@ -44,8 +49,9 @@ func (st *step) firstRound() int64 {
 	return 0
 }
 
-// soleAnswers returns the event's answers if their requests were sent only once. A repetition, by any node, would have
-// stored another due time first.
+// soleAnswers returns the event's responses if they belong to commit requests that were sent only once, and otherwise
+// nil. Any node that repeats the requests stores a new due time first. So the requests were not repeated if
+// Answers.First still equals the stored due time.
 func (st *step) soleAnswers() []Answer {
 	if e, ok := st.event.(*Answers); ok && !e.Rollback && e.First != 0 && e.First == st.s.Global.DueAt {
 		return e.Answers
@@ -53,7 +59,8 @@ func (st *step) soleAnswers() []Answer {
 	return nil
 }
 
-// reportLost reports the branches that were missing although nobody can have finished them.
+// reportLost emits Lost for each branch that was reported as missing, although no earlier request can have completed
+// it.
 func (st *step) reportLost() {
 	for _, a := range st.soleAnswers() {
 		if a.Status != protocol.BranchPhaseTwoCommitted || a.Reason != ext.Missing {

@@ -10,17 +10,18 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// mode is what the machine knows of a branch type.
+// mode describes how the state machine treats the branches of one type, such as AT, TCC or XA.
 type mode struct {
-	// locks: the branch takes row locks when it registers.
+	// locks is true if a branch takes global row locks when it registers.
 	locks bool
-	// asynchronous: once commit is decided the branch cannot fail for a reason
-	// of business, so the caller need not wait for it.
+	// asynchronous is true if the caller of a commit need not wait for the branch's phase two, because that cannot fail
+	// for a business reason.
 	asynchronous bool
-	// final: phase one did all that a commit needs, so no phase-two request follows
-	// (org.apache.seata.server.transaction.saga.SagaAnnotationCore).
+	// final is true if phase one does all the work of a commit, so that no commit request is sent (Java:
+	// org.apache.seata.server.transaction.saga.SagaAnnotationCore).
 	final bool
-	// anyApplication: every process with the resource can finish the branch.
+	// anyApplication is true if any process that serves the resource can run phase two, even if it belongs to another
+	// application.
 	anyApplication bool
 }
 
@@ -32,7 +33,7 @@ var modes = [...]mode{
 	protocol.TypeSagaAnnotation: {final: true},
 }
 
-// modeOf returns the zero mode for a type that Seata does not have.
+// modeOf returns the mode of a branch type. For a type that Seata does not define, it returns the zero mode and false.
 func modeOf(t protocol.BranchType) (m mode, known bool) {
 	if t < 0 || int(t) >= len(modes) {
 		return mode{}, false
@@ -46,15 +47,15 @@ func isAsynchronous(b *storage.Branch) bool {
 	return m.asynchronous
 }
 
-// sagaNamePrefix marks a saga that has no branch yet
-// (org.apache.seata.common.Constants.SAGA_TRANS_NAME_PREFIX).
+// sagaNamePrefix begins the transaction name of a saga. It identifies a saga that has no branch yet (Java:
+// org.apache.seata.common.Constants.SAGA_TRANS_NAME_PREFIX).
 const sagaNamePrefix = "$Saga_"
 
-// sagaBranchID stands for the whole saga in the one phase-two request that drives it.
+// sagaBranchID is the branch id in a phase-two request that applies to a whole saga.
 const sagaBranchID = protocol.WholeSaga
 
-// IsSaga reports whether the client drives phase two of the transaction, which it does as a whole
-// (GlobalSession.isSaga).
+// IsSaga reports whether the transaction is a saga (Java: GlobalSession.isSaga). A saga's application runs phase two
+// itself, so it gets one request for the whole transaction instead of one for each branch.
 func IsSaga(s *storage.State) bool {
 	if len(s.Branches) > 0 {
 		return s.Branches[0].Type == protocol.TypeSaga
@@ -62,14 +63,17 @@ func IsSaga(s *storage.State) bool {
 	return strings.HasPrefix(s.Global.Name, sagaNamePrefix)
 }
 
-// MayBeLost reports whether an undecided transaction could be forgotten, and nobody would have to undo or to complete
-// anything. A saga has a client who does, before it has any branch. And only the store knows whether an idempotency
-// key is free.
+// MayBeLost reports whether an undecided transaction could be lost in a crash without leaving any work to undo or
+// complete. The coordinator may then reply to the begin before it is durable (presumed abort).
+//
+// This excludes a saga, whose application has such work even before the first branch. It also excludes a transaction
+// with an idempotency key, because only the store can check that the key is unused.
 func MayBeLost(s *storage.State) bool {
 	return phaseOf(s) == undecided && len(s.Branches) == 0 && !IsSaga(s) && s.Global.Labels.Get(storage.LabelClaim) == ""
 }
 
-// nothingToDo reports whether a branch needs no phase-two request: its local part failed, or it only read.
+// nothingToDo reports whether a branch needs no phase-two request, because its local transaction failed or was
+// read-only.
 func nothingToDo(b *storage.Branch) bool {
 	return b.Status == protocol.BranchPhaseOneFailed && !mayHaveCommitted(b) ||
 		b.Type == protocol.TypeXA && (b.Status == protocol.BranchPhaseOneRDONLY || b.Status == protocol.BranchPhaseOnePrepareFailed)
@@ -78,16 +82,19 @@ func nothingToDo(b *storage.Branch) bool {
 // NeedsPhaseTwo reports whether a branch may have work to commit or to roll back.
 func NeedsPhaseTwo(b *storage.Branch) bool { return !nothingToDo(b) }
 
-// mayHaveCommitted reports whether a branch may have committed locally although its client says that it failed. Clients
-// of Java and seata-go say so of every COMMIT without a good answer, such as one whose connection broke. The branch's
-// undo record tells what is true, so the phase-two request is sent. Our own clients look before they say so.
+// mayHaveCommitted reports whether a branch may have committed locally although its client reported a failure.
 //
-// A failed XA branch gets no phase-two request, although its PREPARE may have succeeded in the same way. seata-go
-// reports every local rollback as a failure, and does not answer a request for a branch that its database does not
-// have.
+// The Java and seata-go clients report a failure for every COMMIT that does not return success, for example because the
+// connection broke. Only the AT branch's undo record shows whether it committed, so the phase-two request must be sent.
+// Qiao's SDK checks the outcome before it reports a failure.
+//
+// A failed XA branch gets no phase-two request, although its PREPARE may have succeeded in the same way. The reason is
+// that seata-go reports every local rollback as a failure, and never responds to a request for a branch that its
+// database does not have.
 func mayHaveCommitted(b *storage.Branch) bool { return b.Type == protocol.TypeAT && !byGoSDK(b) }
 
-// byGoSDK reports whether Qiao's SDK has registered an AT or XA branch. Other clients' keys are in the application data.
+// byGoSDK reports whether an AT or XA branch was registered by Qiao's SDK. Only that SDK sets RequestKey; other clients
+// put their request key in the application data.
 func byGoSDK(b *storage.Branch) bool { return b.RequestKey != "" }
 
 // requestKeyOf returns the request key of a branch, whichever client has registered it.
@@ -106,9 +113,10 @@ func nothingToCommit(b *storage.Branch) bool {
 	return m.final || nothingToDo(b)
 }
 
-// commitOrders are the phase-two requests to send next for a committed transaction: the synchronous branches one at a
-// time in the order of their registration, or with Parallel the first of each resource, and after them all the
-// asynchronous ones at once.
+// commitOrders returns the next round of phase-two requests for a transaction that commits.
+//
+// Synchronous branches go first, one at a time in the order of registration. With Parallel, a round includes the first
+// branch of each resource. When only asynchronous branches remain, they all go in one round.
 func (m *Machine) commitOrders(s *storage.State) []Order {
 	if IsSaga(s) {
 		return []Order{sagaOrder(s, sagaBranchID)}
@@ -129,8 +137,8 @@ func (m *Machine) commitOrders(s *storage.State) []Order {
 	return orders
 }
 
-// rollbackOrders are the phase-two requests to send next for a transaction that rolls back: the branch registered last,
-// or with Parallel the last of each resource.
+// rollbackOrders returns the next round of phase-two requests for a transaction that rolls back. The round consists of
+// the branch that was registered last or, with Parallel, the last branch of each resource.
 func (m *Machine) rollbackOrders(s *storage.State) []Order {
 	if IsSaga(s) {
 		return []Order{sagaOrder(s, sagaBranchID)}
@@ -144,7 +152,7 @@ func (m *Machine) rollbackOrders(s *storage.State) []Order {
 	return orders
 }
 
-// mayJoin reports whether a branch may be ordered at once with those before it.
+// mayJoin reports whether the request for b may be sent in the same round as orders.
 func (m *Machine) mayJoin(orders []Order, b *storage.Branch) bool {
 	if len(orders) > 0 && !m.Parallel {
 		return false
@@ -157,6 +165,8 @@ func (m *Machine) mayJoin(orders []Order, b *storage.Branch) bool {
 	return true
 }
 
+// order builds the phase-two request for a branch. If the rollback of an AT branch has failed permanently before, the
+// request is marked as a retry.
 func order(s *storage.State, b *storage.Branch) Order {
 	data := b.ApplicationData
 	if b.Type == protocol.TypeAT && !Commits(s) &&
@@ -173,7 +183,8 @@ func order(s *storage.State, b *storage.Branch) Order {
 	}
 }
 
-// sagaOrder tells the saga's application to go on, or to compensate; see protocol.WholeSaga for branch.
+// sagaOrder builds the phase-two request that asks a saga's application to continue or to compensate. See
+// protocol.WholeSaga for the meaning of branch.
 func sagaOrder(s *storage.State, branch int64) Order {
 	return Order{BranchCommit: protocol.BranchCommit{BranchOrder: protocol.BranchOrder{
 		XID: s.XID, BranchID: branch, Type: protocol.TypeSaga,
@@ -182,7 +193,7 @@ func sagaOrder(s *storage.State, branch int64) Order {
 	}}}
 }
 
-// Receiver reports who gets a phase-two request to a branch, in the terms of coordinator.Dispatcher.
+// Receiver returns the destination of a branch's phase-two requests, as arguments for coordinator.Dispatcher.
 func Receiver(s *storage.State, b *storage.Branch) (resourceID, clientID string, reach Reach) {
 	o := order(s, b)
 	if IsSaga(s) {

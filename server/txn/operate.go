@@ -11,8 +11,13 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// operations are what an operator may do to a transaction that is decided, in whatever phase. None changes the
-// decision, and none forgets a branch whose participant may still act on a phase-two request.
+// operations holds the transitions for an operator's actions on a decided transaction. All phases after the decision
+// share them, except finished.
+//
+// No action changes the decision, except that a saga can be turned from going forward to compensating. No action
+// removes a branch whose participant may still carry out a harmful phase-two request.
+//
+// To "resolve" a branch is to declare that the operator has repaired its data by hand.
 var operations = []transition{
 	{on: onOperate, when: movedOn, do: []action{refuseMoved}},
 	{on: onOperate, when: continuesEmpty, do: []action{finishContinued, record, settle, replyAfter}},
@@ -29,8 +34,8 @@ var operations = []transition{
 	{on: onOperate, do: []action{refuseUnfit}},
 }
 
-// undecidedOperations are what an operator may do to a transaction that is not decided. To
-// commit is not among them: branches may have registered whose local part is not committed yet.
+// undecidedOperations holds the transitions for an operator's actions on an undecided transaction. An operator cannot
+// commit it, because a registered branch may not have committed its local transaction yet.
 var undecidedOperations = []transition{
 	{on: onOperate, when: movedOn, do: []action{refuseMoved}},
 	{on: onOperate, when: rollsBackIdle, do: []action{finish(protocol.StatusRollbacked), record, replyAfter}},
@@ -38,19 +43,21 @@ var undecidedOperations = []transition{
 	{on: onOperate, do: []action{refuseUnfit}},
 }
 
-// asked is the operator's wish; 0 for other events.
+// asked returns the action that the operator requests, or 0 if the event is not an Operate.
 func (st *step) asked() Ask {
 	e, _ := st.event.(Operate)
 	return e.Ask
 }
 
-// resumes reports whether the operator wants the requests of phase two sent, and they can be.
+// resumes reports whether the operator asks for the phase-two requests to be sent, and the state allows it. A stopped
+// transaction needs AskResume, and any other decided transaction needs AskRetry.
 func (st *step) resumes() bool {
 	wanted := st.asked() == AskRetry && !IsStopped(st.s) || st.asked() == AskResume && IsStopped(st.s)
 	return wanted && decided(st.s)
 }
 
-// resolved is the branch that the operator has put right, or nil.
+// resolved returns the branch that the operator asks to resolve. It returns nil for other actions, for an unknown
+// branch, and if the transaction is undecided or a saga.
 func (st *step) resolved() *storage.Branch {
 	if st.asked() != AskResolve || !decided(st.s) || IsSaga(st.s) {
 		return nil
@@ -58,18 +65,19 @@ func (st *step) resolved() *storage.Branch {
 	return st.s.Branch(st.event.(Operate).Branch)
 }
 
-// verifiedByService reports whether the participant itself finds out if the branch is put right, when it gets the
-// phase-two request again: under AT by its undo record, under XA by the database's list of branches.
+// verifiedByService reports whether the participant can verify the operator's repair when it gets the phase-two request
+// again. An AT participant checks its undo record during a rollback, and an XA participant checks the database's list
+// of prepared branches.
 func verifiedByService(s *storage.State, b *storage.Branch) bool {
 	return b.Type == protocol.TypeXA || b.Type == protocol.TypeAT && !Commits(s)
 }
 
-// harmless reports whether a late phase-two request to the branch can undo nothing.
+// harmless reports whether a late phase-two request for the branch cannot undo the operator's repair.
 func harmless(s *storage.State, b *storage.Branch) bool {
-	return b.Type == protocol.TypeAT && Commits(s) // it deletes the undo record
+	return b.Type == protocol.TypeAT && Commits(s) // An AT commit only deletes the undo record.
 }
 
-// inTurn reports whether the branch is among those that get the next phase-two requests.
+// inTurn reports whether the branch belongs to the next round of phase-two requests.
 func (st *step) inTurn(b *storage.Branch) bool {
 	orders := st.rollbackOrders
 	if Commits(st.s) {
@@ -78,7 +86,8 @@ func (st *step) inTurn(b *storage.Branch) bool {
 	return slices.ContainsFunc(orders(st.s), func(o Order) bool { return o.BranchID == b.ID })
 }
 
-// mayForget reports whether the branch can be forgotten on the operator's word.
+// mayForget reports whether a resolved branch may be removed without a phase-two request. That is allowed if its
+// participant cannot verify the repair, and no late request can undo the repair.
 func (st *step) mayForget(b *storage.Branch) bool {
 	return b != nil && !verifiedByService(st.s, b) && (harmless(st.s, b) || !st.event.(Operate).Reachable)
 }
@@ -153,7 +162,11 @@ var (
 	orderNext = action{effect: true, name: "request commits, or a rollback, as decided", run: func(st *step) {
 		st.sendPhaseTwo(!Commits(st.s))
 	}}
-	// A service declines an AT branch whose origin may be another database. If that one is gone, none ever accepts it.
+	// orderResolved sends the phase-two request for a resolved branch.
+	//
+	// An AT request carries the branch's origin, which identifies its database. A service declines the request if the
+	// origin may be a different database. If the original database no longer exists, no service would ever accept it.
+	// So an operator can stop the retries and then resolve the branch, which sends the request without the origin.
 	orderResolved = action{effect: true, name: "request as decided; a stopped AT branch goes without its origin", run: func(st *step) {
 		b := st.resolved()
 		if b.Type != protocol.TypeAT {
@@ -203,6 +216,7 @@ var (
 	}}
 )
 
+// refuseOperator emits a refusal of the operator's action, with advice on what to do instead.
 func (st *step) refuseOperator(code protocol.ExceptionCode, remedy, format string, args ...any) {
 	st.emit(Reply{Status: Status(st.s), Refused: &Refusal{Code: code, Message: fmt.Sprintf(format, args...), Remedy: remedy}})
 }
@@ -214,7 +228,8 @@ func (st *step) refuseAt(obstacle Obstacle, remedy, message string) {
 	}})
 }
 
-// refusalReason says why the transaction cannot be treated as the operator asks, and what to do instead.
+// refusalReason returns the reason why the operator's action does not apply to the transaction, and advice on what to
+// do instead.
 func (st *step) refusalReason() (why, remedy string) {
 	const retry = "try its outstanding orders again (retry)"
 	status, ask := Status(st.s), st.asked()
@@ -239,7 +254,7 @@ func (st *step) refusalReason() (why, remedy string) {
 	return "is not stopped", retry
 }
 
-// unresolvable is refusalReason for a branch that exists.
+// unresolvable returns the reason and the advice for an existing branch that cannot be resolved at present.
 func (st *step) unresolvable() (why, remedy string) {
 	b := st.resolved()
 	if verifiedByService(st.s, b) {
@@ -257,12 +272,15 @@ func (st *step) unresolvable() (why, remedy string) {
 		protocol.HideCredentials(b.ResourceID) + ", and resolve the branch before they start again"
 }
 
-// HasFence reports whether a branch is known to have a fence. A participant over HTTP should have one, but does not say.
+// HasFence reports whether a branch is known to use a TCC fence, the table that makes each of its phases run at most
+// once. It returns false for a participant over HTTP, which should have a fence but does not declare it.
 func HasFence(b *storage.Branch) bool {
 	return !protocol.IsHTTPClient(b.ClientID) && strings.Contains(b.ApplicationData, fenced)
 }
 
-// FenceStatement returns the SQL that ends a tried branch in its fence as decided, or "" if it has no fence.
+// FenceStatement returns an SQL statement that an operator can run in the participant's database. The statement changes
+// the branch's fence record from "tried" to the transaction's decision. The result is "" if the branch has no fence; a
+// participant over HTTP is assumed to have one.
 func FenceStatement(s *storage.State, b *storage.Branch) string {
 	if !HasFence(b) && !protocol.IsHTTPClient(b.ClientID) {
 		return ""
@@ -275,8 +293,9 @@ func FenceStatement(s *storage.State, b *storage.Branch) string {
 		end, strings.ReplaceAll(s.XID, "'", "''"), b.ID, fenceTried)
 }
 
-// fenced is in the data of a branch that has a record in the fence table, whose status says how the branch ended: a
-// late phase-two request then changes nothing.
+// fenced occurs in the application data of a branch that has a record in the fence table. The other constants are
+// values of that record's status. Once the status says that the branch has ended, a late phase-two request changes
+// nothing.
 const (
 	fenced          = `"useTCCFence":true`
 	fenceTried      = 1
@@ -284,8 +303,11 @@ const (
 	fenceRolledBack = 3
 )
 
-// IsStopped reports whether an operator has stopped the retries of a decided transaction. It is stored as one that has
-// failed, which other programs and earlier versions leave alone, and its attempts as their complement.
+// IsStopped reports whether an operator has stopped the retries of a decided transaction.
+//
+// A stopped transaction is stored with a …Failed status, so that other programs and earlier releases leave it alone. To
+// distinguish it from a real failure, Attempts is stored as its bitwise complement, which is negative: 3 becomes -4.
+// Seata's own two Stop statuses also count as stopped.
 func IsStopped(s *storage.State) bool {
 	return phaseOf(s) == parked && (s.Global.Attempts < 0 || continued(s.Global.Status) != s.Global.Status && isStop(s.Global.Status))
 }
@@ -294,10 +316,11 @@ func isStop(s protocol.GlobalStatus) bool {
 	return s == protocol.StatusStopCommitOrCommitRetry || s == protocol.StatusStopRollbackOrRollbackRetry
 }
 
-// Attempts counts the rounds of phase two that did not finish the transaction.
+// Attempts returns the number of rounds of phase two that did not finish the transaction.
 func Attempts(s *storage.State) int { return int(max(s.Global.Attempts, ^s.Global.Attempts)) }
 
-// shownStatus is the status with which a live transaction is shown.
+// shownStatus returns the status that clients and operators see for an unfinished transaction. It differs from the
+// stored status only if the retries are stopped.
 func shownStatus(g *storage.Global) protocol.GlobalStatus {
 	if g.Attempts < 0 && phaseOfStatus(g.Status) == parked {
 		return stopped(g.Status)
@@ -305,7 +328,7 @@ func shownStatus(g *storage.Global) protocol.GlobalStatus {
 	return g.Status
 }
 
-// stopped is how a decided transaction is shown whose retries are stopped.
+// stopped returns the status that is shown for a decided transaction with status s while its retries are stopped.
 func stopped(s protocol.GlobalStatus) protocol.GlobalStatus {
 	if phaseOfStatus(continued(s)) == committing {
 		return protocol.StatusStopCommitOrCommitRetry
@@ -313,7 +336,8 @@ func stopped(s protocol.GlobalStatus) protocol.GlobalStatus {
 	return protocol.StatusStopRollbackOrRollbackRetry
 }
 
-// continued is the status of a decided transaction that goes on.
+// continued returns the …Retrying status with which a failed or stopped transaction resumes phase two. It returns other
+// statuses unchanged.
 func continued(s protocol.GlobalStatus) protocol.GlobalStatus {
 	switch s {
 	case protocol.StatusCommitFailed, protocol.StatusCommitRetryTimeout, protocol.StatusStopCommitOrCommitRetry:
@@ -326,16 +350,17 @@ func continued(s protocol.GlobalStatus) protocol.GlobalStatus {
 	return s
 }
 
+// outcomeOfAny is like outcomeOf, but also accepts the status of a failed or stopped transaction.
 func outcomeOfAny(s protocol.GlobalStatus) protocol.GlobalStatus { return outcomeOf(continued(s)) }
 
-// decided reports whether it is known how the transaction was decided.
+// decided reports whether the transaction's status shows a decision to commit or to roll back.
 func decided(s *storage.State) bool { return InPhaseTwo(continued(s.Global.Status)) }
 
-// Commits reports whether a decided transaction was committed.
+// Commits reports whether the transaction's decision is to commit. Phase two may still be running, or may have failed.
 func Commits(s *storage.State) bool { return phaseOfStatus(continued(s.Global.Status)) == committing }
 
-// Version is a number that changes with what an operator decides by: the phase of the
-// transaction and its branches. A repeated attempt leaves it as it is. It is never 0.
+// Version returns a hash of the facts on which an operator bases an action: the transaction's phase, whether it is
+// stopped, and its branch ids. A retry that makes no progress does not change it. It is never 0. See Operate.Seen.
 func Version(s *storage.State) uint64 {
 	h := fnv.New32a()
 	fmt.Fprint(h, phaseOf(s), IsStopped(s))

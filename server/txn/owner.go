@@ -2,7 +2,7 @@ package txn
 
 import "github.com/qiao-tx/qiao/protocol"
 
-// decidesOnly is the one application whose transactions the event may decide, or empty for any.
+// decidesOnly returns the application whose transactions the event may decide, or "" if there is no restriction.
 func decidesOnly(e Event) string {
 	switch e := e.(type) {
 	case Commit:
@@ -15,7 +15,7 @@ func decidesOnly(e Event) string {
 	return ""
 }
 
-// isForeign refuses a decision about another application's transaction.
+// isForeign emits a refusal and returns true if the event tries to decide a transaction that another application began.
 func (st *step) isForeign() bool {
 	only := decidesOnly(st.event)
 	if only == "" || !st.s.Exists() || st.s.Global.ApplicationID == only {

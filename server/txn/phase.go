@@ -5,7 +5,11 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// phase groups the statuses in which the same transitions hold.
+// phase is a group of statuses that share the same rows of the transition table. It is unrelated to phase one and phase
+// two of a branch.
+//
+// A transaction is absent if the store does not know it, parked if it waits for an operator, and finished if only its
+// tombstone remains.
 type phase uint8
 
 const (
@@ -21,10 +25,11 @@ var phaseNames = [...]string{"absent", "undecided", "committing", "rolling back"
 
 func (p phase) String() string { return phaseNames[p] }
 
-// phases lists the statuses of each phase. A transaction that is absent or
-// finished has no status of its own. Committed, Rollbacked and TimeoutRollbacked
-// are what a Java coordinator writes just before it removes a transaction: it may
-// have died in between, or a branch may have been registered after it looked.
+// phases lists the statuses of each phase. An absent or finished transaction has no stored status.
+//
+// Committed, Rollbacked and TimeoutRollbacked are treated as unfinished. A Java coordinator on a shared store writes
+// them just before it deletes a transaction. It may have crashed between the two writes, or a branch may have
+// registered after it last read the branches.
 var phases = map[phase][]protocol.GlobalStatus{
 	undecided: {protocol.StatusBegin},
 	committing: {
@@ -38,8 +43,8 @@ var phases = map[phase][]protocol.GlobalStatus{
 	parked: {protocol.StatusCommitFailed, protocol.StatusRollbackFailed, protocol.StatusTimeoutRollbackFailed},
 }
 
-// phaseByStatus is indexed by the status as a byte. A transaction with a status
-// that another program wrote is parked: touch nothing.
+// phaseByStatus maps a status, as a byte, to its phase. Any other status than those in phases was written by another
+// program. It maps to parked, so that the coordinator leaves the transaction alone.
 var phaseByStatus = indexPhases()
 
 func indexPhases() (index [256]phase) {
@@ -72,14 +77,14 @@ func InPhaseTwo(status protocol.GlobalStatus) bool {
 	return p == committing || p == rollingBack
 }
 
-// Unawaited reports whether nobody waits for what becomes of a transaction: its commit was answered with the decision,
-// which has released all its locks.
+// Unawaited reports whether no client is waiting for the transaction's remaining steps. That is the case in an
+// asynchronous commit: the decision has released all locks, and the caller already has its reply.
 func Unawaited(s *storage.State) bool {
 	return !s.Finished() && s.Global.Status == protocol.StatusAsyncCommitting
 }
 
-// Lingers reports whether a transaction has used up half of its time without a decision. Of a saga its application
-// knows for what it waits, which may be a person.
+// Lingers reports whether a transaction is still undecided after half of its timeout. It returns false for a saga,
+// which may have good reason to wait, for example for a person. Only the saga's application can judge that.
 func Lingers(s *storage.State, now int64) bool {
 	return phaseOf(s) == undecided && !IsSaga(s) && 2*(now-s.Global.BeganAt) > s.Global.Timeout()
 }
@@ -87,7 +92,7 @@ func Lingers(s *storage.State, now int64) bool {
 // Parked reports whether a transaction waits for an operator.
 func Parked(s *storage.State) bool { return phaseOf(s) == parked }
 
-// retrying is the status of a decided transaction whose round has failed.
+// retrying returns the status that follows s after a failed round of phase two.
 func retrying(s protocol.GlobalStatus) protocol.GlobalStatus {
 	switch s {
 	case protocol.StatusCommitting, protocol.StatusCommitted:
@@ -100,13 +105,13 @@ func retrying(s protocol.GlobalStatus) protocol.GlobalStatus {
 	return s
 }
 
-// timedOut reports whether the time-out decided the rollback.
+// timedOut reports whether s is the status of a rollback that the timeout has caused.
 func timedOut(s protocol.GlobalStatus) bool {
 	return s == protocol.StatusTimeoutRollbacking || s == protocol.StatusTimeoutRollbackRetrying ||
 		s == protocol.StatusTimeoutRollbacked
 }
 
-// outcomeOf is how a transaction in phase two ends when all goes well.
+// outcomeOf returns the final status of a transaction with status s if its phase two succeeds.
 func outcomeOf(s protocol.GlobalStatus) protocol.GlobalStatus {
 	switch {
 	case phaseOfStatus(s) == committing:
@@ -118,7 +123,7 @@ func outcomeOf(s protocol.GlobalStatus) protocol.GlobalStatus {
 	}
 }
 
-// failureOf is where a transaction in phase two stops when it cannot go on.
+// failureOf returns the …Failed status of a transaction with status s if its phase two cannot continue.
 func failureOf(s protocol.GlobalStatus) protocol.GlobalStatus {
 	switch {
 	case phaseOfStatus(s) == committing:
@@ -130,7 +135,8 @@ func failureOf(s protocol.GlobalStatus) protocol.GlobalStatus {
 	}
 }
 
-// RollingBack reports whether a rollback has been decided and is not done, or failed.
+// RollingBack reports whether a rollback is in progress or being retried. It returns false for a rollback that has
+// failed permanently and waits for an operator.
 func RollingBack(status protocol.GlobalStatus) bool {
 	return phaseOfStatus(status) == rollingBack
 }

@@ -12,21 +12,23 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Problem is why a branch has not carried out its last phase-two request.
+// Problem records why a branch's last phase-two request failed. Problems are stored as text in storage.Global.Evidence,
+// and are shown to operators.
 type Problem struct {
-	// Branch is 0 if the problem is the whole transaction's.
+	// Branch is the branch's id, or 0 if the problem concerns the whole transaction.
 	Branch int64
-	// At is when the answer came, in milliseconds since the Unix epoch; 0 if that is not known.
+	// At is the time of the response, in milliseconds since the Unix epoch, or 0 if it is unknown.
 	At int64
-	// Status is the participant's answer, or BranchUnknown if there was none.
+	// Status is the status in the participant's response, or BranchUnknown if there was no response.
 	Status protocol.BranchStatus
-	// Text is what the participant wrote, or why there was no answer. It may be empty.
+	// Text is the participant's error message, or the reason why there was no response. It may be empty.
 	Text string
-	// Rows is the encoded report of a dirty rollback, if the participant sent one: see package rowdiff.
+	// Rows is the participant's encoded report of the rows that prevent a rollback, because another writer has changed
+	// them. It may be empty. See package rowdiff.
 	Rows string
 }
 
-// Why is the reason for people.
+// Why returns a human-readable description of the problem. It is never empty.
 func (p Problem) Why() string {
 	if strings.TrimSpace(p.Text) != "" {
 		return p.Text
@@ -39,27 +41,27 @@ func (p Problem) Final() bool {
 	return p.Status == protocol.BranchPhaseTwoRollbackFailedUnretryable || p.Status == protocol.BranchPhaseTwoCommitFailedUnretryable
 }
 
-// The problems of a transaction are kept in storage.Global.Evidence, in a form that people can
-// read, too:
+// These constants define the format of problems in storage.Global.Evidence. The format is also meant to be
+// human-readable:
 //
 //	branch 7 at 2026-01-02T03:04:05Z: PhaseTwoRollbackFailedRetryable connection refused
 //
-// The further lines of a text begin with a tab.
+// Continuation lines of a text begin with a tab.
 const (
 	problemHead  = "branch "
 	problemAt    = " at "
 	problemColon = ": "
 	furtherLine  = "\n\t"
 
-	// maxProblem bounds the text of a branch whose phase-two request is sent again, and maxEvidence that of all: every
-	// step of the transaction stores it. A branch that waits for an operator may fill all of it, since the text says
-	// which rows differ.
+	// maxProblem limits the text of a retryable failure, and maxEvidence the text of all problems together. Both are
+	// small because every step of the transaction stores the text again. A permanent failure may use all of
+	// maxEvidence, since its text shows the operator which rows differ.
 	maxProblem  = 600
 	maxEvidence = 12_000
 )
 
-// Problems reads why the branches of a transaction have not done as requested. Those of branches that are done by now
-// are left out.
+// Problems returns the recorded failures of a transaction's phase two. It omits the problems of branches that have
+// completed since.
 func Problems(s *storage.State) []Problem {
 	if s.Finished() {
 		return nil
@@ -69,7 +71,8 @@ func Problems(s *storage.State) []Problem {
 	})
 }
 
-// Reason is what people read of a transaction's evidence.
+// Reason converts a transaction's evidence (storage.Global.Evidence) to a message for people. The message has the text
+// of each problem, without branch ids, times and encoded rows.
 func Reason(evidence string) string {
 	var texts []string
 	for _, p := range parseProblems(evidence) {
@@ -95,7 +98,8 @@ func parseProblems(evidence string) (all []Problem) {
 	return all
 }
 
-// parseProblem reads a first line. One without a branch and a time concerns the whole transaction.
+// parseProblem parses the first line of a problem. A line without a branch id and a time concerns the whole
+// transaction.
 func parseProblem(line string) Problem {
 	head, text, _ := strings.Cut(line, problemColon)
 	number, at, _ := strings.Cut(strings.TrimPrefix(head, problemHead), problemAt)
@@ -114,7 +118,7 @@ func parseProblem(line string) Problem {
 	return p
 }
 
-// stored is the form in which the problem is kept.
+// stored encodes the problem for storage.Global.Evidence.
 func (p Problem) stored() string {
 	text := strings.ReplaceAll(strings.ReplaceAll(rowdiff.Join(p.Text, p.Rows), "\r", ""), "\n", furtherLine)
 	if p.Branch == 0 {
@@ -126,7 +130,8 @@ func (p Problem) stored() string {
 	return problemHead + strconv.FormatInt(p.Branch, 10) + problemAt + time.UnixMilli(p.At).UTC().Format(time.RFC3339) + problemColon + text
 }
 
-// problemOf is what an answer tells that is not what was requested.
+// problemOf converts an unsuccessful response to a Problem, and truncates its text. It keeps the report of differing
+// rows only for a permanent failure.
 func (st *step) problemOf(a Answer, v verdict) Problem {
 	text, rows := rowdiff.Split(a.Reason)
 	limit := maxProblem
@@ -138,9 +143,11 @@ func (st *step) problemOf(a Answer, v verdict) Problem {
 	return Problem{Branch: a.BranchID, At: st.now, Status: a.Status, Text: clip.Ellipsis(strings.TrimSpace(text), limit), Rows: rows}
 }
 
-// evidence is the text of the problems that answers brought, and of the earlier ones of
-// branches that are left and have not answered. That there was no answer does not take the place of what a
-// participant has said before: that may be why.
+// evidence returns the new value of storage.Global.Evidence. It consists of the problems found in this round, and the
+// earlier problems of remaining branches that did not respond in this round.
+//
+// "No response" does not replace an error that the participant returned earlier, because that error may explain why it
+// no longer responds.
 func (st *step) evidence(found []Problem, answers []Answer) string {
 	for _, p := range Problems(st.s) {
 		answered := slices.ContainsFunc(answers, func(a Answer) bool {

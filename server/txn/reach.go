@@ -9,21 +9,25 @@ import (
 type Reach uint8
 
 const (
-	// SameApplication is for those of the application that registered the branch.
+	// SameApplication allows only processes of the application that registered the branch. AnyApplication allows every
+	// process that serves the resource.
 	SameApplication Reach = iota
 	AnyApplication
-	// GoFirst is for those that use Qiao's SDK, of any application. If there is none, a Java service may try: the undo
-	// record makes it fail unless it would restore the rows exactly.
+	// GoFirst prefers processes that use Qiao's SDK, of any application. If none is connected, a Java service may try
+	// the rollback. That is safe, because the undo record is written so that Java fails unless it would restore the
+	// rows exactly.
 	GoFirst
-	// GoOnly is GoFirst without that attempt. Java might misapply the record of an older SDK, and report success.
+	// GoOnly allows only processes that use Qiao's SDK. It is used for the undo records of older SDKs, which Java might
+	// apply incorrectly and still report success.
 	GoOnly
 )
 
+// reachOf returns the processes that may carry out the phase-two request for b.
 func reachOf(s *storage.State, b *storage.Branch) Reach {
 	switch m, _ := modeOf(b.Type); {
 	case !m.anyApplication:
 		return SameApplication
-	case !byGoSDK(b) || Commits(s): // a commit only deletes the record
+	case !byGoSDK(b) || Commits(s): // A commit only deletes the undo record.
 		return AnyApplication
 	case ext.Guarded(b.ApplicationData):
 		return GoFirst

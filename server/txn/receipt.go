@@ -10,8 +10,15 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// The step that decides a commit compares the initiator's receipt with the marked branches (see tm/DESIGN.md). No
-// branch is removed before the decision, and the store refuses the Batch if one was added meanwhile.
+// This file compares a commit's receipt with the transaction's branches (see tm/DESIGN.md).
+//
+// A scope is one execution of code in the transaction: the initiator's function, or one run of a handler. Qiao's SDK
+// adds a mark with the scope's id to the request key of each branch. The receipt lists the scopes whose work the
+// initiator knows of. A branch with work whose scope is not listed is an orphan, for example because a proxy repeated a
+// call.
+//
+// The comparison runs in the step that decides the commit, so it sees all branches. No branch is removed before the
+// decision, and the store refuses the Batch if a branch was added meanwhile.
 
 var (
 	mismatched = &condition{"a checked commit's receipt differs from the branches", func(st *step) bool {
@@ -42,12 +49,14 @@ var (
 				found.Branch = h.Offenders[0]
 			}
 			st.emit(found)
-			if mismatched.holds(st) || !st.event.(Commit).Checked { // a checked sender takes a mismatch for a refusal
+			if mismatched.holds(st) || !st.event.(Commit).Checked {
+				// The sender of a checked commit interprets any Mismatch as a refusal.
 				st.emit(*h)
 			}
 		}
 	}}
-	// recallMismatch is for a commit whose first answer was lost.
+	// recallMismatch reports the stored mismatch again when a client repeats its commit because the first reply was
+	// lost.
 	recallMismatch = action{effect: true, name: "repeat a stored mismatch", run: func(st *step) {
 		prefix, cause, _ := strings.Cut(st.s.Global.RollbackCause(), ": ")
 		if kind := ext.HazardKind(prefix); kind == ext.HazardOrphan || kind == ext.HazardLostBranch {
@@ -69,19 +78,20 @@ var (
 			return
 		}
 		cause := fmt.Sprintf("a new %s branch %s was refused, because the transaction had committed", e.Type, origin(e.ClientID, e.ResourceID))
-		if e.RequestKey != "" { // completed branches are forgotten with their keys
+		if e.RequestKey != "" { // A completed branch is deleted with its key, so a duplicate cannot be recognized.
 			cause += " (harmless only if the application got no error: then it was a delayed copy of a request)"
 		}
 		st.emit(st.lateWrite(e, cause))
 	}}
 )
 
-// hazard begins a report. A transaction that has finished has no business key any more.
+// hazard returns a Hazard for this transaction. Its business key is empty if the transaction has finished, because a
+// tombstone does not keep it.
 func (st *step) hazard(kind ext.HazardKind, cause string) Hazard {
 	return Hazard{Kind: kind, XID: st.s.XID, Cause: cause, BusinessKey: st.s.Global.BusinessKey()}
 }
 
-// lateWrite reports a registration that was refused.
+// lateWrite returns the Hazard for a registration that was refused because it arrived after the commit.
 func (st *step) lateWrite(e *Register, cause string) Hazard {
 	b := &storage.Branch{Type: e.Type, ClientID: e.ClientID, ResourceID: e.ResourceID, RequestKey: e.RequestKey, ApplicationData: e.ApplicationData}
 	h := st.hazard(ext.HazardLateWrite, cause)
@@ -91,16 +101,18 @@ func (st *step) lateWrite(e *Register, cause string) Hazard {
 	return h
 }
 
-// tally is what is known of one scope.
+// tally accumulates information about the branches of one scope during compare.
 type tally struct {
 	branches uint64
-	// exempt: the receipt lists the scope, or says that it cannot.
+	// exempt is true if the scope's branches cannot be orphans. Either the receipt lists the scope, or the scope is
+	// below a call that the receipt declares as unverified.
 	exempt bool
-	// works: one of its branches would commit something.
+	// works is true if the scope is not exempt and one of its branches has work to commit.
 	works bool
 }
 
-// findMismatch returns how the branches of an undecided transaction differ from what its commit should keep, or nil.
+// findMismatch checks the branches of an undecided transaction against the commit's receipt and against the stored call
+// events. It returns the first difference, or nil.
 func findMismatch(s *storage.State, e *Commit) *Mismatch {
 	if e.Receipt != nil {
 		if m := compare(s, e.Receipt, e.Calls); m != nil {
@@ -110,7 +122,11 @@ func findMismatch(s *storage.State, e *Commit) *Mismatch {
 	return findUnverifiedOrphans(s, e.Periods, e.Calls)
 }
 
-// compare returns how the branches of an undecided transaction differ from a receipt, or nil.
+// compare returns the difference between a receipt and the marked branches of an undecided transaction, or nil if they
+// match.
+//
+// If a receipt has no room for all scopes, r.Folded holds only the number of the remaining scopes and the sum of their
+// ids. The unlisted scopes with work must then be part of that sum.
 func compare(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mismatch {
 	if r.Transaction != s.Global.ID {
 		return mismatchf(ext.HazardOrphan, "the receipt is unreadable or belongs to another transaction, so no branch is accounted for")
@@ -128,8 +144,8 @@ func compare(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mismatch {
 	}
 	var (
 		unlisted []uint64   // the scopes that are not exempt
-		working  ext.Digest // those of them with work
-		excused  []uint64   // the scopes below an unverified path, if the receipt has a sum
+		working  ext.Digest // the unlisted scopes that have work
+		excused  []uint64   // the scopes below an unverified path, if r.Folded is in use
 		orphans  []int64
 	)
 	for i := range s.Branches {
@@ -157,13 +173,15 @@ func compare(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mismatch {
 		scopes[mark.Scope] = t
 	}
 	for _, w := range r.Scopes {
-		// There may be more: a scope does not count a registration whose answer was lost.
+		// The store may have more branches than the receipt, because a scope does not count a registration whose reply
+		// was lost.
 		if have := scopes[w.Scope].branches; have < w.Branches {
 			return mismatchf(ext.HazardLostBranch, "the coordinator's store has only %d of the %d branches that one function or handler registered", have, w.Branches)
 		}
 	}
-	// A scope without work is in the sum if its call succeeded, and harmless if not.
-	// So is an excused one, which may have given a receipt although a call above it has not.
+	// An unlisted scope without work may or may not be in the sum: it is included if its call succeeded, and is
+	// harmless otherwise. The same holds for an excused scope, which may have returned a receipt although a call above
+	// it did not. So look for a subset of these scopes that explains the rest of the sum.
 	found := uint64(len(unlisted) + len(excused))
 	optional := slices.DeleteFunc(unlisted, func(scope uint64) bool { return scopes[scope].works })
 	count, sum := r.Folded.Count-working.Count, r.Folded.Sum-working.Sum
@@ -178,7 +196,8 @@ func compare(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mismatch {
 	return orphanMismatch(s, orphans, calls, fmt.Sprintf(" (orphans in all: %d)", len(orphans)))
 }
 
-// orphanMismatch names the first orphan, its service, its tables and the call that has led to it.
+// orphanMismatch returns a Mismatch for a non-empty list of orphans. Its cause names the first orphan with its service,
+// its tables and the call that led to it, and ends with suffix.
 func orphanMismatch(s *storage.State, orphans []int64, calls ext.CallNames, suffix string) *Mismatch {
 	b := s.Branch(orphans[0])
 	m := mismatchf(ext.HazardOrphan, "no successful reply accounts for %s branch %d %s%s%s%s",
@@ -199,7 +218,7 @@ func (m *Mismatch) blame(s *storage.State, offenders []int64, calls ext.CallName
 // firstTables returns the first few tables of a lock key.
 func firstTables(lockKey string) (tables []string) {
 	const most = 3
-	_ = storage.EachRow(lockKey, func(table, _ string) error { // of a malformed key, the beginning will do
+	_ = storage.EachRow(lockKey, func(table, _ string) error { // For a malformed key, use the tables found before the error.
 		if len(tables) < most && !slices.ContainsFunc(tables, func(other string) bool { return strings.EqualFold(other, table) }) {
 			tables = append(tables, table)
 		}
@@ -208,9 +227,10 @@ func firstTables(lockKey string) (tables []string) {
 	return tables
 }
 
-// tableNames returns them as ext.Hazard.Table has them.
+// tableNames returns the first few tables of a lock key in the format of ext.Hazard.Table.
 func tableNames(lockKey string) string { return strings.Join(firstTables(lockKey), ", ") }
 
+// inTables returns the part of a message that names the tables of a lock key, or "".
 func inTables(lockKey string) string {
 	tables := firstTables(lockKey)
 	if len(tables) == 0 {
@@ -219,6 +239,7 @@ func inTables(lockKey string) string {
 	return ", in table " + strings.Join(tables, " and ")
 }
 
+// behind returns the part of a message that names a call, or "".
 func behind(call string) string {
 	if call == "" {
 		return ""
@@ -228,21 +249,23 @@ func behind(call string) string {
 
 // hasWork reports whether a commit would keep a change that the branch has made.
 func hasWork(b *storage.Branch) bool {
-	ownData := b.Type == protocol.TypeAT || b.Type == protocol.TypeXA // that of other types is the application's
+	ownData := b.Type == protocol.TypeAT || b.Type == protocol.TypeXA // For other types, the data belongs to the application.
 	onlyLocks := ext.LocksOnly(b.ApplicationData) || ext.BranchUnchanged.In(b.ApplicationData)
 	return !nothingToDo(b) && !(ownData && onlyLocks)
 }
 
-// maxSearch bounds the steps of hasSubset. It suffices for any subset of 16 ids, and for all but two of 300.
+// maxSearch limits the number of steps in hasSubset. It is enough to find any subset of 16 ids, or a subset that leaves
+// out two of 300 ids.
 const maxSearch = 1 << 16
 
-// hasSubset reports whether it finds count of the ids that add up to sum. None and all of them need no search.
+// hasSubset reports whether exactly count of the ids add up to sum, modulo 2^64. It gives up and returns false after
+// maxSearch steps. The empty set and the full set need no search.
 func hasSubset(ids []uint64, count, sum uint64) bool {
 	n := uint64(len(ids))
 	if count > n {
 		return false
 	}
-	if count > n/2 { // look for the others
+	if count > n/2 { // Search for the complement, which is smaller.
 		count, sum = n-count, -sum
 		for _, id := range ids {
 			sum += id
@@ -261,7 +284,8 @@ func hasSubset(ids []uint64, count, sum uint64) bool {
 	return search(0, count, sum)
 }
 
-// isBelow reports whether the path of a call, or that of one of its callers, is in the set.
+// isBelow reports whether the set contains a call's path or the path of one of its direct or indirect callers. For
+// example, "2.1." is below both "2." and "2.1.".
 func isBelow(path string, set map[string]bool) bool {
 	for i := range len(path) {
 		if path[i] == '.' && set[path[:i+1]] {
@@ -275,7 +299,7 @@ func mismatchf(kind ext.HazardKind, format string, args ...any) *Mismatch {
 	return &Mismatch{Kind: kind, Cause: protocol.Truncate(fmt.Sprintf(format, args...), protocol.MaxCause)}
 }
 
-// origin names the application and the resource of a branch.
+// origin returns the part of a message that names a branch's client and resource.
 func origin(clientID, resourceID string) string {
 	return "of " + clientID + " on " + protocol.HideCredentials(resourceID)
 }

@@ -9,10 +9,12 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Restored is a live transaction of a backup as a restored store has it. What happened to it after
-// the backup is not known: it may have been decided, carried out, or ended by an operator. So it
-// waits for one, as if its retries had been stopped, and keeps its row locks.
-// at is the moment of the backup.
+// Restored converts an unfinished transaction from a backup into the state that the restored store should hold. at is
+// the time of the backup.
+//
+// It is unknown what happened to the transaction after the backup. It may have been decided, completed, or ended by an
+// operator. So the restored transaction waits for an operator, as if its retries had been stopped, and keeps its row
+// locks.
 func Restored(s storage.State, at time.Time) storage.State {
 	g := &s.Global
 	then, remedy := "waited for an operator", "an operator may have ended it since; end it in the same way"
@@ -41,7 +43,7 @@ func Restored(s storage.State, at time.Time) storage.State {
 	return s
 }
 
-// RestoredStatus is the status that a transaction has after Restored.
+// RestoredStatus returns the status that [Restored] gives a transaction with status s.
 func RestoredStatus(s protocol.GlobalStatus) protocol.GlobalStatus {
 	if phaseOfStatus(s) == parked {
 		return s

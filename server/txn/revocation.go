@@ -8,8 +8,11 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// revocationOf returns the revocation that a claim stands for. As a claim it needs no new format, and it is ordered with
-// the commit like any registration.
+// revocationOf decodes the revocation in a registration, and reports whether there is one.
+//
+// A revocation takes back part of a receipt that a handler has already sent, for example because the handler failed
+// after its reply's headers had left. It is stored as a claim (see claim.go). So it needs no new storage format, and is
+// ordered with the commit like any registration.
 func revocationOf(resourceID, requestKey, applicationData string) (ext.Revocation, bool) {
 	if resourceID != ClaimPrefix+ext.RevocationService {
 		return ext.Revocation{}, false
@@ -17,22 +20,23 @@ func revocationOf(resourceID, requestKey, applicationData string) (ext.Revocatio
 	return ext.ParseRevocation(ext.Claim{RequestKey: strings.TrimPrefix(requestKey, ClaimPrefix), Delivery: applicationData})
 }
 
-// RevocationOf returns the revocation that a stored branch stands for, if it does.
+// RevocationOf decodes the revocation that is stored in branch b, and reports whether b holds one.
 func RevocationOf(b *storage.Branch) (ext.Revocation, bool) {
 	return revocationOf(b.ResourceID, b.RequestKey, b.ApplicationData)
 }
 
-// revocations are those of a transaction.
+// revocations indexes all revocations of a transaction.
 type revocations struct {
-	// handlers has the claims of the failed ones by their scopes.
+	// handlers maps the scope of each failed handler to the claim that holds its revocation.
 	handlers map[uint64]*storage.Branch
-	// paths has what still counts below each revoked path.
+	// paths maps each revoked call path to the work below it that remains valid.
 	paths map[string]remainder
-	// accepted has the scopes that their exceptions list.
+	// accepted lists the scopes that the revocations keep valid (ext.Revocation.Except).
 	accepted []ext.Work
 }
 
-// remainder is the exception of a revocation, as sets.
+// remainder holds the scopes and unverified paths that remain valid below a revoked path. It is ext.Revocation.Except,
+// converted to sets.
 type remainder struct {
 	scopes     map[uint64]bool
 	unverified map[string]bool
@@ -48,7 +52,7 @@ func (all *revocations) add(r ext.Revocation, claim *storage.Branch) {
 		return
 	}
 	all.accepted = append(all.accepted, r.Except.Scopes...)
-	if r.Except.Folded.Count > 0 { // it does not name what counts, so the path stays unverified
+	if r.Except.Folded.Count > 0 { // The valid scopes are not all listed, so the path stays unverified.
 		return
 	}
 	rest := remainder{map[uint64]bool{}, map[string]bool{}}
@@ -73,7 +77,8 @@ func (all *revocations) cover(m ext.Mark) bool {
 	return failed
 }
 
-// findRevoked returns a mismatch if a receipt lists a scope that is revoked, or if a branch has work that is.
+// findRevoked returns a mismatch if the receipt lists a revoked scope, or if a branch has revoked work. Otherwise it
+// returns nil.
 func findRevoked(s *storage.State, receipt *ext.Receipt, calls ext.CallNames) *Mismatch {
 	var all revocations
 	for i := range s.Branches {
@@ -99,7 +104,7 @@ func findRevoked(s *storage.State, receipt *ext.Receipt, calls ext.CallNames) *M
 	return nil
 }
 
-// workOf returns the branches with work whose marks are selected.
+// workOf returns the ids of the marked branches that have work to commit, and for whose mark selects returns true.
 func workOf(s *storage.State, selects func(ext.Mark) bool) (ids []int64) {
 	for i := range s.Branches {
 		b := &s.Branches[i]

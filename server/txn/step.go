@@ -7,36 +7,36 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Machine decides. It is a value of constants: two machines with equal fields
-// decide alike. All fields are milliseconds; a zero field takes its default.
+// Machine holds the settings of the state machine. It has no mutable state, so two machines with equal fields make the
+// same decisions. All durations are in milliseconds. [Machine.WithDefaults] replaces zero fields by their defaults.
 type Machine struct {
-	// DefaultTimeoutMillis is for a Begin without a time-out (60 000).
+	// DefaultTimeoutMillis is the timeout of a transaction whose Begin specifies none. The default is 60,000.
 	DefaultTimeoutMillis int32
-	// AnswerMillis is how long the answers of a round are awaited before the
-	// due-loop looks at the transaction again (20 000). It must be longer than
-	// the coordinator waits for a resource manager.
+	// AnswerMillis is how long to wait for the responses to a round of phase two. After that, the transaction is due,
+	// and the next Tick repeats the requests. It must exceed the coordinator's timeout for a request to a resource
+	// manager. The default is 20,000.
 	AnswerMillis int64
-	// RetryMillis is the wait after the first failed round (500); it doubles
-	// with every further one up to RetryMaxMillis (30 000).
+	// RetryMillis is the backoff after the first failed round of phase two. It doubles with each further failure, up to
+	// RetryMaxMillis. The defaults are 500 and 30,000.
 	RetryMillis, RetryMaxMillis int64
-	// RetentionMillis is how long a finished transaction answers with its
-	// outcome (180 000).
+	// RetentionMillis is how long the outcome of a finished transaction is kept for late or repeated requests. The
+	// default is 180,000.
 	RetentionMillis int64
-	// NotFoundGraceMillis is how long after its time-out an XA branch that the
-	// database does not know may still appear (60 000, or the transaction's own
-	// time-out when that is longer), as in Java's DefaultCore.
+	// NotFoundGraceMillis is how long phase two is retried after the transaction's deadline for an XA branch that the
+	// database does not know. The branch may still appear during that time. If the transaction's own timeout is longer,
+	// it is used instead, as in Java's DefaultCore. The default is 60,000.
 	NotFoundGraceMillis int64
-	// Parallel lets the branches of different resources commit, and roll back, at
-	// once; those of one resource stay in their order
-	// (server.enableParallelHandleBranch).
+	// Parallel lets the branches of different resources commit or roll back concurrently. The branches of one resource
+	// keep their order (Java: server.enableParallelHandleBranch).
 	Parallel bool
 	// RollbackOnXAFailure turns a commit into a rollback if a client of Seata has reported an XA branch as failed.
 	RollbackOnXAFailure bool
-	// MaxBranches bounds the branches of a transaction (10 000): each step reads all of them.
+	// MaxBranches limits the number of branches in a transaction, because each step reads all of them. The default is
+	// 10,000.
 	MaxBranches int
 }
 
-// WithDefaults fills the zero fields.
+// WithDefaults returns a copy of m in which zero fields are replaced by their defaults.
 func (m Machine) WithDefaults() Machine {
 	set := func(field *int64, value int64) {
 		if *field == 0 {
@@ -57,41 +57,41 @@ func (m Machine) WithDefaults() Machine {
 	return m
 }
 
-// Step computes the transition of s on e at now (milliseconds since the Unix
-// epoch). The Batch is nil when nothing changes; the Effects may be let out
-// only after the Batch is durable. An error means that the event cannot happen
-// in that state at all: a mistake of the caller.
+// Step computes the transition that event e causes in state s. now is the time in milliseconds since the Unix epoch.
+//
+// The Batch is nil if the state does not change. The Effects may be carried out only after the Batch is durable. An
+// error means that the event is impossible in this state, which is a bug in the caller.
 func (m Machine) Step(s storage.State, now int64, e Event) (*storage.Batch, []Effect, error) {
 	t, err := new(Stepper).Step(&m, &s, now, e)
 	return t.Batch, t.Effects, err
 }
 
-// Transition is what a Step decides.
+// Transition is the result of [Stepper.Step].
 type Transition struct {
+	// Batch is the change to store, or nil if the state does not change.
 	Batch *storage.Batch
-	// Next is the state that the Batch leads to, or the one that the Step began
-	// with. It must not be changed.
+	// Next is the state after the Batch, or the original state if Batch is nil. It must not be modified.
 	Next    *storage.State
 	Effects []Effect
 }
 
-// Stepper makes Steps with memory that it uses again. It is not safe for
-// concurrent use.
+// Stepper computes steps like [Machine.Step], but reuses its memory to avoid allocations. It is not safe for concurrent
+// use.
 type Stepper struct {
 	step    step
 	effects []Effect
-	// last has what the last Step made, spare what the next one may use.
+	// last holds the Batch of the most recent step. Reuse moves it to spare, from where the next step takes it.
 	last, spare *draft
 }
 
-// draft is the memory of a Batch with its parts.
+// draft holds a Batch together with the records that it points to, so that they need only one allocation.
 type draft struct {
 	batch  storage.Batch
 	global storage.Global
 	finish storage.Tombstone
 }
 
-// Step is Machine.Step. The Effects are good until Reset.
+// Step computes a transition like [Machine.Step]. The returned Effects are valid until Reset is called.
 func (p *Stepper) Step(m *Machine, s *storage.State, now int64, e Event) (Transition, error) {
 	st := &p.step
 	first := len(p.effects)
@@ -123,14 +123,15 @@ func (p *Stepper) Step(m *Machine, s *storage.State, now int64, e Event) (Transi
 	return t, nil
 }
 
-// Reset forgets the Effects of all Steps, and whatever else they hold.
+// Reset invalidates the Effects of all earlier steps, and drops the references to their states and events.
 func (p *Stepper) Reset() {
 	clear(p.effects)
 	p.effects = p.effects[:0]
 	p.step = step{}
 }
 
-// Reuse tells that nobody needs the Batch of the last Step any more, nor one that it became a part of.
+// Reuse allows the next step to overwrite the Batch of the last step. Call it only when that Batch is no longer needed,
+// and neither is any Batch into which it was merged.
 func (p *Stepper) Reuse() {
 	d := p.last
 	if d == nil {
@@ -141,24 +142,27 @@ func (p *Stepper) Reuse() {
 	p.last, p.spare = nil, d
 }
 
-// step is one transition under way.
+// step is the working state of one transition. Conditions read it, and actions add changes and Effects to it.
 type step struct {
 	*Machine
-	s     *storage.State // never changed
+	s     *storage.State // the state before the step; never modified
 	now   int64
 	event Event
 
+	// digest is set for an Answers event, and mismatch for a Commit whose receipt differs from the branches.
 	digest   digest
 	mismatch *Mismatch
 	draft    *draft
-	batch    *storage.Batch // of the draft
-	changed  bool
-	// next is the state after the batch, once an action has asked for it: the
-	// batch must not change any more then.
+	batch    *storage.Batch // points to draft.batch
+	// changed is true if the batch must be stored.
+	changed bool
+	// next caches the state after the batch. It is set by after, and from then on the batch must not be modified.
 	next    *storage.State
 	effects []Effect
 }
 
+// run performs the actions of the first row of the transition table that matches the phase, the event and the
+// condition.
 func (st *step) run() error {
 	if st.isForeign() || st.refusesForHTTP() {
 		return nil
@@ -177,7 +181,8 @@ func (st *step) run() error {
 	return fmt.Errorf("no transition for %s in %s (%s)", on, phase, st.s.XID)
 }
 
-// global is the transaction's record as the batch will leave it.
+// global returns the transaction's record in the batch, for the caller to modify. The first call copies the current
+// record into the batch.
 func (st *step) global() *storage.Global {
 	if st.batch.Global == nil {
 		st.draft.global = st.s.Global
@@ -189,13 +194,14 @@ func (st *step) global() *storage.Global {
 
 func (st *step) emit(e Effect) { st.effects = append(st.effects, e) }
 
+// refuse emits a Reply that refuses the event. It returns the Refusal, so that the caller can add details.
 func (st *step) refuse(code protocol.ExceptionCode, format string, args ...any) *Refusal {
 	r := &Refusal{Code: code, Message: fmt.Sprintf(format, args...)}
 	st.emit(Reply{Status: Status(st.s), Refused: r})
 	return r
 }
 
-// after is the state that the whole batch leads to.
+// after returns the state that results from the batch. The batch must be complete, because the result is cached.
 func (st *step) after() *storage.State {
 	switch {
 	case st.next != nil:
@@ -204,7 +210,7 @@ func (st *step) after() *storage.State {
 		return st.s
 	}
 	next, err := st.s.After(st.sealed())
-	if err != nil { // the batch was built from this very state
+	if err != nil { // Impossible: the batch was built from this state.
 		panic(fmt.Sprintf("txn built a batch that does not apply to %s: %v", st.s.XID, err))
 	}
 	st.next = next
@@ -212,7 +218,8 @@ func (st *step) after() *storage.State {
 	return next
 }
 
-// statusAfter is the status that the batch so far leads to.
+// statusAfter returns the status that results from the changes so far. Unlike after, it may be called before the batch
+// is complete.
 func (st *step) statusAfter() protocol.GlobalStatus {
 	switch {
 	case st.batch.Finish != nil:
@@ -224,14 +231,15 @@ func (st *step) statusAfter() protocol.GlobalStatus {
 	}
 }
 
+// sealed fills in the batch's XID, expected revision and time, and returns the batch.
 func (st *step) sealed() *storage.Batch {
 	st.batch.XID, st.batch.Revision, st.batch.At = st.s.XID, st.s.Revision, st.now
 	st.batch.ComputedFrom(st.s)
 	return st.batch
 }
 
-// Status is what the transaction answers to a query for its status: Finished when nobody knows it,
-// StopCommitOrCommitRetry or StopRollbackOrRollbackRetry while an operator has stopped its retries.
+// Status returns the status that a status query reports for the transaction. It is Finished for an unknown transaction,
+// and StopCommitOrCommitRetry or StopRollbackOrRollbackRetry while an operator has stopped the retries.
 func Status(s *storage.State) protocol.GlobalStatus {
 	switch {
 	case s.Finished():

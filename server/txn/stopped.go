@@ -7,8 +7,11 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// whileStopped records what comes of the requests that were in flight at the stop, and of a resolved step. The
-// operator may be working by hand, so only an accepted resolution lets the retries go on.
+// whileStopped holds the transitions that apply while an operator has stopped the retries. They record the responses to
+// requests that were in flight at the stop, and the result of resolving a saga step.
+//
+// The operator may be repairing data by hand, so these events send no new requests. The retries resume only when the
+// saga's application accepts the resolution of a step.
 var whileStopped = []transition{
 	{on: onAnswers, when: lateAndDone, do: []action{finishContinued, settle}},
 	{on: onAnswers, when: stepAccepted, do: []action{proceed, storeReason, later, settle}},
@@ -29,7 +32,7 @@ var (
 		if !IsStopped(st.s) || !IsSaga(st.s) || len(e.Answers) != 1 {
 			return false
 		}
-		b := st.s.Branch(e.Answers[0].BranchID) // only the request of a resolution names a step
+		b := st.s.Branch(e.Answers[0].BranchID) // Only a request that resolves a step has a step's branch id.
 		return b != nil && !stepPending(b, !e.Rollback)
 	}}
 	stoppedSagaFails = &condition{"the retries are stopped, and the saga asks for a retry", func(st *step) bool {
@@ -63,7 +66,8 @@ var (
 	}}
 )
 
-// stepPending reports whether the saga has yet to report a step as done or, if it does not go forward, as undone.
+// stepPending reports whether a saga step is unfinished. If forward is true, that means the saga has not reported it as
+// done. Otherwise it means the saga has not reported it as compensated.
 func stepPending(b *storage.Branch, forward bool) bool {
 	if forward {
 		return b.Status == protocol.BranchRegistered || b.Status == protocol.BranchPhaseOneFailed
@@ -71,8 +75,9 @@ func stepPending(b *storage.Branch, forward bool) bool {
 	return b.Status != protocol.BranchPhaseTwoRollbacked
 }
 
-// Blocking returns the branch that an operator has to deal with first, or nil. There is only one at a time, because
-// resolving it resumes the retries of the others. A saga is represented by a branch that stands for all its steps.
+// Blocking returns the branch that an operator must deal with first, or nil. It returns only one branch, because
+// resolving that branch resumes the retries of the others. For a saga, it returns a placeholder branch that represents
+// all steps.
 func Blocking(s *storage.State) *storage.Branch {
 	if IsSaga(s) && !s.Finished() {
 		return &storage.Branch{ID: protocol.WholeSaga, Type: protocol.TypeSaga}

@@ -2,9 +2,9 @@ package txn
 
 import "github.com/qiao-tx/qiao/protocol"
 
-// transition is one row of the table: on an event, when the condition holds,
-// the actions are carried out in their order. They fill the Batch and the
-// Effects; nothing else decides.
+// transition is one row of the transition table. If the event is of kind on and the condition when holds, the actions
+// in do run in order. A nil condition always holds. The actions build the step's Batch and Effects; no code outside of
+// the state machine makes decisions about a transaction.
 type transition struct {
 	on   kind
 	when *condition
@@ -90,7 +90,7 @@ var table = [...][]transition{
 		{on: onCommit, do: []action{recallMismatch, reply}},
 		{on: onRollback, do: []action{reply}},
 		{on: onReport, when: sharesAfterRollback, do: []action{refuseShared}},
-		{on: onAnswers, do: []action{settle}}, // as for a finished one
+		{on: onAnswers, do: []action{settle}}, // as in the phase finished
 		{on: onTick, when: foreign, do: []action{setAside}},
 		{on: onTick},
 	}, registrations, operations, reports, sagaReports),
@@ -101,13 +101,15 @@ var table = [...][]transition{
 		{on: onCommit, do: []action{reply}},
 		{on: onRollback, do: []action{reply}},
 		{on: onSagaReport, do: []action{reply}},
-		{on: onAnswers, do: []action{settle}}, // another server has ended it, and a caller may wait at this one
+		// Another server has finished the transaction, but a caller may still be waiting on this server.
+		{on: onAnswers, do: []action{settle}},
 		{on: onTick},
 		{on: onOperate, do: []action{refuseEnded}},
 	},
 }
 
-// registrations add branches. After a decision only the application that drives a saga does so, as it goes on with it.
+// registrations holds the transitions that add a branch. After the decision, only a saga's registrations reach these
+// rows, because its application registers further steps as it continues.
 var registrations = []transition{
 	{on: onRegister, when: claimInSaga, do: []action{replyBranch}},
 	{on: onRegister, when: claimedByOther, do: []action{reply}},
@@ -117,15 +119,15 @@ var registrations = []transition{
 	{on: onRegister, do: []action{addBranch, replyBranch}},
 }
 
-// reports are the same in every phase of a live transaction: they change what
-// is known of a branch, never a decision.
+// reports holds the transitions for a branch's report, which all phases of an unfinished transaction share. They update
+// the branch's status and data, and never change the decision.
 var reports = []transition{
 	{on: onReport, when: unknownBranch, do: []action{refuseBranch}},
 	{on: onReport, do: []action{changeBranch, reply}},
 }
 
-// sagaReports let the client that drives a saga end it, or hand it over, in
-// every phase (SagaCore.doGlobalReport).
+// sagaReports holds the transitions by which a saga's application ends the saga, or hands it over to the coordinator
+// for retries. All phases of an unfinished transaction share them (Java: SagaCore.doGlobalReport).
 var sagaReports = []transition{
 	{on: onSagaReport, when: notSaga, do: []action{reply}},
 	{on: onSagaReport, when: reportsTooLate, do: []action{reply}},

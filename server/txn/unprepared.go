@@ -8,14 +8,20 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Seata's Java client prepares an XA branch when its connection is closed, where Spring ignores errors. So the
-// application asks for a commit although the branch's work is lost, and only the coordinator knows.
+// This file handles XA branches whose PREPARE has failed.
 //
-// Seata 2.7 reports PhaseOnePrepareFailed. That decides the rollback at once and is never stored, so an
-// older node or Java coordinator on the same store can neither commit nor meet an unknown status. Earlier clients report
-// PhaseOneFailed, as they also do for a deliberate local rollback: see Machine.RollbackOnXAFailure.
+// Seata's Java client prepares an XA branch when its connection is closed, and Spring ignores errors at that point. So
+// the application requests a commit although the branch's work is lost. Only the coordinator learns of the failure.
+//
+// Seata 2.7 reports the status PhaseOnePrepareFailed. That report decides the rollback immediately, and the status is
+// never stored. So an older node or a Java coordinator on the same store can neither commit the transaction nor read a
+// status that it does not know.
+//
+// Earlier clients report PhaseOneFailed, which they also use for a deliberate local rollback. See
+// Machine.RollbackOnXAFailure.
 
-// unpreparedRollbacks precede the other rows of an undecided transaction.
+// unpreparedRollbacks holds the transitions that roll a transaction back because an XA branch was not prepared. They
+// precede the other rows of the phase undecided.
 var unpreparedRollbacks = []transition{
 	{on: onReport, when: unpreparedAndIdle, do: []action{blameUnprepared, finish(protocol.StatusRollbacked), replyAfter}},
 	{on: onReport, when: unprepared, do: []action{become(protocol.StatusRollbacking), blameUnprepared, dropUnprepared, orderRollback, replyAfter}},
@@ -39,7 +45,8 @@ var (
 	}}
 	dropUnprepared = action{name: dropIdle.name, run: func(st *step) { st.drop(idleOr(st.unprepared())) }}
 
-	// parkUnprepared is for an application that has asked for the commit without waiting for the branch.
+	// parkUnprepared handles a failed PREPARE that is reported after the decision to commit. That happens if the
+	// application requested the commit without waiting for the branch.
 	parkUnprepared = action{name: "become CommitFailed and store the reason", to: failureOf, run: func(st *step) {
 		st.digest.evidence = notPrepared(st.unprepared()) + ", but the commit was already decided: redo its work, then retry to commit the other branches"
 		park.run(st)
@@ -68,7 +75,7 @@ func (st *step) unprepared() *storage.Branch {
 	commit, _ := st.event.(Commit)
 	strict := st.RollbackOnXAFailure || commit.RollbackOnXAFailure
 	for i := range st.s.Branches {
-		// Other programs and older nodes store the status as it is reported.
+		// Other programs and older nodes do store PhaseOnePrepareFailed.
 		if b := &st.s.Branches[i]; b.Status == protocol.BranchPhaseOnePrepareFailed || strict && mayBeUnprepared(b) {
 			return b
 		}
@@ -76,16 +83,18 @@ func (st *step) unprepared() *storage.Branch {
 	return nil
 }
 
-// mayBeUnprepared reports whether an XA branch has failed, perhaps without its application's knowledge. The Go SDK
-// returns the error of PREPARE from Commit.
+// mayBeUnprepared reports whether an XA branch has failed, possibly without its application noticing. Branches of
+// Qiao's Go SDK are excluded, because its Commit returns the error of PREPARE.
 func mayBeUnprepared(b *storage.Branch) bool {
 	return b.Type == protocol.TypeXA && b.Status == protocol.BranchPhaseOneFailed && !byGoSDK(b)
 }
 
+// idleOr returns a predicate that matches the failed branch, and every branch that needs no phase-two request.
 func idleOr(failed *storage.Branch) func(*storage.Branch) bool {
 	return func(b *storage.Branch) bool { return b.ID == failed.ID || nothingToDo(b) }
 }
 
+// notPrepared describes the failed PREPARE of b, for a rollback cause or an operator.
 func notPrepared(b *storage.Branch) string {
 	return fmt.Sprintf("XA branch %d of %s on %s was not prepared", b.ID, b.ClientID, protocol.HideCredentials(b.ResourceID))
 }

@@ -10,13 +10,14 @@ import (
 	"github.com/qiao-tx/qiao/internal/clip"
 )
 
-// Limits of a message.
+// These limit the number of differences in a failure message, and the length of each value.
 const (
 	maxDifferences = 10
 	maxValue       = 80
 )
 
-// difference is a value that is not the expected one. Without a column, it is a row that is missing or unexpected.
+// difference describes one value that differs between two snapshots. If column is empty, it describes a whole row that
+// is missing or unexpected.
 type difference struct {
 	table, row, column string
 	want, got          value
@@ -25,7 +26,7 @@ type difference struct {
 
 type differences []difference
 
-// String begins each difference with a line break.
+// String formats the differences for a failure message. Each difference begins with a line break.
 func (all differences) String() string {
 	var b strings.Builder
 	for _, d := range all[:min(len(all), maxDifferences)] {
@@ -45,22 +46,27 @@ func (all differences) String() string {
 	return b.String()
 }
 
+// modificationName matches column names such as updated_at and gmt_modified.
 var modificationName = regexp.MustCompile(`(?i)update|modif`)
 
-// isModificationTime reports whether d only records when its row was last written. work is what the clean run changes.
-// A time that replaces NULL, as in deleted_at, or that is the flow's only change of its table, is data, unless its name
-// says otherwise.
+// isModificationTime reports whether d is only a timestamp that records when its row was last written. work holds the
+// changes of the clean run.
+//
+// The new value must be the current time. It still counts as real data if it replaces NULL or 0, as in deleted_at, or
+// if times are the flow's only changes in that table. A column whose name matches modificationName is exempt from these
+// two exceptions.
 func (d difference) isModificationTime(work differences) bool {
 	return d.got.now && (modificationName.MatchString(d.column) || d.want.text != null && d.want.text != "0" &&
 		slices.ContainsFunc(work, func(w difference) bool { return w.table == d.table && !w.got.now }))
 }
 
-// columns is a set of columns, each preceded by the name of its table.
+// columns is a set of column names, each qualified by its table's name in the snapshot.
 type columns map[string]bool
 
 func (c columns) String() string { return strings.Join(slices.Sorted(maps.Keys(c)), ", ") }
 
-// compare returns how got differs from want. Of a generated column it compares only whether it is NULL.
+// compare returns the differences between two snapshots. For the generated columns, such as ids and timestamps, it
+// compares only whether the value is NULL.
 func compare(want, got snapshot, generated columns) (all differences) {
 	tables := maps.Clone(want)
 	maps.Copy(tables, got)
@@ -77,8 +83,12 @@ type comparison struct {
 	generated columns
 }
 
+// diff returns the differences between two versions of the table's rows. It pairs the changed rows by primary key, so
+// that it can report single columns.
 func (c comparison) diff(want, got []row) (all differences) {
-	missing := map[string][]row{} // by key; several share one if it is generated, or the table has none
+	// missing holds the expected rows without an exact match, by primary key. Several rows share a key if the key is
+	// generated, or if the table has none.
+	missing := map[string][]row{}
 	for _, r := range c.subtract(want, got) {
 		key := c.text(r, c.key...)
 		missing[key] = append(missing[key], r)
@@ -108,7 +118,8 @@ func (c comparison) diff(want, got []row) (all differences) {
 	return all
 }
 
-// subtract treats rows as multisets, because a table without a key may have equal ones.
+// subtract returns the rows that have no match in others. It treats both lists as multisets, because a table without a
+// primary key may have duplicate rows.
 func (c comparison) subtract(rows, others []row) (rest []row) {
 	count := map[string]int{}
 	for _, r := range others {
@@ -123,7 +134,8 @@ func (c comparison) subtract(rows, others []row) (rest []row) {
 	return rest
 }
 
-// mostSimilar looks only at the first candidates, so that a large table does not take quadratic time.
+// mostSimilar returns the index of the candidate that differs from r in the fewest columns. It examines only the first
+// few candidates, so that a large table does not take quadratic time.
 func (c comparison) mostSimilar(r row, candidates []row) (index int) {
 	const window = 20
 	fewest := len(c.columns)
@@ -135,11 +147,13 @@ func (c comparison) mostSimilar(r row, candidates []row) (index int) {
 	return index
 }
 
+// differing returns the columns in which two rows differ.
 func (c comparison) differing(a, b row) []string {
 	return slices.DeleteFunc(slices.Clone(c.columns), func(column string) bool { return c.text(a, column) == c.text(b, column) })
 }
 
-// text is equal for rows that count as equal in the given columns.
+// text encodes the given columns of r as a comparison key. Values of generated columns are left out unless they are
+// NULL.
 func (c comparison) text(r row, columns ...string) string {
 	var b strings.Builder
 	for _, column := range columns {
@@ -159,7 +173,8 @@ func describe(r row, columns []string) string {
 	return "(" + strings.Join(pairs, ", ") + ")"
 }
 
-// differingColumns returns the columns of databases that do not hold the same values in a and b.
+// differingColumns returns the database columns whose values differ between a and b, regardless of row order. It
+// ignores the values of Flow.State.
 func differingColumns(a, b snapshot) columns {
 	found := columns{}
 	for name, t := range a {
@@ -173,8 +188,11 @@ func differingColumns(a, b snapshot) columns {
 	return found
 }
 
-// notRestored returns what a reset has kept of the change from initial to final. A balance that is never reset would
-// pass for a generated value otherwise. Other differences are expected, since a reset may generate values, too.
+// notRestored returns the changes of a run that Flow.Reset has failed to undo. The snapshots were taken before the run,
+// after the run, and after the following reset.
+//
+// Without this check, a balance that is never reset would differ between clean runs, and be mistaken for a generated
+// value. Differences that the run did not cause are ignored, because a reset may generate values too.
 func notRestored(initial, final, reset snapshot) differences {
 	work := compare(initial, final, nil)
 	return slices.DeleteFunc(compare(initial, reset, nil), func(d difference) bool {

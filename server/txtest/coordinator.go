@@ -21,7 +21,7 @@ import (
 
 // Coordinator is the production coordinator on an in-memory store. It injects faults only during [Coordinator.Atomic].
 type Coordinator struct {
-	// Address is its host:port, for client.Config.Addresses.
+	// Address is the coordinator's host:port, for client.Config.Addresses.
 	Address string
 
 	exclusive sync.Mutex // held by Atomic
@@ -29,13 +29,13 @@ type Coordinator struct {
 	store     watchedStore
 }
 
-// Start runs a coordinator on a free port of the loopback until the test ends. Clients opened after it must be closed
-// before that, which t.Cleanup does in the right order.
+// Start runs a coordinator on a free loopback port until the test ends. Clients must be closed before the coordinator
+// stops. Closing them with t.Cleanup gives the right order.
 func Start(t testing.TB) *Coordinator {
 	t.Helper()
 	c := &Coordinator{}
 	c.injector.arm(fault{})
-	// The log would warn of every injected fault.
+	// Discard the log, which would have a warning for every injected fault.
 	s, err := inprocess.Listen(t.Context(), io.Discard, inprocess.Hooks{
 		Configure: func(cfg *coordinator.Config) {
 			c.store = watchedStore{cfg.Store, make(chan struct{}, 1)}
@@ -93,7 +93,8 @@ func problems(s *storage.State) string {
 	return strings.Join(lines, "\n")
 }
 
-// watchedStore signals each change of a transaction.
+// watchedStore wraps the coordinator's store, and signals on changed after each write. It lets settle wait without
+// polling.
 type watchedStore struct {
 	storage.Store
 	changed chan struct{}
@@ -132,7 +133,8 @@ func (f faultyRequests) Handle(from coordinator.Caller, m protocol.Message, head
 		f.injector.update(func(o *observed) { name = o.names[m.XID] })
 		if _, hit := f.injector.reach(commit, name); hit {
 			return f.Coordinator.Handle(from, &protocol.GlobalRollback{Global: m.Global}, nil, func(protocol.Message, map[string]string) {
-				go f.Coordinator.Handle(from, m, head, reply) // it gets the true answer: too late
+				// The transaction is already rolled back, so the commit gets a genuine refusal.
+				go f.Coordinator.Handle(from, m, head, reply)
 			})
 		}
 	case *protocol.BranchRegister:
@@ -149,7 +151,8 @@ func (f faultyRequests) Handle(from coordinator.Caller, m protocol.Message, head
 	return f.Coordinator.Handle(from, m, head, reply)
 }
 
-// branchName names a branch by its first table, or else by its resource.
+// branchName returns the name of a branch in fault descriptions. It uses the first table that the branch locks, or else
+// its resource id.
 func branchName(from coordinator.Caller, m *protocol.BranchRegister) string {
 	what, _, ok := strings.Cut(m.LockKey, ":")
 	if !ok {
@@ -158,7 +161,7 @@ func branchName(from coordinator.Caller, m *protocol.BranchRegister) string {
 	return fmt.Sprintf("%s (%v, in %s)", what, m.Type, from.ApplicationID)
 }
 
-// faultyDispatcher loses answers of phase two.
+// faultyDispatcher drops responses to phase-two requests, so that the coordinator repeats the requests.
 type faultyDispatcher struct {
 	coordinator.Dispatcher
 	injector *injector

@@ -21,11 +21,12 @@ const (
 	finalStep    kind = "step without compensation"
 )
 
-// point is an event of a run.
+// point identifies an event in a run of the flow, such as the second call to some URL. Faults are injected at points.
 type point struct {
 	kind kind
 	name string
-	// occurrence counts the earlier points of this kind and name, and position those of this kind.
+	// occurrence is the number of earlier points with the same kind and name. position is the number of earlier points
+	// with the same kind.
 	occurrence, position int
 }
 
@@ -36,20 +37,23 @@ func (p point) String() string {
 	return fmt.Sprintf("%s %s", p.kind, p.name)
 }
 
-// fault is what goes wrong in one run. The zero value is a clean run.
+// fault describes the failure to inject into one run. The zero value means a clean run, which has no fault.
 type fault struct {
-	at         point
+	at point
+	// byPosition matches the point by its position instead of its name. See check.runWith.
 	byPosition bool
-	// repeats is whether the event happens twice. Otherwise it fails.
+	// repeats makes the event happen twice. Otherwise the event fails.
 	repeats bool
 	// phaseTwoTwice repeats every phase-two request and compensation.
 	phaseTwoTwice bool
-	// delay is the longest time for which a reply is held. With overlaps, it arrives as soon as the flow does other work.
-	delay    time.Duration
+	// delay is the longest time for which the reply of a slow call is held back.
+	delay time.Duration
+	// overlaps releases the held reply as soon as the flow starts other work.
 	overlaps bool
 }
 
-// faults returns the faults to try on a flow whose clean run is o, apart from slow calls.
+// faults returns the faults to inject into a flow, given the observations o of its clean run. Slow calls are left to
+// trySlowCalls.
 func (o observed) faults() []fault {
 	var undoing, others []fault
 	for _, p := range o.points {
@@ -58,7 +62,7 @@ func (o observed) faults() []fault {
 			continue
 		case f.undoes():
 			undoing = append(undoing, f, fault{at: p, phaseTwoTwice: true})
-		case p.kind != finalStep: // which nothing could undo
+		case p.kind != finalStep: // A final step has no compensation, so its failure could not be undone.
 			others = append(others, f)
 		}
 		if p.kind != commit && p.kind != registration {
@@ -71,12 +75,15 @@ func (o observed) faults() []fault {
 	return append(undoing, others...)
 }
 
-// undoes reports whether the fault's purpose is to have finished work undone.
+// undoes reports whether the purpose of the fault is to make the flow undo completed work, by a rollback or by
+// compensations.
 func (f fault) undoes() bool { return f.at.kind == commit || f.at.kind == step && !f.repeats }
 
-// maxForced bounds the attempts that a forced rollback hits, for a flow that retries without end.
+// maxForced limits the number of consecutive attempts that a forced rollback affects, in case the flow retries forever.
 const maxForced = 10
 
+// hits reports whether the fault applies at point p. A forced rollback also applies to the transaction's retries, up to
+// maxForced.
 func (f fault) hits(p point) bool {
 	later := p.occurrence - f.at.occurrence
 	if f.byPosition {
@@ -110,29 +117,33 @@ func (f fault) String() string {
 	return text
 }
 
-// observed is what has happened in a run.
+// observed records the events of one run of the flow.
 type observed struct {
 	points []point
-	// names are those of the run's transactions, by XID.
+	// names maps the XID of each transaction of the run to its name.
 	names map[string]string
-	// delivered has the branches that have got a phase-two request.
+	// delivered holds the ids of the branches that were sent a phase-two request.
 	delivered map[int64]bool
-	// unverified has the calls that have succeeded without a receipt.
+	// unverified lists the calls that succeeded without a receipt.
 	unverified []unverifiedCall
-	// injected is whether the run has met its fault.
+	// injected is true if the run reached the point of its fault.
 	injected bool
-	// resumed is whether a saga has ended in doubt, so that the coordinator had it continued.
+	// resumed is true if a saga ended with an unknown outcome, so that the coordinator asked its application to
+	// continue it.
 	resumed bool
-	// compensated is whether the run has work that only the application's code can undo.
+	// compensated is true if the run did work that only the application's code can undo, such as a TCC try or a saga
+	// step.
 	compensated bool
-	// preset is whether the process had a client with a preset when a transaction began.
+	// preset is true if the process had a client with client.Config.Preset when a transaction began.
 	preset bool
-	// held is set once a reply is delayed, and overtaken if the flow has gone on meanwhile.
-	held      *heldReply
+	// held is the reply that is being delayed, or nil if none was.
+	held *heldReply
+	// overtaken is true if the flow started other work while the reply was held.
 	overtaken bool
 }
 
-// injector records the events of the current run, and decides which of them has a fault.
+// injector records the events of the current run, and decides at which event to inject the run's fault. Hooks in the
+// coordinator and in the SDK call it.
 type injector struct {
 	mu    sync.Mutex
 	fault fault
@@ -141,7 +152,7 @@ type injector struct {
 	late *lateHazards
 }
 
-// arm begins a run, and returns what has happened in the last.
+// arm starts a new run with fault f, and returns the observations of the previous run.
 func (in *injector) arm(f fault) (last observed) {
 	in.update(func(o *observed) {
 		in.fault, last = f, *o
@@ -150,13 +161,14 @@ func (in *injector) arm(f fault) (last observed) {
 	return last
 }
 
+// update calls change with in.mu held.
 func (in *injector) update(change func(*observed)) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	change(&in.seen)
 }
 
-// begun records a transaction.
+// begun records that a transaction has begun.
 func (in *injector) begun(xid, name string) {
 	in.update(func(o *observed) {
 		o.names[xid] = name
@@ -167,7 +179,8 @@ func (in *injector) begun(xid, name string) {
 	})
 }
 
-// reach records a point, and returns its fault, if it has one.
+// reach records that the run has reached a point. It returns the run's fault, and whether that fault applies at this
+// point.
 func (in *injector) reach(k kind, name string) (f fault, hit bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -189,7 +202,8 @@ func (in *injector) reach(k kind, name string) (f fault, hit bool) {
 	return in.fault, hit
 }
 
-// losesAnswer reports whether the answer to a branch's phase-two request is dropped, so that the request comes again.
+// losesAnswer records a phase-two request for a branch, and reports whether to drop its response. With phaseTwoTwice,
+// the first response of each branch is dropped, so that the coordinator repeats the request.
 func (in *injector) losesAnswer(branch int64) (lost bool) {
 	in.update(func(o *observed) {
 		lost = in.fault.phaseTwoTwice && !o.delivered[branch]
@@ -199,7 +213,8 @@ func (in *injector) losesAnswer(branch int64) (lost bool) {
 	return lost
 }
 
-// plan is a callfault.Plan.
+// plan implements callfault.Plan. It returns the fault that the SDK should inject into an RPC, a saga step or a
+// compensation.
 func (in *injector) plan(k callfault.Kind, name string) callfault.Fault {
 	var f fault
 	var hit bool

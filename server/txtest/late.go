@@ -9,22 +9,24 @@ import (
 )
 
 const (
-	// lateWrites is the description by which Flow.Skip leaves the watch out.
+	// lateWrites is the name of this check in messages and in Flow.Skip.
 	lateWrites = "late writes"
-	// lateWatch is how long the data is watched after the last run. Nothing announces a write that a goroutine has not
-	// begun. It includes the quarter of a second for which a client collects its hazards.
+	// lateWatch is how long to wait for late writes after the last run. A fixed wait is needed, because a write that a
+	// goroutine has not begun yet cannot be detected. It includes the 250 ms for which a client batches its hazard
+	// reports.
 	lateWatch = 750 * time.Millisecond
 )
 
-// lateHazards collects the writes that came too late for the transactions of clean runs. Under a fault, the work of a
-// call that was given up may well be late.
+// lateHazards watches for writes that arrive after the transaction of a clean run has committed. Runs with a fault are
+// ignored, because an abandoned call is expected to write late.
 type lateHazards struct {
-	// faultless has the XIDs of these transactions. It is guarded by injector.mu.
+	// faultless holds the XIDs of the clean runs' transactions. It is guarded by injector.mu.
 	faultless map[string]bool
-	first     chan ext.Hazard
+	// first receives the first late write.
+	first chan ext.Hazard
 }
 
-// collectLateHazards begins a collection, which lasts until stop is called.
+// collectLateHazards watches for late writes until stop is called. The first late write is sent on first.
 func (in *injector) collectLateHazards() (first <-chan ext.Hazard, stop func()) {
 	l := &lateHazards{faultless: map[string]bool{}, first: make(chan ext.Hazard, 1)}
 	in.update(func(*observed) { in.late = l })
@@ -43,7 +45,8 @@ func (in *injector) noteHazard(_ string, h ext.Hazard) {
 	}
 }
 
-// watchForLateWrites follows a clean run.
+// watchForLateWrites fails the test if the flow writes after it has returned, for example from a goroutine. It must be
+// called directly after a clean run.
 func (k *check) watchForLateWrites() error {
 	k.t.Helper()
 	if k.skips(lateWrites) {

@@ -5,10 +5,11 @@ import (
 	"github.com/qiao-tx/qiao/internal/preset"
 )
 
-// unverifiedCall is a call that has succeeded without a receipt.
+// unverifiedCall is a call to another service that succeeded without a receipt. Qiao's middleware adds a receipt to
+// each reply, so the called service probably lacks the middleware.
 type unverifiedCall struct {
 	name string
-	// fails is whether the process had a client whose preset makes such a call fail the test.
+	// fails is true if the process had a client whose preset makes a missing receipt fail the test.
 	fails bool
 }
 
@@ -18,8 +19,8 @@ func (in *injector) noteNoReceipt(name string) {
 	in.update(func(o *observed) { o.unverified = append(o.unverified, c) })
 }
 
-// checkReceipts reports each route that has answered without a receipt in any run. Unlike the comparison of tables, it
-// finds a forgotten middleware even if the called service's database is not in Flow.Databases.
+// checkReceipts reports each route that replied without a receipt in any run. Unlike the comparison of tables, it finds
+// a forgotten middleware even if the called service's database is not in Flow.Databases.
 func (k *check) checkReceipts() {
 	k.t.Helper()
 	const advice = "the called service may lack Qiao's middleware. Its writes then survive a rollback, even if its handler " +

@@ -5,10 +5,12 @@ import (
 	"time"
 )
 
-// maxDelay is how long a slow call takes if its caller does not give up. It exceeds the second that breakers usually wait.
+// maxDelay is how long a slow call takes if its caller does not give up. It exceeds one second, the usual timeout of
+// circuit breakers.
 const maxDelay = 1500 * time.Millisecond
 
-// trySlowCalls delays each reply in turn. It ends with a clean run.
+// trySlowCalls runs the flow with a delayed reply, for each call of the clean run in turn. Its last run is a clean run,
+// as watchForLateWrites requires.
 func (k *check) trySlowCalls() error {
 	k.t.Helper()
 	var runs []*result
@@ -26,7 +28,7 @@ func (k *check) trySlowCalls() error {
 				break
 			}
 			runs = append(runs, r)
-			if !r.overtaken { // no fallback, with which the reply could overlap
+			if !r.overtaken { // The flow ran no fallback that the reply could overlap with.
 				break
 			}
 		}
@@ -39,7 +41,8 @@ func (k *check) trySlowCalls() error {
 		return err
 	}
 	for _, r := range runs {
-		// A Run that is itself a call may time out, while the transaction goes on and commits.
+		// If Flow.Run is itself a call, it may time out while the transaction continues and commits. So a failed run
+		// may leave either the clean run's result or no changes.
 		d := compare(k.clean.after, r.after, generated)
 		if r.err != nil && len(d) > 0 {
 			d = k.leftovers(r)
@@ -49,8 +52,8 @@ func (k *check) trySlowCalls() error {
 	return nil
 }
 
-// holdReply is a callfault.Hold. It keeps a slow call's reply until the caller cancels the call, the flow returns, or
-// the fault's delay is over.
+// holdReply implements callfault.Hold. It holds back a slow call's reply until the caller cancels the call, the flow
+// returns, or the fault's delay has passed.
 func (in *injector) holdReply(ctx context.Context, name string) error {
 	f, hit := in.reach(reply, name)
 	if !hit {
@@ -66,12 +69,13 @@ func (in *injector) holdReply(ctx context.Context, name string) error {
 	return ctx.Err()
 }
 
-// heldReply is the reply of a slow call.
+// heldReply is the reply of a slow call that holdReply is delaying.
 type heldReply struct {
 	released <-chan struct{}
 	release  func()
 }
 
+// waits reports whether the reply is still being held.
 func (h *heldReply) waits() bool {
 	select {
 	case <-h.released:
@@ -81,7 +85,8 @@ func (h *heldReply) waits() bool {
 	}
 }
 
-// overtake notes that the flow does further work, perhaps while a reply is held. The caller holds in.mu.
+// overtake is called when the flow starts further work. If a reply is being held, it records the overlap, and releases
+// the reply if the fault asks for that. The caller must hold in.mu.
 func (in *injector) overtake() {
 	h := in.seen.held
 	if h == nil || !h.waits() {
@@ -93,7 +98,7 @@ func (in *injector) overtake() {
 	}
 }
 
-// releaseReply ends a slow call, if there is one.
+// releaseReply releases the held reply of a slow call, if there is one.
 func (in *injector) releaseReply() {
 	in.update(func(o *observed) {
 		if o.held != nil {

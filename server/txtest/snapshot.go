@@ -13,30 +13,32 @@ import (
 	"time"
 )
 
-// snapshot has the tables by their names, each preceded by that of its database.
+// snapshot holds the contents of all compared tables at one moment. Its keys have the form "database.table".
 type snapshot map[string]table
 
-// stateTable holds the values of Flow.State.
+// stateTable is the name of the pseudo-table that holds the values of Flow.State in a snapshot.
 const stateTable = "Flow.State"
 
 type table struct {
 	columns []string
-	key     []string // empty without a primary key
+	key     []string // the primary key's columns, or empty if there is none
 	rows    []row
 }
 
-// row has the values by column.
+// row maps column names to values.
 type row map[string]value
 
+// value is a database value, converted to text for comparison.
 type value struct {
 	text string
-	// now is whether the value was the current time when it was read.
+	// now is true if the value looked like the current time when it was read.
 	now bool
 }
 
 const null = "NULL"
 
-// These queries list each table's name, its name in SQL, and its primary key.
+// These queries return one row for each table: its name, its quoted name for use in SQL, and the comma-separated
+// columns of its primary key.
 const (
 	sqliteTables = `SELECT t.name, '"' || replace(t.name, '"', '""') || '"',
 		(SELECT group_concat(c.name, ',') FROM pragma_table_info(t.name) c WHERE c.pk > 0)
@@ -53,10 +55,11 @@ const (
 		WHERE c.relkind IN ('r', 'p') AND NOT c.relispartition AND n.nspname !~ '^(pg_|information_schema$)'`
 )
 
-// dialect has the queries for a database's tables, and for its triggers.
+// dialect holds the queries that list a database's tables and triggers.
 type dialect struct{ tables, triggers string }
 
-// dialectOf asks the database, because the type of its driver may be wrapped.
+// dialectOf detects the kind of database by a query. The driver's type cannot be used, because the driver may be
+// wrapped.
 func dialectOf(ctx context.Context, db *sql.DB) dialect {
 	var version string
 	if err := db.QueryRowContext(ctx, "SELECT version()").Scan(&version); err != nil {
@@ -81,8 +84,10 @@ func (f *Flow) hasTriggers(ctx context.Context) (bool, error) {
 	return false, nil
 }
 
+// ownTable matches the tables of Qiao and Seata, which are not compared.
 var ownTable = regexp.MustCompile(`(?i)(^|\.)(undo_log|tcc_fence_log|seata_state_\w+|qiao_(resource|inbox|outbox\w*|saga_\w+))$`)
 
+// snapshot reads all compared tables, and the values of Flow.State.
 func (f *Flow) snapshot(ctx context.Context) (snapshot, error) {
 	s := snapshot{}
 	for name, db := range f.Databases {
@@ -138,9 +143,10 @@ func (f *Flow) readDatabase(ctx context.Context, into snapshot, database string,
 	return nil
 }
 
+// ignores reports whether a pattern in Flow.Ignore matches name, which is "table" or "table.column".
 func (f *Flow) ignores(name string) bool {
 	return slices.ContainsFunc(f.Ignore, func(pattern string) bool {
-		// A star must not span names, or "*_log" would hide columns as well as tables.
+		// A star must not match across a dot, or "*_log" would hide columns as well as tables.
 		matches, _ := path.Match(strings.ReplaceAll(pattern, ".", "/"), strings.ReplaceAll(name, ".", "/"))
 		return matches || pattern == name
 	})
@@ -168,6 +174,7 @@ func query[T any](ctx context.Context, db *sql.DB, text string) (columns []strin
 	return columns, all, rows.Err()
 }
 
+// valueOf converts a scanned value to text, and detects whether it is the current time.
 func valueOf(v any) value {
 	switch v := v.(type) {
 	case nil:
@@ -193,5 +200,6 @@ func showsNow(text string) bool {
 	})
 }
 
-// isNow allows for the length of a test, and for the database's clock.
+// isNow reports whether t is close to the current time. The margin allows for the duration of a test, and for the skew
+// of the database's clock.
 func isNow(t time.Time) bool { return time.Since(t).Abs() < 5*time.Minute }

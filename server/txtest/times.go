@@ -5,8 +5,11 @@ import (
 	"slices"
 )
 
-// checkTimes looks at the modification times that an undone run has left. A cancel, a compensation or a trigger explains
-// them. Without those, a rollback restores every column.
+// checkTimes checks the modification times that remained changed after a run was rolled back. The other checks ignore
+// them.
+//
+// A rollback restores every column, so a changed time suggests a write outside of the transaction. The check is skipped
+// if a TCC cancel, a compensation or a trigger could explain the change.
 func (k *check) checkTimes() error {
 	k.t.Helper()
 	r := k.undone
@@ -32,7 +35,8 @@ func (k *check) checkTimes() error {
 	return nil
 }
 
-// inRowOfOnlyTimes reports whether work changes the row of d, but only its times.
+// inRowOfOnlyTimes reports whether work, the changes of the clean run, touches the row of d and changes only timestamps
+// in that row.
 func (d difference) inRowOfOnlyTimes(work differences) bool {
 	inRow := slices.DeleteFunc(slices.Clone(work), func(w difference) bool { return w.table != d.table || w.row != d.row })
 	return len(inRow) > 0 && !slices.ContainsFunc(inRow, func(w difference) bool { return !w.got.now })

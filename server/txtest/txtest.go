@@ -40,30 +40,34 @@ type Flow struct {
 	// Run performs the operation, with the same input each time. It begins the global transaction or saga, directly or by
 	// calling a service, and returns nil only if the operation has succeeded. Required.
 	Run func(ctx context.Context) error
-	// Reset restores the initial data before each run. A strict data source accepts writes with its context. Required.
+	// Reset restores the initial data before each run. Writes that use ctx are accepted even by a strict data source.
+	// Required.
 	Reset func(ctx context.Context) error
-	// Databases are SQLite, MySQL, MariaDB or PostgreSQL databases, by the names that messages use. All their tables are
-	// compared, except Qiao's own. A handle may be a plain one, or the application's.
+	// Databases holds the SQLite, MySQL, MariaDB or PostgreSQL databases to compare. The keys are the names to use in
+	// failure messages. All tables are compared, except Qiao's own. A handle may be a plain sql.DB, or the handle that
+	// the application uses.
 	Databases map[string]*sql.DB
 	// State returns further values to compare, such as keys of Redis or the balance of a fake payment provider.
 	State func(ctx context.Context) (map[string]any, error)
 	// Ignore lists tables and columns that are not compared, as patterns of [path.Match]: "audit", "stock.version",
 	// "*.etag". Generated ids and timestamps are recognized without it.
 	Ignore []string
-	// Skip leaves out the faults whose description contains one of these texts.
-	// "no receipt from POST host/path" accepts a call to a mock or a service that lacks Qiao's middleware on purpose.
+	// Skip lists texts that disable checks. A fault is skipped if its description in the test log contains one of the
+	// texts. For example, "no receipt from POST host/path" accepts a call to a mock, or to a service that deliberately
+	// lacks Qiao's middleware.
 	Skip []string
-	// Timeout limits each run, with its phase two. Default 1 minute.
+	// Timeout limits each run, including its phase two. The default is one minute.
 	Timeout time.Duration
 }
 
-// Atomic runs the flow under each fault, and fails the test for each run that leaves other data than its result
-// promises. It also fails if the clean run fails or changes nothing. Nothing else may use the coordinator or write to the
-// databases meanwhile.
+// Atomic runs the flow once for each fault. It fails the test if a successful run leaves different data than the clean
+// run (the run without a fault), or if a failed run leaves any change. It also fails the test if the clean run fails or
+// changes nothing. Nothing else may use the coordinator or write to the databases meanwhile.
 //
-// What slow calls, late writes and stray modification times reveal fails the test only if the process has a client with
-// client.Config.Preset. Otherwise it is logged. A call that succeeds without a receipt, which points to a forgotten
-// middleware, fails the test with preset 2, and is otherwise logged.
+// Atomic also checks slow calls, writes after the flow has returned, and modification times that a rollback leaves
+// changed. These checks fail the test only if the process has a client with client.Config.Preset. Otherwise their
+// findings are logged. A call that succeeds without a receipt, which points to a forgotten middleware, fails the test
+// with preset 2, and is otherwise logged.
 func (c *Coordinator) Atomic(t testing.TB, f Flow) {
 	t.Helper()
 	c.exclusive.Lock()
@@ -89,7 +93,7 @@ func (c *Coordinator) Atomic(t testing.TB, f Flow) {
 	}
 }
 
-// advisory is a test whose failures are only logged.
+// advisory wraps a test so that Errorf only logs, and does not fail the test.
 type advisory struct{ testing.TB }
 
 func (a advisory) Errorf(format string, args ...any) {
@@ -97,28 +101,31 @@ func (a advisory) Errorf(format string, args ...any) {
 	a.Logf(format+"\nWith client.Config.Preset, this fails the test.", args...)
 }
 
-// check is one call of Atomic.
+// check holds the state of one call of Atomic.
 type check struct {
 	Flow
-	t               testing.TB
-	c               *Coordinator
+	t testing.TB
+	c *Coordinator
+	// clean is the first run, which has no fault. previous is the most recent run.
 	clean, previous *result
-	// undone is a run that did as much as possible, and undid it.
+	// undone is a run that did as much work as possible, and then undid all of it correctly. It is nil if there was no
+	// such run.
 	undone *result
 	late   <-chan ext.Hazard
-	// unverified has the calls without a receipt of all runs.
+	// unverified lists the calls that succeeded without a receipt, over all runs.
 	unverified []unverifiedCall
 }
 
-// result is what one run has done.
+// result holds the outcome of one run of the flow, with snapshots of the data before and after it.
 type result struct {
 	observed
 	fault         fault
-	err           error // of Flow.Run
+	err           error // returned by Flow.Run
 	before, after snapshot
 }
 
-// all returns what has kept it from trying all faults.
+// all performs the clean run, and then one run for each fault. It reports violations of atomicity through k.t, and
+// returns an error only if it cannot complete the runs.
 func (k *check) all() error {
 	k.t.Helper()
 	if err := k.runClean(); err != nil {
@@ -131,7 +138,7 @@ func (k *check) all() error {
 	var succeeded []*result
 	for _, f := range k.clean.faults() {
 		if f.phaseTwoTwice && f.undoes() && (k.undone == nil || k.undone.fault.at != f.at) {
-			continue // the undo does not even work once
+			continue // The undo has failed even without repetition.
 		}
 		r, err := k.try(f)
 		switch {
@@ -157,7 +164,8 @@ func (k *check) all() error {
 	return nil
 }
 
-// try runs the flow with a fault. The result is nil if that is skipped, or was not met.
+// try runs the flow with fault f. The result is nil if Flow.Skip excludes the fault, or if the run never reached the
+// fault's point.
 func (k *check) try(f fault) (*result, error) {
 	k.t.Helper()
 	if k.skips(f.String()) {
@@ -174,7 +182,8 @@ func (k *check) try(f fault) (*result, error) {
 	return r, nil
 }
 
-// skips reports whether Flow.Skip leaves a check out, and logs that.
+// skips reports whether Flow.Skip excludes the check with the given description. If so, it logs that the check was
+// skipped.
 func (k *check) skips(description string) bool {
 	k.t.Helper()
 	skipped := k.inSkip(description)
@@ -188,6 +197,7 @@ func (k *check) inSkip(description string) bool {
 	return slices.ContainsFunc(k.Skip, func(text string) bool { return strings.Contains(description, text) })
 }
 
+// runClean runs the flow without a fault, and verifies that it succeeds, begins a global transaction and changes data.
 func (k *check) runClean() (err error) {
 	if k.Run == nil || k.Reset == nil {
 		return errors.New("set Flow.Run and Flow.Reset")
@@ -205,8 +215,9 @@ func (k *check) runClean() (err error) {
 	return nil
 }
 
-// runWith finds the fault's point by name, which holds when calls are concurrent. If the name does not come again,
-// because a URL contains a generated id, it goes by position.
+// runWith runs the flow with fault f. It first matches the fault's point by name, which works even if calls are
+// concurrent. If the name does not occur again, for example because a URL contains a generated id, it runs the flow
+// once more and matches by position.
 func (k *check) runWith(f fault) (*result, error) {
 	r, err := k.run(f, true)
 	if err != nil || r.injected || f.at.kind == "" {
@@ -238,9 +249,9 @@ func (k *check) run(f fault, reset bool) (r *result, err error) {
 	return r, err
 }
 
-// prepare returns the data with which a run begins.
+// prepare calls Flow.Reset if reset is true, and returns a snapshot of the data with which the next run begins.
 func (k *check) prepare(ctx context.Context, reset bool) (snapshot, error) {
-	if err := k.c.settle(ctx); err != nil { // what the test has done before
+	if err := k.c.settle(ctx); err != nil { // Wait for transactions that the test began earlier.
 		return nil, err
 	}
 	if reset {
@@ -261,9 +272,14 @@ func (k *check) prepare(ctx context.Context, reset bool) (snapshot, error) {
 	return s, nil
 }
 
-// generatedColumns returns the columns in which a second clean run differs from the first. It is the last run, so a
-// timestamp that is equal in both was equal in all between. It follows an undone run without a reset, so sequences have
-// advanced as they do in a retry, even if Reset restarts them.
+// generatedColumns finds the columns with generated values, such as ids and timestamps. It performs a second clean run,
+// and returns the columns that differ from the first.
+//
+// It must be called after the runs that it helps to judge. A timestamp that is equal in both clean runs was then equal
+// in all runs between them.
+//
+// If possible, the second clean run follows a rolled-back run without a reset. Sequences have then advanced as they do
+// in a retry, even if Flow.Reset restarts them.
 func (k *check) generatedColumns() (columns, error) {
 	undone := k.undone
 	var last *result
@@ -273,7 +289,8 @@ func (k *check) generatedColumns() (columns, error) {
 			last, err = k.run(fault{}, false)
 		}
 	}
-	// A flow may remember the undone attempt, and refuse or skip the next.
+	// The flow may remember the rolled-back attempt, and refuse or skip the next one. In that case, run it again after
+	// a reset.
 	if err == nil && (last == nil || last.err != nil || !slices.Equal(k.clean.footprint(), last.footprint())) {
 		last, err = k.run(fault{}, true)
 	}
@@ -290,13 +307,14 @@ func (k *check) generatedColumns() (columns, error) {
 	return generated, nil
 }
 
-// leftovers returns what a run has changed, apart from modification times: an undo is a modification, too.
+// leftovers returns the changes that a run has left behind. It ignores modification times, because undoing a change
+// also updates them.
 func (k *check) leftovers(r *result) differences {
 	work := compare(k.clean.before, k.clean.after, nil)
 	return slices.DeleteFunc(compare(r.before, r.after, nil), func(d difference) bool { return d.isModificationTime(work) })
 }
 
-// report returns whether the run has passed.
+// report logs that run r has passed if d is empty, and otherwise fails the test. It returns true if the run has passed.
 func (k *check) report(r *result, d differences) bool {
 	k.t.Helper()
 	switch {
@@ -312,6 +330,7 @@ func (k *check) report(r *result, d differences) bool {
 	return len(d) == 0
 }
 
+// advice returns a hint at the likely cause of a failed check, based on the run's fault.
 func (r *result) advice() string {
 	const outside = "Look for a statement or call without the transaction's context, a pool that package datasource did not open, " +
 		"or a cancel or compensation that does not undo everything. List what is meant to stay in Flow.Ignore."

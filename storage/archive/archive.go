@@ -1,5 +1,9 @@
-// Package archive stores opaque blocks next to a coordinator's store, in the same database or directory. The history
-// of finished transactions is made of them; no decision depends on one.
+// Package archive stores opaque blocks of data next to a coordinator's store, in the same database or directory.
+// server/history uses the blocks to keep the history of finished transactions. No transaction's outcome depends on the
+// archive.
+//
+// [Store] is the interface, and [Table] implements it in an SQL table. Each [Block] has a Bloom [Filter], so that a
+// search can skip most blocks without reading them.
 package archive
 
 import (
@@ -7,43 +11,46 @@ import (
 	"math"
 )
 
-// Block is a group of records with the data that selects it. Times are milliseconds since the Unix epoch.
+// Block is a group of encoded records, together with the metadata by which searches select it. Times are milliseconds
+// since the Unix epoch.
 type Block struct {
 	// ID is positive, and orders the blocks.
 	ID int64
 	// First is the time of the earliest record.
 	First int64
-	// Class separates blocks that are kept for different times.
+	// Class distinguishes blocks with different retention periods.
 	Class int
-	// Bytes is about how much space the block takes.
-	Bytes  int64
+	// Bytes is the approximate size of the block in storage.
+	Bytes int64
+	// Filter holds the search terms of the block's records.
 	Filter Filter
 	Data   []byte
 }
 
-// Range selects the Limit blocks with the highest ids below Before, among those whose First is at most Until.
+// Range selects blocks for Store.List. A block matches if its ID is below Before and its First is at most Until. List
+// returns up to Limit matches, those with the highest ids.
 type Range struct {
 	Before, Until int64
 	Limit         int
-	// Term, if not 0, asks for enough of each Filter to look for that term.
+	// Term, if not 0, asks List to include the part of each block's Filter that is needed to look up this term.
 	Term Term
 }
 
-// Unlimited is the Spare of a Store that does not know how much space is left.
+// Unlimited is the result of Store.Spare if the store does not know how much space is left.
 const Unlimited = math.MaxInt64 / 2
 
-// Store keeps blocks. Its caller makes one call at a time, so it needs one connection at most.
+// Store stores blocks. Its caller makes only one call at a time, so an implementation needs at most one connection.
 type Store interface {
-	// Put adds a block, or replaces the Data of the one with its ID.
+	// Put adds a block. If a block with the same ID exists, Put replaces its Data.
 	Put(ctx context.Context, b *Block) error
 	// List returns blocks without their Data, the highest id first.
 	List(ctx context.Context, r Range) ([]Block, error)
 	// Read returns the Data of a block, or nil if there is no such block.
 	Read(ctx context.Context, id int64) ([]byte, error)
-	// Delete removes blocks that List has returned or Put has taken, if they exist.
+	// Delete removes blocks that List has returned or that were passed to Put. It ignores blocks that do not exist.
 	Delete(ctx context.Context, blocks []Block) error
-	// Spare is by how many bytes the archive may grow without crowding the coordinator's store. If it is negative,
-	// the archive has to shrink.
+	// Spare returns the number of bytes by which the archive may grow without taking space that the coordinator's store
+	// needs. A negative result means that the archive must shrink.
 	Spare(ctx context.Context) (int64, error)
 	Close() error
 }

@@ -11,7 +11,7 @@ import (
 
 // Table is a Store in the table qiao_history of MySQL, MariaDB, PostgreSQL or SQLite.
 type Table struct {
-	// Use calls f with the database. It may prepare the table first, and explain the error.
+	// Use calls f with the database. It may create the table first, and may add context to an error from f.
 	Use func(ctx context.Context, f func(context.Context, *sql.DB) error) error
 	// MySQL selects the syntax of MySQL and MariaDB.
 	MySQL bool
@@ -74,10 +74,10 @@ func (t *Table) Delete(ctx context.Context, blocks []Block) error {
 	return t.exec(ctx, "DELETE FROM qiao_history WHERE id IN ("+strings.Join(ids, ",")+")")
 }
 
-// Spare implements Store. SQL does not reveal how full a server's disk is.
+// Spare implements Store. It returns Unlimited, because SQL offers no way to query the free space on a server's disk.
 func (t *Table) Spare(context.Context) (int64, error) { return Unlimited, nil }
 
-// Close implements Store. The database belongs to whoever provides Use.
+// Close implements Store. It does nothing, because the provider of Use owns the database.
 func (t *Table) Close() error { return nil }
 
 func (t *Table) exec(ctx context.Context, statement string, args ...any) error {

@@ -6,17 +6,18 @@ import (
 	"strings"
 )
 
-// systemFiles are what file systems and file managers put into directories unasked, in lower case.
+// systemFiles lists the names, in lower case, of files that file systems and file managers create on their own.
 var systemFiles = []string{
 	"lost+found", ".snapshot", ".snapshots", ".zfs", ".directory", "@eadir",
 	".ds_store", ".localized", ".fseventsd", ".spotlight-v100", ".temporaryitems", ".trashes", "icon\r",
 	"thumbs.db", "desktop.ini", "$recycle.bin", "system volume information",
 }
 
-// systemPrefixes begin the names of macOS's attribute files, of removed files that are still open, and of trash.
+// systemPrefixes lists the name prefixes of macOS's attribute files, of deleted files that are still open, and of trash
+// directories.
 var systemPrefixes = []string{"._", ".nfs", ".fuse_hidden", ".trash-"}
 
-// ReadDir is os.ReadDir without the files that the system creates by itself, such as .DS_Store and lost+found.
+// ReadDir is like os.ReadDir, but omits files that the system creates on its own, such as .DS_Store and lost+found.
 func ReadDir(path string) ([]os.DirEntry, error) {
 	entries, err := os.ReadDir(path)
 	return slices.DeleteFunc(entries, func(e os.DirEntry) bool {

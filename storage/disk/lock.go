@@ -2,5 +2,5 @@ package disk
 
 import "errors"
 
-// ErrLocked: another process has the lock.
+// ErrLocked is returned by TryLock and TryLockShared if another process holds a conflicting lock on the file.
 var ErrLocked = errors.New("locked")

@@ -5,13 +5,16 @@ import (
 	"os"
 )
 
-// MaxUnwritten bounds the bytes of a file beside the log that are on their way to the disk. The log's syncs
-// share the disk, and wait behind them; and a goroutine that waits for the disk keeps its processor until
-// the runtime takes it away, up to 10 ms.
+// MaxUnwritten limits the number of bytes that a background writer may have written to a file without flushing them to
+// the disk.
+//
+// There are two reasons for the limit. The log's syncs use the same disk, and must wait for those bytes. And a
+// goroutine that blocks in a system call keeps its CPU until the Go runtime reclaims it, which can take 10 ms.
 const MaxUnwritten = 1 << 18
 
-// Paced writes to a file on the disk of a log, whose syncs would otherwise wait behind all that it has
-// not written out. It makes nothing durable.
+// Paced returns a writer that flushes file to the disk after every MaxUnwritten bytes. Use it for large files on the
+// same disk as the log, whose syncs would otherwise wait behind all the unflushed data. It does not make the file
+// durable; the caller must still sync it.
 func Paced(file *os.File) io.Writer { return &pacedFile{file: file} }
 
 type pacedFile struct {

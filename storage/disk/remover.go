@@ -11,28 +11,31 @@ import (
 )
 
 const (
-	// removeStep is how much of a file is given back at once. A file system may keep everyone's sync waiting until the
-	// space that it frees is discarded: 64 MiB took ext4 with that option 60 to 100 ms, and 1 MiB about one.
+	// removeStep is the number of bytes by which a file is truncated in one step. A file system may block all syncs
+	// until it has discarded the freed blocks. On ext4 with the discard option, that took 60 to 100 ms for 64 MiB, and
+	// about 1 ms for 1 MiB.
 	removeStep = 1 << 20
-	// removePause leaves the disk to the log between two steps.
+	// removePause is the pause between two steps, in which the log can use the disk.
 	removePause = 5 * time.Millisecond
 )
 
-// Remover removes files beside a log that nobody reads any more, in a goroutine of its own and piece by piece. Until it
-// comes to them they are in a directory of its own, from which a crash removes none.
+// Remover deletes obsolete files, such as old log segments, without delaying the log's syncs.
+//
+// Remove moves a file into a trash directory. A background goroutine then truncates the file in small steps, and
+// deletes it. Files that are in the trash during a crash stay there, and are deleted after the next start.
 type Remover struct {
 	trash   string
 	failed  func(error)
 	sync    func(*os.File) error
 	mu      sync.Mutex
 	count   int
-	wake    chan struct{} // of capacity 1
+	wake    chan struct{} // capacity 1; signals that the trash has a new file
 	closing chan struct{}
 	running sync.WaitGroup
 }
 
-// NewRemover returns a Remover that keeps what it has still to remove in the directory trash, and begins with what is
-// there. What cannot be removed it tells to failed, and leaves to the next start.
+// NewRemover starts a Remover that uses the directory trash, and begins by deleting any files already there. If a file
+// cannot be deleted, the Remover calls failed with the error, and leaves the file for a later attempt.
 func NewRemover(trash string, failed func(error)) (*Remover, error) {
 	if err := os.MkdirAll(trash, 0o700); err != nil {
 		return nil, err
@@ -42,7 +45,7 @@ func NewRemover(trash string, failed func(error)) (*Remover, error) {
 	return r, nil
 }
 
-// Remove takes a file away from its place at once.
+// Remove moves a file to the trash immediately. The file is deleted in the background.
 func (r *Remover) Remove(path string) error {
 	r.mu.Lock()
 	r.count++
@@ -58,7 +61,7 @@ func (r *Remover) Remove(path string) error {
 	return nil
 }
 
-// Close removes what is left without pausing, and ends.
+// Close deletes the remaining files without pauses, and waits for the background goroutine to exit.
 func (r *Remover) Close() {
 	close(r.closing)
 	r.running.Wait()
@@ -90,7 +93,7 @@ func (r *Remover) removeAll() {
 	}
 }
 
-// shrink gives back all of a file but its first step.
+// shrink truncates a file step by step, until at most removeStep bytes are left or the Remover is closed.
 func (r *Remover) shrink(path string) (err error) {
 	file, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -112,7 +115,7 @@ func (r *Remover) shrink(path string) (err error) {
 	return nil
 }
 
-// pause pauses, and reports whether the store goes on.
+// pause waits for removePause. It returns false immediately if the Remover is being closed.
 func (r *Remover) pause() bool {
 	select {
 	case <-r.closing:

@@ -8,7 +8,8 @@ import (
 	"path/filepath"
 )
 
-// Replace replaces a small file: after a crash it has the old content or the new.
+// Replace replaces the content of a small file atomically and durably. After a crash, the file has either the old or
+// the new content.
 func Replace(path string, content []byte) error {
 	temporary := path + ".new"
 	file, err := os.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
@@ -28,11 +29,13 @@ func Replace(path string, content []byte) error {
 	return nil
 }
 
-// sectorBytes is the least that a disk writes whole or not at all.
+// sectorBytes is the size of the smallest disk sector. A disk writes a sector atomically.
 const sectorBytes = 512
 
-// Overwrite is Replace for a full disk: it writes a file of JSON or of lines in its place, which has space. Both
-// contents must fit into a sector, so that a crash leaves one of them.
+// Overwrite is a fallback for Replace on a full disk. It overwrites an existing file in place, which needs no new
+// space. The old and the new content must each fit into one sector, so that a crash leaves one of them intact.
+//
+// Shorter content is padded with newlines to the old length, so the file must be JSON or consist of lines.
 func Overwrite(path string, content []byte) error {
 	file, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {

@@ -6,37 +6,42 @@ import (
 	"time"
 )
 
-// NearReserve is how many times the reserve should be free at least, so that somebody can make space in time.
+// NearReserve is the factor for an early warning: the disk counts as nearly full when its free space is less than
+// NearReserve times the reserve. That gives an operator time to free space.
 const NearReserve = 4
 
-// Reserve reports whether a disk has less free space than it should. It asks at most once a second, and logs when the
-// answer changes: what is refused meanwhile only its clients would hear of.
+// Reserve monitors whether a disk still has a minimum amount of free space, the reserve. Below it, the store refuses
+// new transactions and branches.
+//
+// It checks the disk at most once a second. It logs each change of the result, because otherwise only the clients would
+// notice the refusals.
 type Reserve struct {
 	dir     string
 	bytes   int64
 	log     *slog.Logger
-	nextAsk atomic.Int64 // Unix nanoseconds
+	nextAsk atomic.Int64 // time of the next check, in Unix nanoseconds
 	isLow   atomic.Bool
 }
 
-// NewReserve returns the reserve of the disk with a directory; a negative one is none.
+// NewReserve returns a Reserve of the given size for the disk that holds dir. A negative size disables the check.
 func NewReserve(dir string, bytes int64, log *slog.Logger) *Reserve {
 	return &Reserve{dir: dir, bytes: bytes, log: log}
 }
 
-// Bytes is the size of the reserve.
+// Bytes returns the size of the reserve.
 func (r *Reserve) Bytes() int64 { return r.bytes }
 
-// Low reports whether less than the reserve is free.
+// Low reports whether the free space is less than the reserve.
 func (r *Reserve) Low() bool {
 	if r.bytes < 0 {
 		return false
 	}
 	now := time.Now().UnixNano()
 	next := r.nextAsk.Load()
-	// It is further away than a second when the clock was set back, perhaps by hours.
+	// The next check is more than a second away only if the clock was set back, perhaps by hours. Check immediately in
+	// that case.
 	if (now >= next || next-now > int64(time.Second)) && r.nextAsk.CompareAndSwap(next, now+int64(time.Second)) {
-		// A disk that does not answer is found out by the next write.
+		// Ignore an error. If the disk is failing, the next write will report it.
 		if free, err := FreeBytes(r.dir); err == nil {
 			r.set(free)
 		}

@@ -9,16 +9,17 @@ import (
 )
 
 const (
-	// HasModes: the mode of a directory tells who may write to it.
+	// HasModes is true if a directory's mode bits show who may write to it.
 	HasModes = true
-	// SyncsNames: a new file's name is durable when its directory has been synced.
+	// SyncsNames is true if a directory must be synced to make the name of a new file durable.
 	SyncsNames = true
 )
 
-// TryLock takes the lock of a file, or returns ErrLocked.
+// TryLock acquires an exclusive lock on a file without waiting. It returns ErrLocked if the file is already locked.
 func TryLock(file *os.File) error { return flock(file, syscall.LOCK_EX) }
 
-// TryLockShared takes the lock of a file as one of several that only read.
+// TryLockShared acquires a shared lock, for reading, without waiting. It returns ErrLocked if the file is locked
+// exclusively.
 func TryLockShared(file *os.File) error { return flock(file, syscall.LOCK_SH) }
 
 func flock(file *os.File, how int) error {
@@ -29,10 +30,10 @@ func flock(file *os.File, how int) error {
 	return err
 }
 
-// Unlock gives the lock of a file back.
+// Unlock releases the lock on a file.
 func Unlock(file *os.File) error { return syscall.Flock(int(file.Fd()), syscall.LOCK_UN) }
 
-// SyncNames makes the names in a directory durable.
+// SyncNames syncs a directory, so that the creation, renaming and deletion of its files are durable.
 func SyncNames(path string) error {
 	dir, err := os.Open(path)
 	if err != nil {
@@ -41,7 +42,7 @@ func SyncNames(path string) error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// FreeBytes is the space that the disk with a directory has left.
+// FreeBytes returns the available space on the disk that holds dir.
 func FreeBytes(dir string) (int64, error) {
 	var stat syscall.Statfs_t
 	if err := syscall.Statfs(dir, &stat); err != nil {

@@ -8,20 +8,22 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// NTFS writes names to its journal by itself, and cannot sync a directory. Who may write to one
-// is in its access control list, which Go's modes do not show.
+// HasModes is false because Windows keeps a directory's permissions in an access control list, which Go's file modes do
+// not show. SyncsNames is false because NTFS journals file names by itself, and cannot sync a directory.
 const (
 	HasModes   = false
 	SyncsNames = false
 )
 
-// lockedByte is far behind the content, because Windows lets nobody else read what is locked.
+// lockedByte is the position of the byte that is locked. It is far beyond the file's content, because Windows prevents
+// other processes from reading a locked range.
 var lockedByte = windows.Overlapped{OffsetHigh: 1 << 30}
 
-// TryLock takes the lock of a file, or returns ErrLocked.
+// TryLock acquires an exclusive lock on a file without waiting. It returns ErrLocked if the file is already locked.
 func TryLock(file *os.File) error { return lockAs(file, windows.LOCKFILE_EXCLUSIVE_LOCK) }
 
-// TryLockShared takes the lock of a file as one of several that only read.
+// TryLockShared acquires a shared lock, for reading, without waiting. It returns ErrLocked if the file is locked
+// exclusively.
 func TryLockShared(file *os.File) error { return lockAs(file, 0) }
 
 func lockAs(file *os.File, how uint32) error {
@@ -33,16 +35,16 @@ func lockAs(file *os.File, how uint32) error {
 	return err
 }
 
-// Unlock gives the lock of a file back.
+// Unlock releases the lock on a file.
 func Unlock(file *os.File) error {
 	at := lockedByte
 	return windows.UnlockFileEx(windows.Handle(file.Fd()), 0, 1, 0, &at)
 }
 
-// SyncNames does nothing: the system makes names durable by itself.
+// SyncNames does nothing, because Windows makes file names durable by itself.
 func SyncNames(string) error { return nil }
 
-// FreeBytes is the space that the disk with a directory has left.
+// FreeBytes returns the available space on the disk that holds dir.
 func FreeBytes(dir string) (int64, error) {
 	name, err := windows.UTF16PtrFromString(dir)
 	if err != nil {
@@ -64,5 +66,5 @@ func IsFull(err error) bool {
 		errors.Is(err, windows.ERROR_DISK_QUOTA_EXCEEDED) || errors.Is(err, syscall.ENOSPC)
 }
 
-// OwnedByRoot is false: Windows has no such user.
+// OwnedByRoot returns false, because Windows has no root user.
 func OwnedByRoot(os.FileInfo) bool { return false }

@@ -2,7 +2,8 @@ package disk
 
 import "os"
 
-// writeZeros fills a file where the system cannot reserve its space.
+// writeZeros fills a file with zeros, up to the given size. It is the fallback for systems that cannot preallocate
+// space.
 func writeZeros(file *os.File, size int64) error {
 	piece := make([]byte, 1<<20)
 	for at := int64(0); at < size; at += int64(len(piece)) {

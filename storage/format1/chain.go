@@ -8,37 +8,40 @@ import (
 	"github.com/qiao-tx/qiao/storage/journal"
 )
 
-// ErrDamaged reports that the log or a snapshot is not what was written. The message names the place.
+// ErrDamaged is returned if the log or a snapshot is corrupt. The error's message gives the location.
 var ErrDamaged = journal.ErrDamaged
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Kind is what an entry is for.
+// Kind is the type of a log entry.
 type Kind uint8
 
-// Kinds of entries, with hashicorp/raft's numbers. All others mean something to that library only.
+// These are the kinds of entries that matter here, with hashicorp/raft's numbers. All other kinds are internal to that
+// library.
 const (
-	Command       Kind = 0 // has Batches
-	configuration Kind = 5 // has the members
+	Command       Kind = 0 // holds Batches
+	configuration Kind = 5 // holds the cluster's members
 )
 
-// Entry is an entry of the log.
+// Entry is an entry of the Raft log.
 type Entry struct {
 	Index, Term uint64
 	Kind        Kind
 	Data        []byte
-	// extensions have the entry's seal, and appended when it was written, which is not under the seal.
+	// extensions holds the entry's seal. appended is the encoded time at which the entry was written; the seal does not
+	// cover it.
 	extensions, appended []byte
 }
 
-// seal is what each entry carries: the checksum of its predecessor, and its own, which covers that one and the entry.
+// seal is the pair of checksums that each entry carries. before is the checksum of the previous entry. own covers
+// before and the entry's content. So the entries form a chain, in which a missing or replaced entry is detected.
 type seal struct {
 	before, own uint32
 }
 
 const sealBytes = 8
 
-// sealOf reads the seal of an entry, and compares it with the content.
+// sealOf decodes an entry's seal, and verifies it against the entry's content.
 func sealOf(e *Entry) (seal, error) {
 	if len(e.extensions) != sealBytes {
 		return seal{}, fmt.Errorf("%w: log entry %d carries no checksum", ErrDamaged, e.Index)
@@ -55,25 +58,29 @@ func sealOf(e *Entry) (seal, error) {
 	return s, nil
 }
 
-// mark is a place in the log: the last entry with Batches that a snapshot has.
+// mark identifies a log entry by its index and checksum. A snapshot begins with the mark of the last entry with Batches
+// that it includes.
 type mark struct {
 	index    uint64
 	checksum uint32
 }
 
-// chain checks that the entries of the log follow one another, and the newest snapshot.
+// chain verifies that the log's entries are consecutive, that their seals link up, and that the log continues the
+// newest snapshot.
 type chain struct {
-	// snapshotIndex is where the snapshot was taken, and held is its mark; zero without one.
+	// snapshotIndex is the index at which the newest snapshot was taken, and held is that snapshot's mark. Both are
+	// zero if there is no snapshot.
 	snapshotIndex uint64
 	held          mark
-	// installed is the index of the last snapshot that came from a leader; the log begins anew after it.
+	// installed is the index of the last snapshot that was received from a leader. The log restarts after that index.
 	installed uint64
 
+	// first is the index of the first entry, and end identifies the last entry checked so far.
 	first uint64
 	end   mark
 }
 
-// next checks the next entry, whose own seal is good.
+// next verifies that an entry follows the previous entry. The caller has already verified its seal s with sealOf.
 func (c *chain) next(index uint64, s seal) error {
 	if c.first == 0 {
 		c.first = index
@@ -90,9 +97,9 @@ func (c *chain) next(index uint64, s seal) error {
 	return nil
 }
 
-// check checks that the log, read to its end, continues the snapshot.
+// check verifies that there is no gap between the snapshot and the log. It is called after the last entry.
 func (c *chain) check() error {
-	begins := c.first == 0 && c.installed == c.snapshotIndex // after the snapshot
+	begins := c.first == 0 && c.installed == c.snapshotIndex // the log is empty, and restarts after an installed snapshot
 	if c.end.index < c.snapshotIndex && !begins {
 		return fmt.Errorf("%w: the log ends at entry %d, below the snapshot's %d", ErrDamaged, c.end.index, c.snapshotIndex)
 	}

@@ -13,15 +13,15 @@ import (
 	"github.com/qiao-tx/qiao/internal/bounded"
 )
 
-// Identity tells one node from all others.
+// Identity is the content of identity.json, which distinguishes a node from all others.
 type Identity struct {
-	// NodeID is random, made with the directory.
+	// NodeID is a random id, generated when the directory was created.
 	NodeID string `json:"nodeId"`
-	// WorkerID, from 0 to 1023, is part of the ids that the node has given to transactions.
+	// WorkerID, from 0 to 1023, is a part of each transaction id that the node has generated.
 	WorkerID int `json:"workerId"`
-	// Epoch counts the starts on this directory, from 1.
+	// Epoch is the number of times that a server has started on this directory, beginning with 1.
 	Epoch uint64 `json:"epoch"`
-	// Cluster and Node are the names of a node of a cluster.
+	// Cluster and Node are the names of the cluster and of this node. They are empty for a standalone node.
 	Cluster string `json:"cluster,omitempty"`
 	Node    string `json:"node,omitempty"`
 }
@@ -36,7 +36,7 @@ func (id *Identity) checksum() string {
 	return fmt.Sprintf("%08x", crc32.Checksum([]byte(text), castagnoli))
 }
 
-// raftID is how Raft called the node.
+// raftID returns the node's server id in hashicorp/raft.
 func (id *Identity) raftID() string {
 	if id.Node != "" {
 		return id.Node
@@ -54,10 +54,10 @@ func readIdentity(dir string) (Identity, error) {
 	}
 	var record struct {
 		Identity
-		Checksum string `json:"checksum"` // the oldest ones have none
+		Checksum string `json:"checksum"` // absent in the oldest files
 	}
 	decoder := json.NewDecoder(bytes.NewReader(text))
-	decoder.DisallowUnknownFields() // a damaged name
+	decoder.DisallowUnknownFields() // an unknown field means that a field's name is damaged
 	err = decoder.Decode(&record)
 	if _, end := decoder.Token(); err == nil && end != io.EOF {
 		err = errors.New("something follows the identity")

@@ -6,7 +6,7 @@ import (
 	"fmt"
 )
 
-// Member is one node as the log has it.
+// Member is a node of the cluster, as recorded in the Raft log.
 type Member struct{ Name, Address string }
 
 func membersOf(servers []server) []Member {
@@ -17,8 +17,8 @@ func membersOf(servers []server) []Member {
 	return all
 }
 
-// parseMembers reads the entry with the members: in MessagePack a map with the key Servers, whose value is a list of maps
-// with the keys of server.
+// parseMembers decodes the log entry that lists the cluster's members. The entry is a MessagePack map with the single
+// key "Servers". Its value is an array of maps, whose keys are the field names of the type server.
 func parseMembers(e *Entry) ([]Member, error) {
 	in := msgpackReader{data: e.Data}
 	var servers []server
@@ -50,8 +50,8 @@ func parseMembers(e *Entry) ([]Member, error) {
 	return membersOf(servers), nil
 }
 
-// msgpackReader reads the few forms of MessagePack that occur: lists and maps of up to 15, texts, and numbers below 128. After
-// anything else bad is true, and all that is read is empty.
+// msgpackReader decodes the subset of MessagePack that the members entry uses: arrays and maps of up to 15 elements,
+// strings, and numbers below 128. Any other input sets bad, and all later reads return empty values.
 type msgpackReader struct {
 	data []byte
 	bad  bool
@@ -67,7 +67,7 @@ func (p *msgpackReader) next(n int) []byte {
 	return b
 }
 
-// size reads the head of a list (0x90) or map (0x80).
+// size reads the header of an array (kind 0x90) or a map (kind 0x80), and returns the number of elements.
 func (p *msgpackReader) size(kind byte) int {
 	head := p.next(1)[0]
 	if p.bad = p.bad || head&0xf0 != kind; p.bad {

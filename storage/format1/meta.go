@@ -14,25 +14,26 @@ import (
 	"github.com/qiao-tx/qiao/internal/bounded"
 )
 
-// metadata is what raft-wal had to know of its segments, and what Raft and the node had noted, in one small file: a
-// checksum, then JSON.
+// metadata is the content of the file log/meta. The file's first line is a checksum, and the rest is JSON.
 type metadata struct {
+	// Log is raft-wal's list of segment files.
 	Log struct {
 		NextSegmentID uint64
 		Segments      []segmentInfo
 	}
+	// Stable is hashicorp/raft's key-value store. It holds the term, the vote, and a few values of Qiao's own.
 	Stable map[string][]byte
 }
 
-// segmentInfo describes a segment as raft-wal does.
+// segmentInfo describes one segment file of the log, with raft-wal's field names.
 type segmentInfo struct {
 	ID uint64
-	// BaseIndex is the first entry in the file; MinIndex and MaxIndex are the first and the last one that count, the
-	// latter of a full segment only.
+	// BaseIndex is the index of the first entry in the file. MinIndex and MaxIndex are the first and last entries that
+	// still belong to the log after truncation. MaxIndex is set only when the segment is full.
 	BaseIndex, MinIndex, MaxIndex uint64
 	Codec                         uint64
 	IndexStart                    uint64
-	SealTime                      time.Time // zero while entries are appended
+	SealTime                      time.Time // zero until the segment is full
 	SizeLimit                     uint32
 }
 
@@ -60,7 +61,7 @@ func readMetadata(dir string) (m metadata, err error) {
 	return m, nil
 }
 
-// number returns a number that Raft or the node had noted, or 0.
+// number returns the number that m.Stable holds under key, or 0.
 func (m *metadata) number(key string) uint64 {
 	if text := m.Stable[key]; len(text) == 8 {
 		return binary.LittleEndian.Uint64(text)
@@ -68,7 +69,8 @@ func (m *metadata) number(key string) uint64 {
 	return 0
 }
 
-// checkSegments checks what the metadata says of the segments, and that no file is newer than the metadata.
+// checkSegments verifies that the list of segments is consistent, and that dir has no segment file that is newer than
+// the list.
 func (m *metadata) checkSegments(dir string) error {
 	newest := uint64(0)
 	all := m.Log.Segments

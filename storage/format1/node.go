@@ -9,44 +9,51 @@ import (
 	"time"
 )
 
-// Text is what the file "format" of such a directory says.
+// Text is the content of the file "format" in a directory of format 1.
 const Text = "qiao data directory 1\n"
 
 // LogDir is the subdirectory with the log.
 const LogDir = "log"
 
-// Place is the end of a log, or a place in it.
+// Place is a position in the Raft log.
 type Place struct{ Index, Term uint64 }
 
-// Node is what the directory of a node has.
+// Node is the Raft state read from a format 1 data directory. The snapshot and the entries are not kept in memory;
+// [Node.State] and [Node.EntriesAfter] read them again.
 type Node struct {
 	Identity
-	// Term is the latest that the node knows, and VotedFor the name of the node that got its vote in that term. For a node
-	// alone that is Identity.NodeID; it is empty if nobody got it, and Unknown if it was none of the members.
-	Term     uint64
+	// Term is the latest term that the node knows.
+	Term uint64
+	// VotedFor is the name of the member that got this node's vote in Term. For a standalone node, the name is
+	// Identity.NodeID. VotedFor is empty if the node has not voted, and Unknown if it voted for a node that is not a
+	// member.
 	VotedFor string
-	// Joined is false for a node of a cluster whose directory was new, and that no leader has filled yet. It may stand in
-	// for a node that has lost its disk, and has no say in what the others remember.
+	// Joined is false for a cluster node that started with an empty directory, and has not received the log from a
+	// leader yet. Such a node may be the replacement for a node that lost its disk. Its empty log must therefore not
+	// count in decisions about the data that the other nodes have stored.
 	Joined bool
-	// Members are those of the cluster; a node alone is its only one.
+	// Members lists the cluster's members. A standalone node is its own only member.
 	Members []Member
-	// Snapshot is the end of the newest one; zero if there is none. Last is the end of the log, or of the snapshot.
+	// Snapshot is the position of the newest snapshot, or zero if there is none. Last is the position of the last log
+	// entry, or equal to Snapshot if no entry follows the snapshot.
 	Snapshot, Last Place
 	// SnapshotAt is when the snapshot was taken.
 	SnapshotAt time.Time
-	// SnapshotBytes and LogBytes are what the snapshot takes, and the entries after it, of which there are Entries.
+	// SnapshotBytes is the size of the snapshot. LogBytes is the total size of the data in the entries after it.
 	SnapshotBytes, LogBytes int64
-	Entries                 int
+	// Entries is the number of entries after the snapshot.
+	Entries int
 
 	dir  string
 	read readPass
 }
 
-// Unknown is a node that got a vote and has no name.
+// Unknown is the value of Node.VotedFor for a vote that went to none of the members.
 const Unknown = "?"
 
-// Open reads all that is in a directory which no other process has open, and changes nothing. progress, when not nil, is
-// told how many bytes of how many are read. An error that wraps ErrDamaged says where the damage is.
+// Open reads and verifies a whole data directory, without modifying it. No other process may have the directory open.
+// If progress is not nil, Open calls it with the number of bytes read so far and the total. If the directory is
+// corrupt, the error wraps ErrDamaged and gives the location.
 func Open(dir string, progress func(done, total int64)) (*Node, error) {
 	n := &Node{dir: dir}
 	err := n.read.begin(dir, progress)
@@ -66,6 +73,7 @@ func Open(dir string, progress func(done, total int64)) (*Node, error) {
 	return n, n.finish()
 }
 
+// scanSnapshot verifies the newest snapshot, if there is one, and records its position, size and members.
 func (n *Node) scanSnapshot() error {
 	file, err := n.read.openSnapshot()
 	if file == nil {
@@ -81,7 +89,7 @@ func (n *Node) scanSnapshot() error {
 	return file.check()
 }
 
-// take records an entry.
+// take updates n's members, last position and counters for one log entry.
 func (n *Node) take(e *Entry) (err error) {
 	if e.Kind == configuration {
 		if e.Index > 1 {
@@ -99,6 +107,7 @@ func (n *Node) take(e *Entry) (err error) {
 	return err
 }
 
+// finish reads the term and the vote from the metadata, and verifies that they are consistent with the log.
 func (n *Node) finish() error {
 	meta := &n.read.meta
 	n.Term, n.Joined = meta.number("CurrentTerm"), n.Node == "" || len(meta.Stable["qiao-joined"]) > 0
@@ -122,8 +131,8 @@ func (n *Node) finish() error {
 	return nil
 }
 
-// State returns the content of the newest snapshot, in the form that memory.Store restores. Damage is an error at its
-// end.
+// State returns a reader for the newest snapshot, in the format of memory.Store.Restore. The checksum is verified at
+// the end: if the snapshot is damaged, the last Read returns an error instead of io.EOF.
 func (n *Node) State() (io.ReadCloser, error) {
 	file, err := n.read.again().openSnapshot()
 	if file == nil {
@@ -135,6 +144,7 @@ func (n *Node) State() (io.ReadCloser, error) {
 	return &state{file}, nil
 }
 
+// state reads a snapshot, and verifies its checksum at the end of the file.
 type state struct{ file *snapshotFile }
 
 func (s *state) Read(p []byte) (int, error) {
@@ -149,7 +159,7 @@ func (s *state) Read(p []byte) (int, error) {
 
 func (s *state) Close() error { return s.file.Close() }
 
-// EntriesAfter gives the entries of the log after an index to visit, in their order. An entry is good until visit returns.
+// EntriesAfter calls visit for each log entry after index, in order. The entry is valid only until visit returns.
 func (n *Node) EntriesAfter(index uint64, visit func(*Entry) error) error {
 	again := n.read.again()
 	return again.log(func(e *Entry) error {
@@ -160,20 +170,25 @@ func (n *Node) EntriesAfter(index uint64, visit func(*Entry) error) error {
 	})
 }
 
-// readPass is one pass through a directory.
+// readPass holds the state of one sequential read of a directory: first the small files, then the snapshot, and then
+// the log.
 type readPass struct {
-	dir         string
-	identity    Identity
+	dir      string
+	identity Identity
+	// identityErr is kept instead of returned, so that Read can recover the transactions even if identity.json is
+	// damaged.
 	identityErr error
 	snapshots   []snapshotName
 	meta        metadata
 	chain       chain
 	progress    func(done, total int64)
 	done, total int64
-	torn        int64
+	// torn is the size of an incomplete last append, in bytes.
+	torn int64
 }
 
-// begin reads what is small.
+// begin loads the node's identity, the list of snapshots and the log's metadata. It also adds up the file sizes for
+// progress reports.
 func (r *readPass) begin(dir string, progress func(done, total int64)) (err error) {
 	r.dir, r.progress = dir, progress
 	r.identity, r.identityErr = readIdentity(dir)
@@ -189,26 +204,26 @@ func (r *readPass) begin(dir string, progress func(done, total int64)) (err erro
 		paths = append(paths, filepath.Join(dir, snapshotsDir, r.snapshots[0].name, stateName))
 	}
 	for _, path := range paths {
-		if info, err := os.Stat(path); err == nil { // a missing one is found later
+		if info, err := os.Stat(path); err == nil { // a missing file is reported later
 			r.total += info.Size()
 		}
 	}
 	return err
 }
 
-// again is another pass, for the log.
+// again returns a new pass over the same directory, without progress reports. It reuses the metadata that r has loaded.
 func (r *readPass) again() *readPass {
 	return &readPass{dir: r.dir, identity: r.identity, snapshots: r.snapshots, meta: r.meta, chain: chain{snapshotIndex: r.chain.snapshotIndex, held: r.chain.held}}
 }
 
-// at reports how far the file that is read now is read.
+// at reports progress, given the offset in the file that is being read.
 func (r *readPass) at(offset int64) {
 	if r.progress != nil {
 		r.progress(min(r.done+offset, r.total), r.total)
 	}
 }
 
-// openSnapshot opens the newest snapshot; nil if there is none.
+// openSnapshot opens the newest snapshot. It returns nil if there is none.
 func (r *readPass) openSnapshot() (*snapshotFile, error) {
 	if len(r.snapshots) == 0 {
 		return nil, nil
@@ -225,7 +240,8 @@ func (r *readPass) openSnapshot() (*snapshotFile, error) {
 	return file, nil
 }
 
-// log reads the log, unless a leader's snapshot has replaced it and a crash has kept the node from removing it.
+// log verifies the log, and calls visit for each entry. It skips an obsolete log, which remains if the node installed a
+// leader's snapshot and crashed before it deleted its old entries.
 func (r *readPass) log(visit func(*Entry) error) error {
 	if r.chain.installed = r.meta.number("qiao-installed"); r.chain.installed != 0 && r.chain.installed == r.chain.snapshotIndex &&
 		len(r.meta.Log.Segments) > 0 && r.meta.Log.Segments[0].MinIndex <= r.chain.snapshotIndex {
@@ -254,12 +270,12 @@ func (r *readPass) log(visit func(*Entry) error) error {
 func (r *readPass) snapshotBytes() int64 {
 	info, err := os.Stat(filepath.Join(r.dir, snapshotsDir, r.snapshots[0].name, stateName))
 	if err != nil {
-		return 0 // it was read a moment ago
+		return 0 // unlikely, because the file was read a moment ago
 	}
 	return info.Size()
 }
 
-// timeOf is when an entry was appended; zero if that is not known.
+// timeOf returns the time at which an entry was appended, or the zero time if it is unknown.
 func timeOf(e *Entry) (t time.Time) {
 	if t.UnmarshalBinary(e.appended) != nil {
 		return time.Time{}

@@ -12,29 +12,31 @@ import (
 	"github.com/qiao-tx/qiao/storage/memory"
 )
 
-// Found is what Read has found.
+// Found is the result of [Read].
 type Found struct {
-	// Identity is the node's; zero if it could not be read.
+	// Identity is the node's identity, or zero if it could not be read.
 	Identity Identity
-	// State has the transactions as of entry Last of the log, which was appended at LastAt. After damage that is the last
-	// entry before it.
+	// State holds the transactions as of log entry Last, which was appended at LastAt. If the log is damaged, Last is
+	// the last entry before the damage.
 	State  *memory.Store
 	Last   uint64
 	LastAt time.Time
-	// Torn counts the bytes of an append that a crash interrupted. Nobody got an answer to it.
+	// Torn is the size, in bytes, of a last append that a crash interrupted. That append was never acknowledged to a
+	// client.
 	Torn int64
-	// Complete: all of the log was read. Damage is then that of the identity alone.
+	// Complete is true if the whole log was read. If Read still returns an error, only the identity is affected.
 	Complete bool
-	// LostTo is the last whole entry that was found beyond damage, appended at LostAt. It is of no use without those
-	// before it. 0: there was none.
+	// LostTo is the index of the last intact entry after the damage, or 0 if there is none. That entry was appended at
+	// LostAt. It cannot be applied without the entries before it, but it shows how much was lost.
 	LostTo uint64
 	LostAt time.Time
 }
 
-// Read reads the transactions in a directory which no other process has open, and changes nothing. It takes as much memory
-// as a server that has the same transactions. progress, when not nil, is told how many bytes of how many are read.
+// Read recovers the transactions in a data directory by replaying its snapshot and log. It does not modify the
+// directory, which no other process may have open. It needs as much memory as a server with the same transactions. If
+// progress is not nil, Read calls it with the number of bytes read so far and the total.
 //
-// A damaged directory is an error that wraps ErrDamaged, and Found has what could be read.
+// If the directory is corrupt, the error wraps ErrDamaged, and Found holds everything that could be read.
 func Read(ctx context.Context, dir string, progress func(done, total int64)) (*Found, error) {
 	found := &Found{State: memory.New()}
 	r := &readPass{}
@@ -70,6 +72,7 @@ func Read(ctx context.Context, dir string, progress func(done, total int64)) (*F
 	return found, r.identityErr
 }
 
+// snapshot restores the newest snapshot, if there is one, into f.State.
 func (f *Found) snapshot(r *readPass) error {
 	file, err := r.openSnapshot()
 	if file == nil {
@@ -80,7 +83,8 @@ func (f *Found) snapshot(r *readPass) error {
 	if headErr == nil {
 		headErr = f.State.Restore(onlyReader{file})
 	}
-	if err := file.check(); err != nil { // says more than what a flipped bit led to
+	if err := file.check(); err != nil {
+		// A checksum error explains more than the decoding error that the corruption has caused.
 		return err
 	}
 	if headErr != nil {
@@ -91,8 +95,9 @@ func (f *Found) snapshot(r *readPass) error {
 	return nil
 }
 
-// The two versions of an entry with Batches. The later one names the term in which alone they count: a leader may have
-// proposed what it had decided in an earlier one.
+// An entry with Batches begins with one of these version bytes. A oneTerm entry names the term in which its Batches
+// were computed, and is ignored if it was appended in another term. This guards against a leader that proposes Batches
+// from an earlier term, which may be stale.
 const (
 	anyTerm = 1
 	oneTerm = 2
@@ -100,7 +105,7 @@ const (
 
 var errBadEntry = errors.New("bad log entry")
 
-// apply has an entry take effect as it did on its node.
+// apply applies a log entry to f.State, in the same way as the original node did.
 func (f *Found) apply(e *Entry) error {
 	if e.Kind != Command {
 		return nil
@@ -132,23 +137,26 @@ func (f *Found) apply(e *Entry) error {
 		batches = append(batches, b)
 		data = data[n+int(size):]
 	}
-	f.State.ApplyAll(batches, make([]error, len(batches))) // each was answered long ago
+	// Ignore refused Batches: the original node refused them too, and has replied to their clients.
+	f.State.ApplyAll(batches, make([]error, len(batches)))
 	return nil
 }
 
-// findLost looks for the last whole entry behind the damage, which tells how much is lost.
+// findLost sets f.LostTo and f.LostAt to the last intact entry after the damage.
 func (f *Found) findLost(r *readPass) {
 	all := r.meta.Log.Segments
 	for i := len(all) - 1; i >= 0 && f.LostTo == 0; i-- {
 		file, err := openSegment(filepath.Join(r.dir, LogDir), all[i])
 		if err != nil {
-			continue // it may be what is damaged
+			continue // this may be the damaged segment
 		}
 		f.findLastEntry(file)
 		file.close()
 	}
 }
 
+// findLastEntry searches a whole segment for intact entries, trying each aligned offset, and records the one with the
+// highest index.
 func (f *Found) findLastEntry(file *segmentFile) {
 	end, err := file.lastWritten(0)
 	if err != nil {

@@ -7,16 +7,19 @@ import (
 	"io/fs"
 )
 
-// scan reads the segments from the oldest to the newest, and checks them against the metadata, the seals and the newest
-// snapshot. Only the last append may be incomplete, as nobody got an answer to it; it counts for nothing.
+// scan reads the log's segments from oldest to newest. It verifies them against the metadata, the entries' seals
+// (chained checksums) and the newest snapshot.
+//
+// Only the last append may be incomplete. It was never acknowledged, so it is ignored.
 type scan struct {
 	dir   string
 	chain *chain
-	// offsets are where the entries of the present segment are.
+	// offsets holds the file offset of each entry read from the current segment.
 	offsets []uint32
-	// visit, when not nil, gets each entry of the log once it is checked. The entry is good until visit returns.
+	// visit, if not nil, is called for each entry after it has been verified. The entry is valid only until visit
+	// returns.
 	visit func(f *segmentFile, offset int64, e *Entry) error
-	// torn counts the bytes of an incomplete last append.
+	// torn is the size of an incomplete last append, in bytes.
 	torn int64
 }
 
@@ -36,7 +39,7 @@ func (s *scan) read(m *metadata) error {
 	return s.chain.check()
 }
 
-// sealed scans a segment that is full.
+// sealed scans a full segment, which must end with an index frame.
 func (s *scan) sealed(info segmentInfo) error {
 	f, err := openSegment(s.dir, info)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -60,7 +63,8 @@ func (s *scan) sealed(info segmentInfo) error {
 	return nil
 }
 
-// tail scans the segment that was being written. A crash may have come before it was made.
+// tail scans the last segment, which was open for appends. Its file may be missing if the node crashed before creating
+// it.
 func (s *scan) tail(info segmentInfo) error {
 	f, err := openSegment(s.dir, info)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -87,8 +91,8 @@ func (s *scan) tail(info segmentInfo) error {
 	return err
 }
 
-// batches feeds the entries of a segment's whole batches to the chain. It returns where they end and, if that is in an
-// index, where the index is.
+// batches verifies the entries of all complete appends in a segment. It returns the offset after the last complete
+// append. If that append contains the segment's index, indexAt is the offset of the index, and otherwise 0.
 func (s *scan) batches(f *segmentFile) (end, indexAt int64, err error) {
 	s.offsets = s.offsets[:0]
 	for indexAt == 0 {
@@ -117,7 +121,8 @@ func (s *scan) batches(f *segmentFile) (end, indexAt int64, err error) {
 	return end, indexAt, nil
 }
 
-// entry checks one entry of a whole batch. One that raft-wal has cut off does not count.
+// entry verifies one entry of a complete append, and passes it to s.visit. It skips entries that raft-wal has truncated
+// from the log but that are still in the file.
 func (s *scan) entry(f *segmentFile, found foundEntry) error {
 	index := f.info.BaseIndex + uint64(len(s.offsets))
 	s.offsets = append(s.offsets, uint32(found.offset))
@@ -138,6 +143,7 @@ func (s *scan) entry(f *segmentFile, found foundEntry) error {
 	return nil
 }
 
+// show reads the entry at offset again, and passes it to s.visit.
 func (s *scan) show(f *segmentFile, offset int64) error {
 	at, err := f.frame(offset)
 	if err != nil {
@@ -150,7 +156,7 @@ func (s *scan) show(f *segmentFile, offset int64) error {
 	return s.visit(f, offset, &e)
 }
 
-// isIndex reports whether an index frame's array is what was found.
+// isIndex reports whether the array in an index frame matches the offsets at which the entries were found.
 func (s *scan) isIndex(array []byte) bool {
 	if len(array) != 4*len(s.offsets) {
 		return false

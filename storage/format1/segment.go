@@ -11,13 +11,15 @@ import (
 	"path/filepath"
 )
 
-// The form of a segment file of raft-wal, version 0: a header, then frames, then zeros up to the size that was allocated.
-// Each append is a batch: entry frames, an index frame when it fills the segment, and a commit frame with the CRC-32C of
-// the batch. The header belongs to the first batch.
+// These constants describe raft-wal's segment files, version 0. A file consists of a header, then frames, and then
+// zeros up to its preallocated size.
+//
+// Each append writes one "batch" (unrelated to storage.Batch): the entry frames, an index frame if the append fills the
+// segment, and a commit frame with the CRC-32C of the batch. The file's header is a part of the first batch.
 const (
 	segmentMagic       = 0x58eb6b0d
 	segmentHeaderBytes = 32
-	frameHeaderBytes   = 8 // frames begin at multiples of it
+	frameHeaderBytes   = 8 // also the alignment of frames
 	maxFrameBytes      = 64 << 20
 
 	frameInvalid = 0
@@ -26,7 +28,8 @@ const (
 	frameCommit  = 3
 )
 
-// segmentFile reads one segment through a window of it.
+// segmentFile reads one segment file at arbitrary offsets. It buffers the part of the file that begins at windowAt in
+// window.
 type segmentFile struct {
 	info segmentInfo
 	name string
@@ -56,7 +59,7 @@ func (f *segmentFile) damaged(offset int64, index uint64, what string) error {
 	return fmt.Errorf("%w: segment %s, offset %d, log entry %d: %s", ErrDamaged, f.name, offset, index, what)
 }
 
-// read returns n bytes at offset, good until the next call; nil when the file ends before.
+// read returns n bytes at offset, or nil if the file is too short. The result is valid until the next call.
 func (f *segmentFile) read(offset int64, n int) ([]byte, error) {
 	if offset+int64(n) > f.size {
 		return nil, nil
@@ -76,15 +79,16 @@ func (f *segmentFile) read(offset int64, n int) ([]byte, error) {
 	return f.window[from : from+int64(n)], nil
 }
 
-// frame is one frame, as read.
+// frame is one decoded frame of a segment file.
 type frame struct {
 	kind     byte
-	checksum uint32 // in a commit frame
-	payload  []byte // of the others
-	encoded  []byte
+	checksum uint32 // only in a commit frame
+	payload  []byte // only in entry and index frames
+	// encoded is the whole frame, with its header and padding.
+	encoded []byte
 }
 
-// frame reads the frame at offset; kind is frameInvalid when there is none.
+// frame reads the frame at offset. The result's kind is frameInvalid if there is no valid frame.
 func (f *segmentFile) frame(offset int64) (frame, error) {
 	head, err := f.read(offset, frameHeaderBytes)
 	if head == nil || head[1]|head[2]|head[3] != 0 {
@@ -109,15 +113,16 @@ func (f *segmentFile) frame(offset int64) (frame, error) {
 	}
 }
 
-// batch is what one append wrote.
+// batch describes the frames that one append has written.
 type batch struct {
 	entries []foundEntry
-	indexAt int64  // where the array of the index frame is, or 0
-	index   []byte // that array
-	end     int64  // after the commit frame
+	indexAt int64  // offset of the index frame's array, or 0
+	index   []byte // the index frame's array
+	end     int64  // offset after the commit frame
 }
 
-// foundEntry is an entry in a segment; bad is what is wrong with its seal.
+// foundEntry describes an entry that was found in a segment. bad is the error from decoding it or verifying its seal,
+// or nil.
 type foundEntry struct {
 	offset int64
 	index  uint64
@@ -125,7 +130,8 @@ type foundEntry struct {
 	bad    error
 }
 
-// readBatch reads the batch at offset into f.batch and reports whether it is whole.
+// readBatch reads the batch at offset into f.batch. It reports whether the batch is complete, and has a correct
+// checksum.
 func (f *segmentFile) readBatch(offset int64) (bool, error) {
 	b := &f.batch
 	*b = batch{entries: b.entries[:0]}
@@ -159,7 +165,7 @@ func (f *segmentFile) readBatch(offset int64) (bool, error) {
 	}
 }
 
-// findEntry reads an entry and checks its seal.
+// findEntry decodes an entry and verifies its seal.
 func findEntry(offset int64, payload []byte) foundEntry {
 	e, ok := parseEntry(payload)
 	if !ok {
@@ -169,7 +175,7 @@ func findEntry(offset int64, payload []byte) foundEntry {
 	return foundEntry{offset: offset, index: e.Index, seal: s, bad: err}
 }
 
-// parseEntry reads an entry in raft-wal's binary form. It shares the payload's memory.
+// parseEntry decodes an entry in raft-wal's binary format. The result shares memory with payload.
 func parseEntry(payload []byte) (e Entry, ok bool) {
 	var numbers [3]uint64 // index, term, kind
 	for i := range numbers {
@@ -204,7 +210,8 @@ func (f *segmentFile) checkHeader() error {
 	return nil
 }
 
-// lastWritten returns where the bytes after offset that are not zero end, or offset when there are none.
+// lastWritten looks for nonzero bytes after offset. It returns the end of the last 64 KiB chunk that contains one, or
+// offset if there is none.
 func (f *segmentFile) lastWritten(offset int64) (int64, error) {
 	last := offset
 	var zeros [64 << 10]byte
@@ -222,9 +229,12 @@ func (f *segmentFile) lastWritten(offset int64) (int64, error) {
 	return last, nil
 }
 
-// laterAppend looks between two offsets for an entry of an append after the one at from: raft-wal writes nothing before
-// the append before it is on the disk. It returns that entry's offset, or 0. It needs no whole frame to start from,
-// because frames are aligned and each entry is sealed.
+// laterAppend distinguishes damage from a torn write, given that the append at from is unreadable. It searches up to
+// the offset to for an entry of a later append, with an index above after. It returns that entry's offset, or 0.
+//
+// raft-wal begins an append only when the previous append is durable. So a later append proves that the unreadable
+// append was once complete. The search needs no valid frame to start from, because frames are aligned and each entry
+// has its own checksum.
 func (f *segmentFile) laterAppend(from, to int64, after uint64) (int64, error) {
 	for at := from + frameHeaderBytes; at < to; at += frameHeaderBytes {
 		found, err := f.frame(at)
@@ -252,4 +262,4 @@ func (f *segmentFile) laterAppend(from, to int64, after uint64) (int64, error) {
 	return 0, nil
 }
 
-func (f *segmentFile) close() { _ = f.file.Close() } // it was only read
+func (f *segmentFile) close() { _ = f.file.Close() } // the file was only read

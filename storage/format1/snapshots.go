@@ -21,19 +21,19 @@ import (
 
 const (
 	snapshotsDir = "snapshots"
-	unfinished   = ".tmp" // ends the name of a directory that is no snapshot yet, or no more
+	unfinished   = ".tmp" // suffix of a snapshot directory that is being written or deleted
 	stateName    = "state.bin"
 )
 
-// snapshotName is term, index and time, joined by dashes.
+// snapshotName is the parsed name of a snapshot's directory, which has the form "term-index-millis".
 type snapshotName struct {
 	name        string
 	term, index uint64
 	millis      int64
 }
 
-// listSnapshots lists the snapshots, the newest first. It goes by the names of the directories, which are given when a
-// snapshot is complete.
+// listSnapshots lists the snapshots in dir, newest first. It relies on the directories' names, because a directory gets
+// its final name only when its snapshot is complete.
 func listSnapshots(dir string) ([]snapshotName, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -53,7 +53,7 @@ func listSnapshots(dir string) ([]snapshotName, error) {
 	return names, nil
 }
 
-// snapshotMeta is what meta.json says of a snapshot.
+// snapshotMeta is the content of a snapshot's meta.json.
 type snapshotMeta struct {
 	ID                 string
 	Index, Term        uint64
@@ -63,33 +63,33 @@ type snapshotMeta struct {
 	CRC                []byte
 }
 
-// server is a member as Raft describes it.
+// server is a cluster member in hashicorp/raft's format.
 type server struct {
-	// Suffrage is 0 for one that votes.
+	// Suffrage is 0 for a voting member.
 	Suffrage    int
 	ID, Address string
 }
 
-// describes reports whether meta.json, which has no checksum, goes with the name and this node; with an empty id with
-// any.
+// describes reports whether meta.json is consistent with the snapshot's name, and lists nodeID as a voter. An empty
+// nodeID matches any node. This check is needed because the file has no checksum.
 func (m *snapshotMeta) describes(s snapshotName, nodeID string) bool {
 	votes := func(s server) bool { return (nodeID == "" || s.ID == nodeID) && s.Suffrage == 0 }
 	return m.ID == s.name && m.Term == s.term && m.Index == s.index &&
 		m.ConfigurationIndex > 0 && m.ConfigurationIndex <= m.Index && slices.ContainsFunc(m.Configuration.Servers, votes)
 }
 
-// snapshotFile reads the content of a snapshot.
+// snapshotFile reads the content of a snapshot, and computes its checksum on the way.
 type snapshotFile struct {
 	*os.File
 	name string
 	meta snapshotMeta
 	read int64
 	sum  hash.Hash64
-	// progress, when not nil, is told how much is read.
+	// progress, if not nil, is called with the number of bytes read so far.
 	progress func(offset int64)
 }
 
-// openSnapshot opens a snapshot of a node; with an empty id of any.
+// openSnapshot opens snapshot s, and verifies that it belongs to the node nodeID. An empty nodeID matches any node.
 func openSnapshot(dir string, s snapshotName, nodeID string) (*snapshotFile, error) {
 	f := &snapshotFile{name: s.name, sum: crc64.New(crc64.MakeTable(crc64.ECMA))}
 	text, err := bounded.Text.ReadFile(filepath.Join(dir, s.name, "meta.json"))
@@ -115,7 +115,7 @@ func (f *snapshotFile) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// check reads what is left, and compares the checksum of all that was read.
+// check reads the rest of the file, and compares its size and checksum with meta.json.
 func (f *snapshotFile) check() error {
 	if _, err := io.Copy(io.Discard, onlyReader{f}); err != nil {
 		return fmt.Errorf("read snapshot %s: %w", f.name, err)
@@ -127,12 +127,12 @@ func (f *snapshotFile) check() error {
 	return nil
 }
 
-// onlyReader hides the other methods of a file, by which io.Copy would go around Read.
+// onlyReader hides all methods except Read. Otherwise io.Copy would use the file's WriteTo, and bypass the checksum.
 type onlyReader struct{ io.Reader }
 
 const snapshotMagic = "qiao snapshot 1\n"
 
-// readSnapshotHead reads what comes before the state in a snapshot.
+// readSnapshotHead reads the header that precedes the state in a snapshot, and returns the snapshot's mark.
 func readSnapshotHead(in io.Reader) (mark, error) {
 	var head [len(snapshotMagic) + 12]byte
 	if _, err := io.ReadFull(in, head[:]); err != nil {

@@ -9,30 +9,34 @@ import (
 	"slices"
 )
 
-// File says what was read of one file.
+// File summarizes the reading of one file of the store.
 type File struct {
 	Name    string `json:"name"`
 	Bytes   int64  `json:"bytes"`
 	Records int64  `json:"records"`
-	// TornAt is the offset of an end that is no whole record, TornBytes its length:
-	// Java was killed in the middle of a write, or is in the middle of one.
+	// TornAt and TornBytes are the offset and length of an incomplete record at the end of the file. Either Java was
+	// killed during a write, or it is writing at this moment.
 	TornAt    int64 `json:"tornAt,omitempty"`
 	TornBytes int64 `json:"tornBytes,omitempty"`
-	// Damaged are records that were skipped: damaged ones, and those in the middle of whose write Java was killed before it was
-	// started again.
+	// Damaged describes the records that were skipped. These are corrupt records, and partial records in the middle of
+	// the file. A partial record remains if Java was killed during a write, and appended further records after a
+	// restart.
 	Damaged []string `json:"damaged,omitempty"`
 }
 
 const (
 	lengthBytes = 4
-	// maxRecord caps a record: Java's own cap is 16 KiB unless it is configured.
+	// maxRecord limits the size of a record. Java's own limit is 16 KiB by default, but can be configured.
 	maxRecord = 64 << 20
-	// maxTorn is the longest end that is taken for a write that was not finished.
+	// maxTorn is the largest incomplete record at the end of a file that is accepted as an interrupted write.
 	maxTorn = 1 << 20
 )
 
-// frames reads the records of a file with size bytes and hands each out. A damaged
-// one is an error that names its offset, or is skipped and noted.
+// frames reads the records of a file of the given size, and calls each for every record. A record is a four-byte length
+// followed by a body.
+//
+// A corrupt record causes an error that gives its offset. If skipDamaged is true, the record is skipped and listed in
+// f.Damaged instead. The remains of an interrupted write are skipped in either case.
 func (f *File) frames(in io.ReaderAt, size int64, skipDamaged bool, each func(*record)) error {
 	f.Bytes = size
 	r := bufio.NewReaderSize(io.NewSectionReader(in, 0, size), 1<<16)
@@ -55,7 +59,8 @@ func (f *File) frames(in io.ReaderAt, size int64, skipDamaged bool, each func(*r
 		err = fmt.Errorf("%s, offset %d: %w", f.Name, at, err)
 		whole, end := 0 < n && n <= size-at-lengthBytes, at+lengthBytes+n
 		switch {
-		case isRecord(in, at+lengthBytes, next): // no write was cut off: its length is damaged
+		case isRecord(in, at+lengthBytes, next):
+			// The body is intact, so the write was complete and the length field is corrupt.
 			if !skipDamaged {
 				return err
 			}
@@ -64,7 +69,9 @@ func (f *File) frames(in io.ReaderAt, size int64, skipDamaged bool, each func(*r
 			return nil
 		case next == size && !whole:
 			return fmt.Errorf("%w; no record was found after it", err)
-		case next < end && n <= maxRecord: // Java goes on where the file ends, also after a write in which it was killed
+		case next < end && n <= maxRecord:
+			// The next record begins inside this record. Java was killed during the write, and appended to the file
+			// after a restart.
 		case !skipDamaged:
 			return err
 		}
@@ -75,7 +82,8 @@ func (f *File) frames(in io.ReaderAt, size int64, skipDamaged bool, each func(*r
 	return nil
 }
 
-// frame reads the next record, of n bytes after its length, where the file has left bytes. body is memory for it.
+// frame reads and decodes the next record. left is the number of bytes that remain in the file, and body is a reusable
+// buffer. The result n is the length that the record states for its body.
 func frame(r io.Reader, left int64, body *[]byte) (rec *record, n int64, err error) {
 	if left < lengthBytes {
 		return nil, 0, fmt.Errorf("%w: the file ends %d bytes on", ErrDamaged, left)
@@ -96,8 +104,8 @@ func frame(r io.Reader, left int64, body *[]byte) (rec *record, n int64, err err
 	return rec, n, err
 }
 
-// isTorn reports whether what is left of a file may be a write that was not finished, of a record with n bytes, or
-// zeros: a crash of the machine may leave such an end.
+// isTorn reports whether the rest of a file, from offset at, may be the result of an interrupted write. The rest must
+// be either the beginning of a record with the stated length n, or all zeros, as a machine crash can leave them.
 func isTorn(in io.ReaderAt, at, n, size int64) bool {
 	left := size - at
 	if left < lengthBytes || 0 < n && n <= maxRecord && left <= maxTorn {
@@ -112,7 +120,7 @@ func isTorn(in io.ReaderAt, at, n, size int64) bool {
 	return true
 }
 
-// isRecord reports whether the bytes between two offsets are a whole record without its length.
+// isRecord reports whether the bytes between two offsets are the valid body of a record.
 func isRecord(in io.ReaderAt, from, to int64) bool {
 	if to <= from || to-from > maxRecord {
 		return false
@@ -125,7 +133,8 @@ func isRecord(in io.ReaderAt, from, to int64) bool {
 	return err == nil
 }
 
-// resume finds where the next whole record begins, from an offset on; size: there is none.
+// resume searches for the next valid record, starting at offset at. It returns the record's offset, or size if there is
+// none.
 func resume(in io.ReaderAt, at, size int64) (int64, error) {
 	r := bufio.NewReaderSize(io.NewSectionReader(in, at, size-at), int(min(4*maxTorn, size-at)))
 	for ; at < size-lengthBytes; at++ {
@@ -141,7 +150,7 @@ func resume(in io.ReaderAt, at, size int64) (int64, error) {
 				return at, nil
 			}
 		}
-		_, _ = r.Discard(1) // which is there
+		_, _ = r.Discard(1) // cannot fail after Peek
 	}
 	return size, nil
 }

@@ -19,16 +19,16 @@ import (
 
 const (
 	groupsName = "vgroup_mapping.json"
-	// Where store.file.dir is not set, Java puts transactions and groups into folders of
-	// these names, in each of which there is one for its port.
+	// If store.file.dir is not set, Java keeps transactions and transaction groups in directories with these names.
+	// Each has a subdirectory that is named after the server's port.
 	defaultStore  = "sessionStore"
 	defaultGroups = "vgroupStore"
 	// maxGroupName is the width of the columns of Seata's table.
 	maxGroupName = 255
 )
 
-// groupsFile is where the groups of the coordinator are whose transactions are in dir,
-// or "": Seata before 2.2 has none.
+// groupsFile returns the path of the file with the transaction groups that belongs to the store in dir. It returns ""
+// if there is no such file, as with Seata before 2.2.
 func groupsFile(dir string) (string, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
@@ -46,9 +46,11 @@ func groupsFile(dir string) (string, error) {
 	return "", nil
 }
 
-// readGroups returns the names of the transaction groups in a file: the keys of a JSON
-// object, which has the unit that serves each, a name that a Java server gives itself
-// anew at each start. (FileVGroupMappingStoreManager, where an empty file has none.)
+// readGroups returns the sorted names of the transaction groups in a file (Java: FileVGroupMappingStoreManager). An
+// empty file has no groups.
+//
+// The file is a JSON object that maps each group to the "unit" that serves it. The units are ignored, because a Java
+// server gives itself a new unit name at each start.
 func readGroups(path string) ([]string, error) {
 	text, err := bounded.Text.ReadFile(path)
 	if err != nil || len(text) == 0 {
@@ -78,7 +80,7 @@ func readGroups(path string) ([]string, error) {
 	return names, nil
 }
 
-// keepGroups puts groups into store as this cluster's.
+// keepGroups records in store that the cluster named in o serves the given transaction groups.
 func (o *Options) keepGroups(ctx context.Context, store storage.Movable, names []string) error {
 	for _, name := range names {
 		if err := store.PutNote(ctx, storage.Group{Name: name, Namespace: o.Namespace, Cluster: o.Cluster}.Note()); err != nil {

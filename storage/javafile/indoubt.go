@@ -4,20 +4,20 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Before 2.0, Java writes no record of three decisions: that a transaction of AT
-// branches is to be committed, that a commit or a rollback is to be retried, and that
-// the time is up (GlobalSession.asyncCommit, queueToRetryCommit). Its own restart
-// takes such a transaction for an open one, and rolls it back. What else the file
-// says may tell better:
+// Before 2.0, Java writes no record for three state changes: the decision to commit a transaction with only AT
+// branches, the start of retries of a commit or rollback, and the timeout (see GlobalSession.asyncCommit and
+// queueToRetryCommit). After a restart, Java itself considers such a transaction open, and rolls it back. This file
+// infers the real state from the other records:
 //
-//   - A branch of an open transaction was removed, or its rows were given to another
-//     transaction: it was decided. Had it been a rollback there would be a record,
-//     unless the time was up. So before its time-out it was a commit.
-//   - After its time-out it may have been either: it is parked for an operator.
-//   - Without a sign an open transaction is taken for open. When it has an AT branch
-//     that is doubtful, and said.
+//   - If an open transaction has lost a branch, or another transaction has locked its rows, it must have been decided.
+//     A rollback would have left a record, unless the timeout caused it. So if the deadline had not passed, the
+//     decision was to commit.
+//   - If the deadline had passed, the decision may have been either. The transaction is parked, that is, left for an
+//     operator.
+//   - Without any such sign, the transaction is imported as open. If it has an AT branch, it may still have been
+//     committed, so the report counts it as doubtful.
 
-// onlyFromTwo are the statuses of which older versions write no record.
+// onlyFromTwo reports whether s is a status that only Seata 2.0 and later write a record for.
 func onlyFromTwo(s protocol.GlobalStatus) bool {
 	switch s {
 	case protocol.StatusAsyncCommitting, protocol.StatusCommitRetrying, protocol.StatusRollbackRetrying,
@@ -34,18 +34,19 @@ const (
 		"been committed; the import left it to an operator, as requested; check with the application, and finish the transaction by hand"
 )
 
-// resolveOpen decides what the open transactions are. lastWrite is when the files were
-// last written to, in milliseconds since 1970.
+// resolveOpen applies the rules above to each transaction whose recorded status is Begin. lastWrite is the files'
+// latest modification time, in milliseconds since the Unix epoch.
 func (p *replay) resolveOpen(lastWrite int64, parkDoubtful bool, report *Report) {
 	for x, s := range p.live {
 		if s.global.status != protocol.StatusBegin {
 			continue
 		}
-		// Where every decision is recorded an operator has deleted the branch, in Java's console.
+		// In a version that records every decision, a removed branch is no sign of a decision. An operator has deleted
+		// it in Java's console.
 		s.decided = s.decided || s.reduced && !p.tellsAll
 		switch {
 		case s.decided && len(s.branches) == 0:
-			p.end(x) // whichever way, nothing is left to do
+			p.end(x) // With no branches left, the decision does not matter.
 		case s.decided && s.deadline() > lastWrite:
 			s.commit()
 			report.InferredCommits++
@@ -72,7 +73,7 @@ func (s *session) has(kind protocol.BranchType) bool {
 	return false
 }
 
-// commit takes the transaction for one whose commit is decided.
+// commit marks the transaction as decided to commit, and releases its row locks.
 func (s *session) commit() {
 	s.global.status = protocol.StatusAsyncCommitting
 	for i := range s.branches {
@@ -83,7 +84,7 @@ func (s *session) commit() {
 	}
 }
 
-// park leaves the transaction, and the rows that it holds, to an operator.
+// park marks the transaction as failed, so that it keeps its row locks and waits for an operator.
 func (s *session) park(why string) {
 	s.global.status, s.evidence = protocol.StatusRollbackFailed, why
 }

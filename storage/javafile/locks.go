@@ -7,10 +7,11 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// lock gives the branches their row locks, in the order in which Java gave them. A
-// row that a later branch of another transaction was given had been let go by the
-// earlier one, of which the record that says so was still to be written. It counts
-// those earlier branches.
+// lock reconstructs the row locks by granting them to the branches in the order of registration, as Java did.
+//
+// If two transactions name the same row, the earlier transaction must have released its locks, although no record says
+// so yet. Its branch is then unlocked, and the transaction is marked as decided. lock returns the number of branches
+// that were unlocked in this way.
 func (p *replay) lock() (passed int64, err error) {
 	holders := make(map[storage.RowKey]holder)
 	for _, l := range p.locking {
@@ -43,13 +44,13 @@ func (p *replay) lock() (passed int64, err error) {
 	return passed, nil
 }
 
-// holder is the transaction that has a row, and those of its branches that name it.
+// holder identifies the transaction that holds a row's lock, and lists its branches that name the row.
 type holder struct {
 	xid      string
 	branches []*storage.Branch
 }
 
-// releaseRows takes all their rows from the branches and counts those that had some.
+// releaseRows releases all locks of the holder's branches. It returns the number of branches that still had locks.
 func (h holder) releaseRows() (n int64) {
 	for _, b := range h.branches {
 		if b.Locked {

@@ -14,64 +14,69 @@ import (
 	"github.com/qiao-tx/qiao/storage/memory"
 )
 
-// The files of a store: what is current, and what was before it was last cut.
+// A store has up to two files. Java appends to the current file. When it rotates the log, the previous content becomes
+// the history file.
 const (
 	currentName = "root.data"
 	historyName = "root.data.1"
 )
 
-// Options say how to read.
+// Options configures [Read].
 type Options struct {
-	// Now is the time in milliseconds since 1970, from when decided transactions are
-	// due.
+	// Now is the current time in milliseconds since the Unix epoch. Decided transactions become due for phase two at
+	// this time.
 	Now int64
-	// SkipDamaged goes on with the next whole record after a damaged one. What that said is
-	// lost.
+	// SkipDamaged makes Read continue with the next valid record after a corrupt record. The corrupt record's content
+	// is lost.
 	SkipDamaged bool
-	// ParkDoubtful parks the transactions that Report.Doubtful counts, with their row
-	// locks, for an operator. Otherwise they are open.
+	// ParkDoubtful makes the transactions counted in Report.Doubtful wait for an operator, with their row locks held.
+	// Otherwise they are imported as open.
 	ParkDoubtful bool
-	// Groups names the file of the transaction groups; "" is that which Java keeps with
-	// the store, if there is one. It does not say what Namespace and Cluster they are
-	// served by: that of the Java coordinator.
-	Groups             string
+	// Groups is the path of the file with the transaction groups. If it is empty, Read uses the file that Java keeps
+	// with the store, if there is one.
+	Groups string
+	// Namespace and Cluster name the cluster that serves those groups, which the file does not record. Use the values
+	// of the Java coordinator.
 	Namespace, Cluster string
 }
 
-// Report says what was found besides what is live.
+// Report holds the statistics and warnings of a [Read].
 type Report struct {
 	Files []File `json:"files"`
 	// Ended counts transactions that had ended by the last record.
 	Ended int64 `json:"ended"`
-	// Ignored counts records of branches that nobody began or that were gone.
+	// Ignored counts the records for branches that do not exist, or whose transaction was never begun.
 	Ignored int64 `json:"ignored"`
-	// PassedLocks counts branches whose rows another transaction had been given.
+	// PassedLocks counts the branches whose locks were released because another transaction had locked the same rows
+	// later.
 	PassedLocks int64 `json:"passedLocks"`
-	// InferredCommits counts transactions whose commit was decided, as other records
-	// show, without a record of that; Parked those of which the records show that they
-	// were decided, and not how: they wait for an operator.
+	// InferredCommits counts the transactions that have no record of a commit decision, but whose other records imply
+	// one.
 	InferredCommits int64 `json:"inferredCommits"`
-	Parked          int64 `json:"parked"`
-	// Doubtful counts open transactions with AT branches in a store of Seata before
-	// 2.0, or of one that cannot be told from that: that an AT transaction was committed
-	// stands there only when it is done.
+	// Parked counts the transactions whose records show that they were decided, but not which way. They wait for an
+	// operator.
+	Parked int64 `json:"parked"`
+	// Doubtful counts the open transactions with AT branches in a store that was, or may have been, written by Seata
+	// before 2.0. Those versions record the commit of an AT transaction only when it is complete, so these transactions
+	// may have been committed.
 	Doubtful int64 `json:"doubtful"`
-	// NoCurrent: there is only the file of what was before the last cut. A coordinator that is killed while it cuts leaves
-	// this, and nothing is missing.
+	// NoCurrent is true if the store has only the history file. That happens if the coordinator is killed while it
+	// rotates its log. No data is missing in that case.
 	NoCurrent bool `json:"noCurrent"`
-	// Growing: the files changed while they were read.
+	// Growing is true if the files changed while they were being read.
 	Growing bool `json:"growing"`
-	// Groups counts the transaction groups, which GroupsFile had; "" is none.
+	// Groups is the number of transaction groups that were read from GroupsFile. GroupsFile is empty if there was no
+	// such file.
 	Groups     int    `json:"groups"`
 	GroupsFile string `json:"groupsFile,omitempty"`
 }
 
-// ErrNoStore reports a directory without the files of a store.
+// ErrNoStore is returned if a directory does not contain exactly one file store.
 var ErrNoStore = errors.New("no file store of a Java coordinator")
 
-// Read reads the store in dir, or in dir's only folder that has one, as it is at
-// this moment, and returns what is live. It changes nothing. The error wraps
-// ErrNoStore or ErrDamaged, or is the system's.
+// Read reads the file store in dir, and returns its unfinished transactions in a memory.Store. If dir has no store
+// files, Read uses the only subdirectory that has them. It reads the files as they are at this moment, and does not
+// modify them. An error wraps ErrNoStore or ErrDamaged, or comes from the operating system.
 func Read(ctx context.Context, dir string, o Options) (*memory.Store, Report, error) {
 	var report Report
 	dir, err := find(dir)
@@ -117,7 +122,7 @@ func Read(ctx context.Context, dir string, o Options) (*memory.Store, Report, er
 	return store, report, err
 }
 
-// groups reads the transaction groups from the file that is named, or the one that
+// groups reads the transaction groups from file, and notes the result in r. If file is "", it uses the file that
 // belongs to the store in dir.
 func (r *Report) groups(dir, file string) (names []string, err error) {
 	if file == "" {
@@ -130,7 +135,8 @@ func (r *Report) groups(dir, file string) (names []string, err error) {
 	return names, err
 }
 
-// find is dir, or the folder in it that has the files: Java makes one for its port.
+// find returns the directory with the store's files, which is either dir or one of its subdirectories. Java creates a
+// subdirectory that is named after its port.
 func find(dir string) (string, error) {
 	if hasFiles(dir) {
 		return dir, nil
@@ -162,7 +168,7 @@ func hasFiles(dir string) bool {
 	})
 }
 
-// stamp is by what a file that changes is known.
+// stamp holds a file's size and modification time, to detect changes during the read.
 type stamp struct {
 	bytes    int64
 	modified time.Time
@@ -198,7 +204,8 @@ func readFile(path string, skipDamaged bool, each func(*record)) (File, error) {
 	return f, f.frames(in, info.Size(), skipDamaged, each)
 }
 
-// store holds what is live.
+// store returns a memory.Store with the unfinished transactions. It also records the latest id in the files, so that no
+// id is used again.
 func (p *replay) store(ctx context.Context, now int64) (*memory.Store, error) {
 	store := memory.New()
 	for _, s := range p.live {

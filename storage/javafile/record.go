@@ -11,10 +11,10 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// ErrDamaged reports bytes that Java cannot have written. The text names the offset.
+// ErrDamaged is returned for data that a Java coordinator cannot have written. The error's message gives the location.
 var ErrDamaged = errors.New("damaged record")
 
-// operation is what a record does (TransactionStoreManager.LogOperation).
+// operation is the type of a record (Java: TransactionStoreManager.LogOperation).
 type operation byte
 
 const (
@@ -26,10 +26,11 @@ const (
 	removeBranch
 )
 
-// record is one record: of a global transaction or, from addBranch on, of a branch.
+// record is one decoded record of the file store. The field global is set for the operations on a global transaction,
+// and branch for the operations from addBranch on.
 type record struct {
 	operation
-	id     int64 // of the transaction
+	id     int64 // the transaction's id
 	xid    string
 	global globalRecord
 	branch branchRecord
@@ -50,7 +51,8 @@ type branchRecord struct {
 	status              protocol.BranchStatus
 }
 
-// decode decodes the body of a record: all of it. The error wraps ErrDamaged.
+// decode decodes the body of a record, whose last byte is the operation. body must hold exactly one record. An error
+// wraps ErrDamaged.
 func decode(body []byte) (*record, error) {
 	if len(body) == 0 {
 		return nil, fmt.Errorf("%w: it is empty", ErrDamaged)
@@ -74,13 +76,12 @@ func decode(body []byte) (*record, error) {
 	return r, d.err
 }
 
-// decoder reads big-endian numbers and texts after their lengths. After the first
-// error it returns zeros.
+// decoder reads big-endian numbers and length-prefixed strings. After the first error, it returns zero values.
 type decoder struct {
 	data []byte
 	read int
 	err  error
-	// lockKeyCap bounds a lock key that was compressed, in bytes.
+	// lockKeyCap limits the size of a compressed lock key after decompression, in bytes.
 	lockKeyCap int
 }
 
@@ -121,7 +122,7 @@ func (d *decoder) int64() int64 {
 	return 0
 }
 
-// short reads a text after a length of two bytes.
+// short reads a string with a two-byte length.
 func (d *decoder) short() string {
 	if b := d.take(2); b != nil {
 		return d.text(int(int16(binary.BigEndian.Uint16(b))))
@@ -129,7 +130,7 @@ func (d *decoder) short() string {
 	return ""
 }
 
-// long reads a text after a length of four bytes.
+// long reads a string with a four-byte length.
 func (d *decoder) long() string { return d.text(int(d.int32())) }
 
 func (d *decoder) text(n int) string {
@@ -145,7 +146,7 @@ func (d *decoder) global(r *record) {
 	r.id, g.timeoutMillis = d.int64(), d.int32()
 	g.application, g.group, g.name = d.short(), d.short(), d.short()
 	r.xid = d.long()
-	d.long() // applicationData, which nobody reads
+	d.long() // applicationData, which is not used
 	g.beganAt, g.status = d.int64(), protocol.GlobalStatus(d.byte())
 	if g.status < 0 || g.status > protocol.StatusStopRollbackOrRollbackRetry {
 		d.fail(fmt.Sprintf("Seata has no status %d of a global transaction", g.status))
@@ -166,11 +167,11 @@ func (d *decoder) branch(r *record) {
 		d.fail(fmt.Sprintf("Seata has no status %d of a branch", b.status))
 	}
 	if len(d.data) > 0 {
-		d.byte() // whether its locks are of a rollback, from 1.6 on
+		d.byte() // the lock status (whether the branch is rolling back), since Seata 1.6
 	}
 }
 
-// maxLockKey caps a lock key that was compressed: some millions of rows.
+// maxLockKey limits the size of a decompressed lock key. It allows for several million rows.
 const maxLockKey = 64 << 20
 
 // lockKey reads a lock key, which Java compresses when the record gets too long.

@@ -9,35 +9,36 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// replay is what the records so far amount to.
+// replay holds the state that results from the records read so far.
 type replay struct {
+	// live holds the unfinished transactions, by XID.
 	live map[string]*session
-	// ended are the transactions whose later records mean nothing.
+	// ended holds the XIDs of finished transactions. Their later records are ignored.
 	ended map[string]struct{}
-	// early are branches of transactions that have not begun: threads write in no
-	// order.
+	// early holds the branch records that precede their transaction's first record, by XID. That can happen because
+	// Java's threads write in no fixed order.
 	early  map[string][]*record
 	lastID int64
-	// tellsAll: a record says that a status was reached of which only versions from 2.0 on
-	// write that down.
+	// tellsAll is true if the store is known to record every decision. That is the case once a record shows a status
+	// change that only Seata 2.0 and later write (see indoubt.go).
 	tellsAll bool
-	// ignored counts records of transactions and branches that nobody knows.
+	// ignored counts the records for unknown transactions and branches.
 	ignored int64
-	// locking are the branches that may hold row locks, in the order of their
-	// registration.
+	// locking lists the branches that may hold row locks, in the order of their registration.
 	locking []lockingBranch
 }
 
-// session is a transaction that lives.
+// session is an unfinished transaction during the replay.
 type session struct {
 	id       int64
 	xid      string
 	global   globalRecord
 	branches []storage.Branch
-	records  uint64
-	// decided: a decision was carried out of which there is no record (indoubt.go).
+	// records is the number of the transaction's records, which becomes its revision.
+	records uint64
+	// decided is true if other records imply a decision that has no record of its own (see indoubt.go).
 	decided bool
-	// reduced: it lost a branch while it was open.
+	// reduced is true if a branch was removed while the transaction's recorded status was Begin.
 	reduced bool
 	// evidence says why the transaction is parked, if its status does not.
 	evidence string
@@ -52,6 +53,7 @@ func newReplay() *replay {
 	return &replay{live: make(map[string]*session), ended: make(map[string]struct{}), early: make(map[string][]*record)}
 }
 
+// record applies one record to the replay's state.
 func (p *replay) record(r *record) {
 	p.use(r.id)
 	if r.operation >= addBranch {
@@ -76,11 +78,12 @@ func (p *replay) record(r *record) {
 	}
 }
 
+// use records that an id has been used.
 func (p *replay) use(id int64) { p.lastID = storage.LaterID(p.lastID, id) }
 
-// finalStatuses are the statuses of transactions that are done with, with their end already
-// on the way (FileSessionManager.checkSessionStatus). The failed ones are not among
-// them, which only a restart makes Java forget.
+// finalStatuses reports whether s means that a transaction is complete and about to be removed (Java:
+// FileSessionManager.checkSessionStatus). The failed statuses are not included, because Java forgets a failed
+// transaction only at a restart.
 func finalStatuses(s protocol.GlobalStatus) bool {
 	switch s {
 	case protocol.StatusUnKnown, protocol.StatusCommitted, protocol.StatusRollbacked, protocol.StatusTimeoutRollbacked, protocol.StatusFinished:
@@ -89,8 +92,10 @@ func finalStatuses(s protocol.GlobalStatus) bool {
 	return false
 }
 
+// begin applies a record that adds or updates a global transaction. s is nil if the transaction is not known yet.
 func (p *replay) begin(s *session, r *record) {
-	// When any version cuts its file, it adds what is old again, with the status that it has in memory.
+	// Only updates reveal the version. When any version rotates its log, it adds its old transactions again, with the
+	// status that they have in memory.
 	p.tellsAll = p.tellsAll || r.operation == updateGlobal && onlyFromTwo(r.global.status)
 	switch {
 	case finalStatuses(r.global.status):
@@ -121,7 +126,7 @@ func (p *replay) putBranch(s *session, r *record) {
 	}
 	b := r.branch
 	if b.status == protocol.BranchUnknown {
-		b.status = protocol.BranchRegistered // which it becomes after the record is written
+		b.status = protocol.BranchRegistered // Java sets this status only after it has written the record.
 	}
 	s.branches = append(s.branches, storage.Branch{
 		ID: b.id, Type: b.kind, Status: b.status, ResourceID: b.resource, ClientID: b.client, LockKey: b.lockKey,
@@ -143,7 +148,7 @@ func (p *replay) dropBranch(s *session, r *record) {
 	p.ignored++
 }
 
-// finish puts what came early in its place.
+// finish applies the branch records that preceded their transaction's first record. It is called after the last record.
 func (p *replay) finish() {
 	for x, records := range p.early {
 		for _, r := range records {
@@ -157,7 +162,8 @@ func (p *replay) finish() {
 	p.early = nil
 }
 
-// state is the transaction as our machine goes on with it, due now if it is decided.
+// state converts the session to the State from which Qiao's state machine continues. A transaction in phase two becomes
+// due at now.
 func (s *session) state(now int64) (*storage.State, error) {
 	_, id, err := xid.Parse(s.xid)
 	if err != nil || id != s.id {
@@ -165,7 +171,7 @@ func (s *session) state(now int64) (*storage.State, error) {
 	}
 	g := s.global
 	if slices.ContainsFunc(s.branches, func(b storage.Branch) bool { return b.Status == protocol.BranchStopRetry }) {
-		// An operator stopped it in Java's console. Here only a whole transaction can be stopped.
+		// An operator has stopped a branch's retries in Java's console. Qiao can only stop a whole transaction.
 		if g.status = protocol.StatusStopCommitOrCommitRetry; keepsLocks(s.global.status) {
 			g.status = protocol.StatusStopRollbackOrRollbackRetry
 		}
@@ -198,8 +204,8 @@ func gaveUp(s protocol.GlobalStatus) string {
 	return "a Java coordinator left this transaction as " + s.String() + ", and it was imported from that coordinator's file store"
 }
 
-// keepsLocks reports whether a transaction with the status holds its row locks: until the commit is decided, and else
-// until the rollback is done (SessionHolder.reload, GlobalSession.clean).
+// keepsLocks reports whether a transaction with status s holds its row locks. Locks are held until the commit is
+// decided, or until the rollback is complete (Java: SessionHolder.reload, GlobalSession.clean).
 func keepsLocks(s protocol.GlobalStatus) bool {
 	switch s {
 	case protocol.StatusBegin, protocol.StatusRollbacking, protocol.StatusRollbackRetrying,

@@ -2,14 +2,16 @@ package journal
 
 import "go.etcd.io/raft/v3/raftpb"
 
-// cache has the last entries, for the other nodes and for the state machine.
+// cache keeps the most recent entries in memory, so that replication and the state machine rarely need to read the
+// disk.
 type cache struct {
 	entries []raftpb.Entry
 	bytes   int
 }
 
-// put adds entries in the place of all from the first one's index on, and forgets the oldest
-// that are too many. Whoever was given entries still has them: no memory is written a second time.
+// put adds entries, and replaces any cached entries from the first new index on. It then evicts the oldest entries
+// until the cache is within limit bytes. It never overwrites an element of the array, so slices that get has returned
+// stay valid.
 func (c *cache) put(entries []raftpb.Entry, limit int) {
 	if len(c.entries) > 0 {
 		if keep := max(0, int(entries[0].Index)-int(c.entries[0].Index)); keep < len(c.entries) {
@@ -29,10 +31,12 @@ func (c *cache) put(entries []raftpb.Entry, limit int) {
 	}
 }
 
-// cost is the memory that an entry takes, about, and more than it takes in a file.
+// cost returns the approximate memory size of an entry. The result is also an upper bound for the entry's size in a
+// file.
 func cost(e *raftpb.Entry) int { return len(e.Data) + 64 }
 
-// get returns nil if the first of the entries is not here.
+// get returns the entries in [lo, hi), up to limit bytes of data but at least one entry. It returns nil if entry lo is
+// not cached.
 func (c *cache) get(lo, hi, limit uint64) []raftpb.Entry {
 	if len(c.entries) == 0 || lo < c.entries[0].Index {
 		return nil

@@ -5,17 +5,18 @@ import (
 	"slices"
 )
 
-// content is a segment in memory. The newest one mostly consists of zeros at its end, which are read but not kept.
+// content holds one segment file in memory during a scan. Segments are preallocated, so the newest usually ends in a
+// long run of zeros. These zeros are read, but not kept.
 type content struct {
 	data []byte // the beginning of the file; only zeros follow it
-	used int64  // where the last byte that is not zero ends
-	size int64  // of the file
+	used int64  // offset after the last nonzero byte
+	size int64  // size of the file
 }
 
-// blockBytes is how much is read at once in the search for the last byte that is not zero. It is a multiple of the alignment.
+// blockBytes is the size of each read in the backward search for the last nonzero byte. It is a multiple of alignment.
 const blockBytes = 256 << 10
 
-// load reads a file, in the place of the one before.
+// load reads a file into c, and replaces the previous content.
 func (c *content) load(file File) error {
 	c.size = file.Size()
 	end := c.size
@@ -40,16 +41,17 @@ func (c *content) read(file File, start, end int64) error {
 	return err
 }
 
-// record reads the record at an aligned offset before used. A record may end in any number of zeros, so it gets back those
-// that were not kept.
+// record parses the record at offset, which must be aligned and less than c.used. The record itself may end in zeros
+// that load has dropped, so record restores them first.
 func (c *content) record(offset int64) (record, error) {
 	end := min(offset+statedSize(c.data[offset:])+alignment, c.size)
 	c.data = append(c.data, make([]byte, max(0, end-int64(len(c.data))))...)
 	return parse(c.data[offset:])
 }
 
-// cutShort reports whether an incomplete append at an offset reaches beyond the end of the file. One that a crash has
-// interrupted does not: a file has its whole size before anything is written to it.
+// cutShort reports whether the incomplete append at offset extends beyond the end of the file. That indicates damage,
+// such as an incomplete copy of the file. An append that a crash has interrupted always fits, because a file gets its
+// full size before the first write.
 func (c *content) cutShort(offset int64) bool {
 	if offset >= c.used {
 		return false
@@ -64,7 +66,7 @@ func (c *content) cutShort(offset int64) bool {
 	return offset+max(headBytes, statedSize(c.data[offset:])) > c.size
 }
 
-// withoutZeros returns data without the zeros at its end.
+// withoutZeros returns data without its trailing zeros.
 func withoutZeros(data []byte) []byte {
 	var zeros [4096]byte
 	for {

@@ -8,7 +8,7 @@ import (
 	"github.com/qiao-tx/qiao/storage/disk"
 )
 
-// Directory is a Disk of the operating system.
+// Directory implements Disk with a directory of the file system. Its value is the directory's path.
 type Directory string
 
 // Names implements Disk.
@@ -21,7 +21,7 @@ func (d Directory) Names() ([]string, error) {
 	return names, err
 }
 
-// Create implements Disk. The file gets its size at once, so that appends change nothing but data.
+// Create implements Disk. It preallocates the file, so that later appends change only its data and not its size.
 func (d Directory) Create(name string, size int64) (File, error) {
 	file, err := os.OpenFile(filepath.Join(string(d), name), os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -31,7 +31,8 @@ func (d Directory) Create(name string, size int64) (File, error) {
 		err = errors.Join(file.Sync(), disk.SyncNames(string(d)))
 	}
 	if err != nil {
-		return nil, errors.Join(err, file.Close(), os.Remove(file.Name())) // it may have taken the last room of the disk
+		// Remove the file, which may have used up the disk's remaining space.
+		return nil, errors.Join(err, file.Close(), os.Remove(file.Name()))
 	}
 	return &osFile{file, size}, nil
 }

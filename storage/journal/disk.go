@@ -2,16 +2,19 @@ package journal
 
 import "io"
 
-// Disk is a directory that a journal has for itself. An error of any method but Remove may
-// leave anything behind, but what Sync has made durable stays.
+// Disk is a directory that holds only the files of one journal. [Directory] is the real implementation, and package
+// simdisk has a simulated one.
+//
+// If any method except Remove fails, the state of the files is undefined, except that data which Sync has made durable
+// is preserved.
 type Disk interface {
 	// Names lists the files in the order of their names.
 	Names() ([]string, error)
-	// Create makes a file of size bytes, all of them zero, and makes it durable with its name.
+	// Create creates a file of the given size, filled with zeros. It makes both the file and its name durable.
 	Create(name string, size int64) (File, error)
 	// Open opens a file for reading and writing.
 	Open(name string) (File, error)
-	// Remove removes a file, now or soon. After a crash it may be there again.
+	// Remove deletes a file, possibly in the background. The file may reappear after a crash.
 	Remove(name string) error
 }
 
@@ -20,8 +23,8 @@ type File interface {
 	io.ReaderAt
 	io.WriterAt
 	io.Closer
-	// Size is the length that the file was created with.
+	// Size returns the size with which the file was created.
 	Size() int64
-	// Sync makes durable what was written, and returns when it is.
+	// Sync blocks until all earlier writes are durable.
 	Sync() error
 }

@@ -2,18 +2,18 @@ package journal
 
 import "go.etcd.io/raft/v3"
 
-// location is where an entry is on the disk.
+// location holds the position of an entry's record on the disk, and the entry's term.
 type location struct {
 	segment uint64
 	term    uint64
 	offset  uint32
-	size    uint32 // without the zeros at its end
+	size    uint32 // without the padding
 }
 
-// index reports where each entry is.
+// index maps each entry of the log to its location on the disk.
 type index struct {
 	base   Base
-	places []location // of the entries after base
+	places []location // places[0] is the entry that follows base
 }
 
 func (x *index) last() uint64 { return x.base.Index + uint64(len(x.places)) }
@@ -32,12 +32,13 @@ func (x *index) term(i uint64) (uint64, error) {
 	return x.at(i).term, nil
 }
 
-// put replaces all from an index on.
+// put sets the locations of the entries from index first on, and drops any later entries.
 func (x *index) put(first uint64, places []location) {
 	x.places = append(x.places[:first-x.base.Index-1], places...)
 }
 
-// compact forgets the entries up to an index. Their memory is given back when that is worth a copy.
+// compact drops the entries up to and including index to. It copies the remaining locations to a smaller array if they
+// fill less than half of the capacity.
 func (x *index) compact(to uint64) {
 	term := x.at(to).term
 	rest := x.places[to-x.base.Index:]

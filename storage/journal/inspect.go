@@ -8,20 +8,21 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// Looked is a journal that was only looked at.
+// Looked is a journal that [Look] has opened read-only, for inspection or recovery.
 type Looked struct {
-	// Journal has all entries, or after damage those before it. It is for reading.
+	// Journal holds all entries or, if the log is damaged, the entries before the damage. It must not be written to.
 	*Journal
-	// Torn counts the bytes of an append that a crash has interrupted.
+	// Torn is the size, in bytes, of a last append that a crash has interrupted.
 	Torn int64
 }
 
-// readOnly is a directory whose files are only read.
+// readOnly is a Directory that opens its files read-only.
 type readOnly struct{ Directory }
 
 func (d readOnly) Open(name string) (File, error) { return d.open(name, os.O_RDONLY) }
 
-// Look reads the journal in a directory, and changes nothing. After damage it returns what comes before that, too.
+// Look reads the journal in dir without modifying it. If the log is damaged, it returns an error together with the part
+// before the damage.
 func Look(dir string) (*Looked, error) {
 	l := &Looked{Journal: &Journal{disk: readOnly{Directory(dir)}}}
 	end, err := (&scan{journal: l.Journal}).all()
@@ -32,7 +33,7 @@ func Look(dir string) (*Looked, error) {
 	return l, nil
 }
 
-// Bytes is the size of the files.
+// Bytes returns the total size of the journal's files.
 func (l *Looked) Bytes() (size int64) {
 	for _, s := range l.segments {
 		size += s.file.Size()
@@ -40,10 +41,10 @@ func (l *Looked) Bytes() (size int64) {
 	return size
 }
 
-// Beyond returns the last whole entry behind the damage, if there is one. It is of no use without those before it, and
-// reports how much is lost.
+// Beyond returns the last intact entry after the damage, or the zero Entry if there is none. That entry cannot be
+// applied without the entries before it, but it shows how much was lost.
 func (l *Looked) Beyond() (last raftpb.Entry) {
-	numbers, _ := listSegments(l.disk) // as before
+	numbers, _ := listSegments(l.disk) // Look has already reported any error
 	var c content
 	for i := len(numbers) - 1; i >= 0 && last.Index == 0; i-- {
 		file, err := l.disk.Open(segmentName(numbers[i]))
@@ -51,7 +52,7 @@ func (l *Looked) Beyond() (last raftpb.Entry) {
 			err = errors.Join(c.load(file), file.Close())
 		}
 		if err != nil {
-			continue // it may be what is damaged
+			continue // this may be the damaged segment
 		}
 		for at := int64(0); at < c.used; {
 			r, err := c.record(at)

@@ -9,10 +9,10 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// Journal is the log of one node. It is for one goroutine.
+// Journal is the durable Raft log of one node, together with its term and vote. It is not safe for concurrent use.
 //
-// The first error of a write or a sync is final: what the disk holds is unknown then, and a second
-// try might succeed although the disk has dropped what the first one wrote.
+// After a write or a sync has failed, all later writes return the same error. The content of the disk is unknown at
+// that point, and a retry might report success although the data of the first attempt was dropped.
 type Journal struct {
 	disk         Disk
 	segmentBytes int64
@@ -21,13 +21,14 @@ type Journal struct {
 	// segments are in the order in which they were written; appends go to the last.
 	segments []*segment
 	offset   int64 // where the next append begins in the last segment
-	zeros    int64 // up to where zeros were written there, ahead of the records
+	zeros    int64 // offset up to which the last segment has been overwritten with zeros; see zerosAhead
 	seals    sealer
 
 	state raftpb.HardState
 	log   index
 	cache cache
 
+	// failed is the error that has ended all writing, or nil.
 	failed error
 }
 
@@ -37,34 +38,38 @@ type segment struct {
 	file   File
 }
 
-// Base is the entry that the first one of the log follows. A snapshot has what it did.
+// Base identifies the entry just before the log's first entry. All entries up to and including the base are covered by
+// a snapshot.
 type Base struct {
 	Index, Term uint64
-	// Members are the nodes as of this entry.
+	// Members is the cluster's membership as of this entry.
 	Members raftpb.ConfState
 }
 
-// ErrDamaged: what the disk returns is not what was written.
+// ErrDamaged is returned if the data on the disk differs from the data that was written.
 var ErrDamaged = errors.New("the stored data is damaged")
 
-// State is the term, the vote and the commit index that were last appended.
+// State returns the term, the vote and the commit index of the last append.
 func (j *Journal) State() raftpb.HardState { return j.state }
 
-// First is the index of the first entry, and Last that of the last one, which is First-1 for
-// an empty log.
+// First returns the index of the first entry. If the log is empty, it is Last() + 1.
 func (j *Journal) First() uint64 { return j.log.base.Index + 1 }
 
-// Last is the index of the last entry, or of the base of an empty log.
+// Last returns the index of the last entry, or the index of the base if the log is empty.
 func (j *Journal) Last() uint64 { return j.log.last() }
 
-// Base returns what the first entry follows.
+// Base returns the position just before the first entry.
 func (j *Journal) Base() Base { return j.log.base }
 
-// Term returns the term of an entry, or of the base. For others it has the errors of a raft.Storage.
+// Term returns the term of entry i, which may also be the base. For an index outside of that range it returns
+// raft.ErrCompacted or raft.ErrUnavailable, like a raft.Storage.
 func (j *Journal) Term(i uint64) (uint64, error) { return j.log.term(i) }
 
-// Append writes a state and entries, with one write and one sync. Entries replace all from the index of the first one on. They must
-// follow what is there. A crash leaves all of it or nothing.
+// Append stores the state and the entries durably, with one write and one sync. It is atomic: after a crash, the log
+// has all of the append or none of it.
+//
+// The entries replace any existing entries from the first new index on. That index must be above the base, and at most
+// Last() + 1.
 func (j *Journal) Append(state raftpb.HardState, entries []raftpb.Entry) error {
 	if len(entries) > 0 {
 		if first := entries[0].Index; first > j.Last()+1 || first <= j.log.base.Index {
@@ -74,11 +79,12 @@ func (j *Journal) Append(state raftpb.HardState, entries []raftpb.Entry) error {
 	return j.write(state, nil, entries)
 }
 
-// Reset drops all entries: the log continues after base, which a snapshot has. The snapshot must
-// be durable.
+// Reset drops all entries, and restarts the log after base. It is used when a snapshot is installed. That snapshot must
+// already be durable.
 func (j *Journal) Reset(state raftpb.HardState, base Base) error { return j.write(state, &base, nil) }
 
-// write appends records to the last segment, or to a new one if that may have no space for all of them.
+// write performs one append, and syncs it. It starts a new segment if the last segment may not have enough space for
+// all records.
 func (j *Journal) write(state raftpb.HardState, reset *Base, entries []raftpb.Entry) error {
 	if j.failed != nil {
 		return j.failed
@@ -125,19 +131,22 @@ func (j *Journal) write(state raftpb.HardState, reset *Base, entries []raftpb.En
 }
 
 const (
-	// zerosAhead is how many zeros are written behind the records, where there are some already, once that many bytes of records
-	// have come. A file system notes which reserved space was ever written, and a sync that waits for such a note takes twice as
-	// long.
+	// zerosAhead is the number of zero bytes that write writes after the records, whenever the records reach the end of
+	// the zeros written before.
+	//
+	// The preallocated file already reads as zeros. But the file system tracks which preallocated blocks have ever been
+	// written, and a sync that must update this metadata takes twice as long. With the zeros, only one sync in every
+	// zerosAhead bytes pays that cost.
 	zerosAhead = 256 << 10
-	// keptBytes bounds the memory that is kept for the next append.
+	// keptBytes is the size of the largest buffer that is kept for the next append.
 	keptBytes = 4 << 20
-	// maxHead is more than an append takes without its entries and the members of a base.
+	// maxHead is an upper bound for the size of an append, not counting its entries and the members of a base.
 	maxHead = 256
 )
 
 var zeros [zerosAhead]byte
 
-// encode appends the records of an append, and returns where the entries will be.
+// encode adds the records of one append to j.seals, and returns the locations that the entries will have on the disk.
 func (j *Journal) encode(state raftpb.HardState, reset *Base, entries []raftpb.Entry) []location {
 	s := &j.seals
 	at := s.begin(kindState)
@@ -152,7 +161,7 @@ func (j *Journal) encode(state raftpb.HardState, reset *Base, entries []raftpb.E
 		return nil
 	}
 	places := make([]location, len(entries))
-	previous, _ := j.log.term(entries[0].Index - 1) // Append has checked that it is there
+	previous, _ := j.log.term(entries[0].Index - 1) // Append has checked that this entry exists
 	for i := range entries {
 		e := &entries[i]
 		at := s.begin(kindEntry)
@@ -168,8 +177,8 @@ func (j *Journal) encode(state raftpb.HardState, reset *Base, entries []raftpb.E
 	return places
 }
 
-// nextSegment makes a file, and begins the first append in it with a head that repeats what the files before it say, as they may be
-// removed.
+// nextSegment creates a new segment file, and adds its header record to j.seals, as the start of the next append. The
+// header repeats the current state and the position of the last entry, because the earlier segments may be deleted.
 func (j *Journal) nextSegment(size int64) error {
 	number := uint64(1)
 	if n := len(j.segments); n > 0 {
@@ -186,13 +195,13 @@ func (j *Journal) nextSegment(size int64) error {
 	s.data = binary.AppendUvarint(s.data, number)
 	s.data = appendState(s.data, j.state)
 	last := Base{Index: j.Last()}
-	last.Term, _ = j.log.term(last.Index) // the last one is always there
+	last.Term, _ = j.log.term(last.Index) // the last entry always exists
 	s.data = last.Append(s.data)
 	s.seal(at, false)
 	return nil
 }
 
-// version is that of the journal's form.
+// version is the version of the journal's file format.
 const version = 1
 
 func appendState(dst []byte, s raftpb.HardState) []byte {
@@ -205,11 +214,11 @@ func (f *fields) state() raftpb.HardState {
 	return raftpb.HardState{Term: f.uvarint(), Vote: f.uvarint(), Commit: f.uvarint()}
 }
 
-// Append appends the form in which b is stored.
+// Append appends the binary encoding of b to dst.
 func (b *Base) Append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, b.Index)
 	dst = binary.AppendUvarint(dst, b.Term)
-	members, _ := b.Members.Marshal() // writes into memory
+	members, _ := b.Members.Marshal() // cannot fail
 	return append(dst, members...)
 }
 
@@ -219,7 +228,7 @@ func (f *fields) base() Base {
 	return b
 }
 
-// ParseBase undoes Append.
+// ParseBase decodes the result of [Base.Append].
 func ParseBase(data []byte) (Base, error) {
 	f := fields{data: data}
 	b := f.base()
@@ -233,13 +242,14 @@ const segmentSuffix = ".journal"
 
 func segmentName(number uint64) string { return fmt.Sprintf("%016x%s", number, segmentSuffix) }
 
+// fail records an error, which all later writes return.
 func (j *Journal) fail(attempted string, err error) error {
 	j.failed = fmt.Errorf("%s: %w", attempted, err)
 	return j.failed
 }
 
-// Entries returns the entries from lo on and before hi, which is Last()+1 at most, as many as have up to limit bytes of data,
-// but one at least. Nobody may change them.
+// Entries returns the entries in [lo, hi). hi must be at most Last() + 1. The result is limited to limit bytes of data,
+// but has at least one entry. The caller must not modify the entries.
 func (j *Journal) Entries(lo, hi, limit uint64) ([]raftpb.Entry, error) {
 	if lo <= j.log.base.Index {
 		return nil, raft.ErrCompacted
@@ -282,7 +292,8 @@ func (j *Journal) read(i uint64) (raftpb.Entry, error) {
 
 var errBadPayload = errors.New("a record of an unknown form")
 
-// parseEntry reads an entry, whose data remains a part of the payload, and the term of the entry before it.
+// parseEntry decodes the payload of an entry record. It also returns the term of the preceding entry. e.Data shares
+// memory with payload.
 func parseEntry(payload []byte) (e raftpb.Entry, previous uint64, err error) {
 	f := fields{data: payload}
 	e.Index, e.Term, previous = f.uvarint(), f.uvarint(), f.uvarint()
@@ -296,8 +307,8 @@ func parseEntry(payload []byte) (e raftpb.Entry, previous uint64, err error) {
 	return e, previous, nil
 }
 
-// Compact forgets the entries up to an index, which a durable snapshot has, and removes the
-// segments that have no others.
+// Compact drops the entries up to and including index to, which a durable snapshot must cover. It deletes the segments
+// that contain no later entries.
 func (j *Journal) Compact(to uint64) error {
 	if to <= j.log.base.Index {
 		return nil

@@ -10,13 +10,13 @@ import (
 	"strings"
 )
 
-// Options have a zero value that fits.
+// Options configures a Journal. The zero value selects the defaults.
 type Options struct {
 	// SegmentBytes is the size of the files. The default is DefaultSegmentBytes.
 	SegmentBytes int64
-	// CacheBytes bounds the last entries that are kept in memory. The default is 8 MiB.
+	// CacheBytes limits the memory for the cache of recent entries. The default is 8 MiB.
 	CacheBytes int
-	// Logger gets what the journal has to say. The default discards it.
+	// Logger receives the journal's warnings. By default they are discarded.
 	Logger *slog.Logger
 }
 
@@ -25,8 +25,8 @@ const DefaultSegmentBytes = 64 << 20
 
 const defaultCacheBytes = 8 << 20
 
-// Open reads the journal on a disk, or begins one on an empty disk. An error that wraps
-// ErrDamaged says where the damage is.
+// Open reads and verifies the journal on disk, or creates a new journal if the disk is empty. It erases an incomplete
+// last append. If the log is corrupt, the error wraps ErrDamaged and gives the location.
 func Open(disk Disk, o Options) (*Journal, error) {
 	j := &Journal{disk: disk, segmentBytes: cmp.Or(o.SegmentBytes, DefaultSegmentBytes), cacheBytes: cmp.Or(o.CacheBytes, defaultCacheBytes)}
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
@@ -41,14 +41,17 @@ func Open(disk Disk, o Options) (*Journal, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("read the log: %w", err), j.Close())
 	}
-	if len(j.segments) == 0 { // what this writes is smaller than a sector of the disk, and therefore there or not
+	if len(j.segments) == 0 { // This first write is smaller than a disk sector, so it is atomic.
 		return j, j.write(j.state, nil, nil)
 	}
 	return j, nil
 }
 
-// repairTail makes the last append durable, and removes what is there of one after it. The process before this one may have ended before its
-// last sync, or because that had failed. What the sync has dropped can still be read, and is only written if that is done again.
+// repairTail writes and syncs the last complete append again, and overwrites the remains of any incomplete append after
+// it with zeros.
+//
+// The previous process may have exited before its last sync, or because that sync failed. After a failed sync, the data
+// can still be read from the page cache, but it reaches the disk only if it is written again.
 func (j *Journal) repairTail(end ending) error {
 	tail := j.segments[len(j.segments)-1].file
 	last := make([]byte, end.offset-end.last+end.garbage)
@@ -62,8 +65,8 @@ func (j *Journal) repairTail(end ending) error {
 	return tail.Sync()
 }
 
-// listSegments returns the numbers of the newest segments without a gap. Older ones were being
-// removed when the process ended.
+// listSegments returns the numbers of the segments, in ascending order. If the numbers have a gap, it omits the
+// segments before the gap: they were being deleted when the process exited.
 func listSegments(disk Disk) ([]uint64, error) {
 	names, err := disk.Names()
 	if err != nil {

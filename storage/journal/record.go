@@ -6,16 +6,17 @@ import (
 	"hash/crc32"
 )
 
-// A record is a head of 16 bytes, a payload, and zeros up to a multiple of 8:
+// A record consists of a 16-byte header, a payload, and zero padding up to a multiple of 8 bytes. These are the
+// header's fields, by offset:
 //
 //	0  length of the payload
 //	4  kind
 //	5  flags
-//	6  the mark, which no text and no zeros have
-//	8  checksum of the record before it, in the same or the last segment
-//	12 checksum of the head up to here and of the payload
+//	6  mark, a magic number that occurs neither in text nor in zeros
+//	8  checksum of the previous record, which may be in the previous segment
+//	12 checksum of bytes 0 to 11 and of the payload
 //
-// So each record can be checked by itself, and reports which one comes before it.
+// So each record can be verified on its own, and also identifies its predecessor.
 const (
 	headBytes = 16
 	alignment = 8
@@ -28,14 +29,15 @@ const (
 	kindSegment kind = iota + 1 // begins each segment
 	kindState                   // the term, the vote and the commit index
 	kindEntry
-	kindReset // the log begins anew, after a snapshot
+	kindReset // the log restarts after a snapshot
 )
 
-// flagFirst marks the first record of an append. The append before it is durable: an append
-// begins only when the one before it has been synced.
+// flagFirst marks the first record of an append. It proves that the previous append was durable, because an append
+// begins only after the previous append has been synced.
 //
-// flagLast marks the last one: without it the append is not whole, and counts for nothing. A commit index without
-// the entries that it came with would be about others.
+// flagLast marks the last record of an append. An append without that record is incomplete, and is ignored as a whole.
+// Otherwise a new commit index could survive without the entries that came with it, and would then refer to older,
+// different entries.
 const (
 	flagFirst = 1
 	flagLast  = 2
@@ -50,15 +52,16 @@ type record struct {
 	previous uint32 // checksum of the record before it
 	own      uint32
 	payload  []byte
-	size     int // in the file
+	size     int // size in the file, including header and padding
 }
 
 func padded(n int) int { return (n + alignment - 1) &^ (alignment - 1) }
 
-// errNoRecord: the bytes are no record, or not a whole one.
+// errNoRecord means that the data is not a complete, valid record.
 var errNoRecord = errors.New("no record")
 
-// statedSize returns the size of head and payload that the beginning of data states, or 0 if it is not marked as a record.
+// statedSize returns the size of the header and payload according to the header at the start of data. It returns 0 if
+// data does not begin with a record header.
 func statedSize(data []byte) int64 {
 	if len(data) < 8 || binary.LittleEndian.Uint16(data[6:]) != mark {
 		return 0
@@ -66,7 +69,7 @@ func statedSize(data []byte) int64 {
 	return headBytes + int64(binary.LittleEndian.Uint32(data))
 }
 
-// parse reads the record at the beginning of data. The payload is a part of data.
+// parse decodes and verifies the record at the start of data. The payload shares memory with data.
 func parse(data []byte) (record, error) {
 	size := statedSize(data)
 	if size == 0 || size > int64(len(data)) {
@@ -91,13 +94,15 @@ func checksum(head, payload []byte) uint32 {
 	return crc32.Update(crc32.Checksum(head, castagnoli), castagnoli, payload)
 }
 
-// sealer appends records to a buffer, each sealed with the checksum of the one before it.
+// sealer encodes the records of an append into a buffer. To "seal" a record is to complete its header with a checksum,
+// which also covers the previous record's checksum.
 type sealer struct {
-	data []byte // of one append
+	data []byte // the records of the current append
 	last uint32 // the checksum of the last record
 }
 
-// begin appends the head of a record. The caller appends its payload to data, and calls seal.
+// begin appends a record header, and returns its offset in s.data. The caller then appends the payload to s.data, and
+// calls seal.
 func (s *sealer) begin(k kind) (at int) {
 	at = len(s.data)
 	s.data = append(s.data, 0, 0, 0, 0, byte(k), 0)
@@ -107,7 +112,8 @@ func (s *sealer) begin(k kind) (at int) {
 	return at
 }
 
-// seal ends the record that begins at an offset of data, and is the last one of the append or not.
+// seal completes the record that begins at offset at. It fills in the length, flags and checksum, and adds the padding.
+// last must be true for the last record of the append.
 func (s *sealer) seal(at int, last bool) {
 	head, payload := s.data[at:at+headBytes], s.data[at+headBytes:]
 	binary.LittleEndian.PutUint32(head, uint32(len(payload)))
@@ -123,7 +129,7 @@ func (s *sealer) seal(at int, last bool) {
 	s.data = append(s.data, zeros[:padded(len(payload))-len(payload)]...)
 }
 
-// fields reads the numbers of a payload.
+// fields decodes the varints in a record's payload. It sets bad if the payload is malformed.
 type fields struct {
 	data []byte
 	bad  bool

@@ -2,24 +2,27 @@ package journal
 
 import "fmt"
 
-// scan reads segments from the oldest to the newest, and takes in what they say.
+// scan reads the segments from oldest to newest, and rebuilds a Journal's state and index from their records. It does
+// not modify the files.
 //
-// Only the last append may be incomplete, as nothing was acknowledged that depends on it. It is to be cut.
-// A disk that has lost or changed a part of it later looks the same. Whatever else is unreadable
-// is damage. Nothing is changed.
+// Only the last append may be incomplete. Nothing that depends on it was acknowledged, so Open can erase it. If the
+// disk corrupts the last append after it was synced, that looks the same, and cannot be detected. Any other unreadable
+// data is reported as damage.
 type scan struct {
 	journal *Journal
-	content // of the segment that is read
+	content // the segment that is being read
 	records []record
-	reset   bool // the base is one that was given by Reset
+	reset   bool // the log's base comes from a reset record
 }
 
-// ending is what follows the last record of a segment.
+// ending describes the end of a segment: its last complete append, and any data after it.
 type ending struct {
-	last    int64 // where the last append begins
-	offset  int64 // where the last record ends
-	garbage int64 // how many bytes after that are up to the last that is not zero
-	durable int64 // where another append begins in them, which proves that they had been durable; or -1
+	last    int64 // offset of the last complete append
+	offset  int64 // offset after the last complete append
+	garbage int64 // number of bytes from offset up to the last nonzero byte
+	// durable is the offset of a later append within the garbage, or -1. A later append proves that the unreadable
+	// append had been synced, so it is damaged and not torn.
+	durable int64
 }
 
 const endsEarly = "a write reaches beyond the end of the file (the file was copied incompletely, or a length in it is wrong)"
@@ -28,7 +31,7 @@ func damaged(s *segment, offset int64, what string) error {
 	return fmt.Errorf("%w: %s, at offset %d of %s", ErrDamaged, what, offset, segmentName(s.number))
 }
 
-// all returns what follows the last record of the log.
+// all scans all segments, and returns the ending of the last one.
 func (s *scan) all() (end ending, err error) {
 	j := s.journal
 	numbers, err := listSegments(j.disk)
@@ -46,8 +49,8 @@ func (s *scan) all() (end ending, err error) {
 			return end, fmt.Errorf("%s: %w", segmentName(number), err)
 		}
 		if !s.hasHead() {
-			// The process may have ended while it wrote the first append into the newest one: then the segment before it is the
-			// last, and the file will be made again.
+			// The process may have crashed during the first append to the newest segment. In that case the previous
+			// segment is the last, and this file will be created again.
 			if rest := s.ending(0); i < len(numbers)-1 || rest.durable >= 0 || i == 0 && rest.garbage > maxHead {
 				return end, damaged(next, 0, "the head is unreadable")
 			}
@@ -77,12 +80,13 @@ func (s *scan) all() (end ending, err error) {
 	return end, nil
 }
 
+// hasHead reports whether the segment begins with a complete append whose first record is a segment header.
 func (s *scan) hasHead() bool {
 	first := s.completeAppend(0)
 	return len(first) > 0 && first[0].kind == kindSegment
 }
 
-// completeAppend returns the records of the append at an offset, or none if they are not all there.
+// completeAppend returns the records of the append at offset, or nil if that append is incomplete.
 func (s *scan) completeAppend(offset int64) []record {
 	s.records = s.records[:0]
 	for offset < s.used {
@@ -99,7 +103,7 @@ func (s *scan) completeAppend(offset int64) []record {
 	return nil
 }
 
-// segment takes in the records of a segment.
+// segment verifies and applies the records of all complete appends in the loaded segment.
 func (s *scan) segment(from *segment, oldest bool) (ending, error) {
 	j := s.journal
 	offset, last := int64(0), int64(0)
@@ -123,7 +127,8 @@ func (s *scan) segment(from *segment, oldest bool) (ending, error) {
 	return end, nil
 }
 
-// take takes in a record, and reports what is wrong with it.
+// take applies one record to the journal. It returns a description of the damage, or "" if the record is valid. begins
+// is true for the first record of the oldest segment.
 func (s *scan) take(r *record, p location, begins bool) (wrong string) {
 	j := s.journal
 	f := fields{data: r.payload}
@@ -149,7 +154,8 @@ func (s *scan) take(r *record, p location, begins bool) (wrong string) {
 	return ""
 }
 
-// head takes in the head of a segment. That of the oldest says what the removed ones said.
+// head processes a segment's header record. The oldest segment's header supplies the state and the base, in place of
+// the deleted segments. Any other header must match the state that the scan has reached.
 func (s *scan) head(f fields, p location, begins bool) (wrong string) {
 	j := s.journal
 	if len(f.data) == 0 || f.data[0] != version {
@@ -172,8 +178,8 @@ func (s *scan) head(f fields, p location, begins bool) (wrong string) {
 	return ""
 }
 
-// entry takes in an entry. It may replace others of segments that were removed, with all that
-// follow them.
+// entry adds an entry to the index, and drops any entries from its index on. The replaced entries may have been in
+// segments that are already deleted. In that case the base moves back to just before the new entry.
 func (s *scan) entry(payload []byte, p location) (wrong string) {
 	j := s.journal
 	e, previous, err := parseEntry(payload)
@@ -191,7 +197,7 @@ func (s *scan) entry(payload []byte, p location) (wrong string) {
 	return ""
 }
 
-// ending looks at what follows an offset.
+// ending examines the data after offset, where the complete appends end.
 func (s *scan) ending(offset int64) ending {
 	end := ending{offset: offset, garbage: max(0, s.used-offset), durable: -1}
 	for at := offset + alignment; at < s.used; at += alignment {

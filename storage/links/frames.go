@@ -10,14 +10,21 @@ import (
 	"github.com/qiao-tx/qiao/storage/quorum"
 )
 
-// A frame is the length of what follows, the two times of a message, the name of the log that it is about after its
-// length, and the message as Raft's library writes it.
+// After the handshake, each message is sent as one frame. A frame has these fields, with integers in little-endian
+// order:
+//   - the length of the rest of the frame (4 bytes)
+//   - the lease timestamps Message.Asked and Message.Echo (8 bytes each)
+//   - the length of the log's name (1 byte), and then the name (see Hello.Log)
+//   - the message in the Raft library's encoding
+//
+// frameHead is the size of the fields before the name.
 const (
 	frameHead = 4 + 8 + 8 + 1
-	// maxFrame is more than one entry of the log takes.
+	// maxFrame is the largest frame that is accepted, in bytes. It exceeds the size of the largest log entry.
 	maxFrame = 80 << 20
 )
 
+// appendFrame appends the frame for m to dst. log is the name of the sender's log.
 func appendFrame(dst []byte, log string, m *quorum.Message) ([]byte, error) {
 	size := m.Size()
 	dst = binary.LittleEndian.AppendUint32(dst, uint32(frameHead-4+len(log)+size))
@@ -30,6 +37,7 @@ func appendFrame(dst []byte, log string, m *quorum.Message) ([]byte, error) {
 	return dst, err
 }
 
+// readFrame reads one frame, and returns the name of the sender's log and the message.
 func readFrame(in *bufio.Reader) (log string, m quorum.Message, err error) {
 	var head [frameHead]byte
 	if _, err := io.ReadFull(in, head[:]); err != nil {
@@ -42,7 +50,8 @@ func readFrame(in *bufio.Reader) (log string, m quorum.Message, err error) {
 	m.Asked = time.Duration(binary.LittleEndian.Uint64(head[4:]))
 	m.Echo = time.Duration(binary.LittleEndian.Uint64(head[12:]))
 	var data []byte
-	for at := int64(0); at < size; at = int64(len(data)) { // memory is taken as the content comes, whatever was announced
+	for at := int64(0); at < size; at = int64(len(data)) {
+		// Grow the buffer only as data arrives, so that a false length cannot cause a large allocation.
 		data = append(data, make([]byte, min(size-at, 1<<20))...)
 		if _, err := io.ReadFull(in, data[at:]); err != nil {
 			return "", m, err

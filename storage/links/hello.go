@@ -10,76 +10,87 @@ import (
 	"time"
 )
 
-// Opening begins each connection. Whoever accepts connections gives those that begin with its first word to Links.Serve.
-// Releases whose logs have format 1 speak version 1 of something else: each end refuses the other, with a reason that both
-// log.
+// Opening is the prefix of every connection between nodes. The server's listener passes connections that start with its
+// first word, "qiao-raft", to Links.Serve.
+//
+// The number is the protocol version. Releases with log format 1 speak version 1, which is a different protocol. Nodes
+// with different versions refuse each other, and both log the reason.
 const Opening = "qiao-raft 2 "
 
 const (
-	// EarlierOpening is how nodes of such releases begin.
+	// EarlierOpening is the connection prefix of releases with log format 1.
 	EarlierOpening = "qiao-raft 1 "
-	earlierRefusal = "refused: " // begins their answer to any other version
+	earlierRefusal = "refused: " // earlierRefusal is the prefix of those releases' reply to any other protocol version.
 )
 
-// Member is a node by the name that its operators gave it.
+// Member identifies a node of the cluster by the name and address that operators gave it.
 type Member struct {
 	Name string `json:"name"`
 	// Address is host:port, where the node accepts connections of all kinds.
 	Address string `json:"address"`
 }
 
-// Hello is what both ends of a connection say of themselves.
+// Hello is the handshake message in which a node identifies itself. The caller (the node that dials) sends Opening and
+// its Hello as one line of JSON. The called node replies with its own Hello, which also says whether it accepts the
+// connection.
 type Hello struct {
 	Member
 	Cluster string `json:"cluster"`
-	// ID is that of the node's directory. A node that has lost its disk has another one.
+	// ID is the Raft id of the node, which belongs to its data directory. A node that has lost its disk comes back with
+	// a new ID.
 	ID uint64 `json:"id"`
-	// Log names the log that the node has a part of, and is empty for a node that has none.
+	// Log is the random name of the replicated log that the node holds. It distinguishes two clusters that have the
+	// same name. It is empty if the node has not joined a log yet.
 	Log string `json:"log,omitempty"`
-	// Timeout is the election time-out, on which the leader's lease rests.
+	// Timeout is the election timeout. It must be the same on all nodes, because the leader lease depends on it.
 	Timeout time.Duration `json:"timeout"`
 	Duty    Duty          `json:"duty,omitempty"`
-	// Process tells two processes apart that take themselves for one node.
+	// Process is a random id of the running process. It distinguishes two processes that claim to be the same node.
 	Process string `json:"process"`
-	// SharedLocks: the node reads entries and snapshots with shared row locks.
+	// SharedLocks reports whether the node can read entries and snapshots that contain shared row locks.
 	SharedLocks bool `json:"sharedLocks,omitempty"`
-	// LockGroups: it also reads those with named lock groups.
+	// LockGroups reports whether the node can also read entries and snapshots that contain named lock groups.
 	LockGroups bool `json:"lockGroups,omitempty"`
-	// TracksReads: as a leader, it checks the writes of transactions against their reads.
+	// TracksReads reports whether the node, when it leads, checks the writes of transactions against their reads.
 	TracksReads bool `json:"tracksReads,omitempty"`
-	// Applied is the last entry that the node has applied, and HasLeader reports whether it leads or has just heard
-	// from a leader. Earlier releases send neither.
+	// Applied is the index of the last entry that the node has applied. HasLeader reports whether the node is the
+	// leader or has recently heard from one. Earlier releases send neither field.
 	Applied   uint64 `json:"applied,omitempty"`
 	HasLeader bool   `json:"hasLeader,omitempty"`
 
-	// To is the node that the caller wants. Snapshot announces a snapshot instead of messages.
-	To       string `json:"to,omitempty"`
-	Snapshot bool   `json:"snapshot,omitempty"`
-	// Refused says why an answer is no welcome. Stranger: because the caller is no member of the cluster.
-	Refused  string `json:"refused,omitempty"`
-	Stranger bool   `json:"stranger,omitempty"`
-	// Voters are the ids of the directories that vote, by the names of their nodes. There are none in an answer of a node
-	// that has nothing of the log yet.
+	// To is the name of the node that the caller wants to reach.
+	To string `json:"to,omitempty"`
+	// Snapshot is true if the connection will carry one snapshot instead of a stream of messages.
+	Snapshot bool `json:"snapshot,omitempty"`
+	// Refused is set in a reply that rejects the connection, and gives the reason.
+	Refused string `json:"refused,omitempty"`
+	// Stranger is true if the reason for the refusal is that the caller is not a member of the cluster.
+	Stranger bool `json:"stranger,omitempty"`
+	// Voters maps the name of each voting node to its ID. It is set in replies, and is empty if the replying node has
+	// not received any of the log yet.
 	Voters map[string]uint64 `json:"voters,omitempty"`
 }
 
-// Duty is what a node of a cluster takes part in: the service, or a copy of all that the cluster keeps. No node with the
-// one speaks to a node with the other, so what is copied is not decided on meanwhile: either needs a majority.
+// Duty is the mode in which a node runs. A node either serves transactions, or takes part in copying the cluster's
+// whole store from or to another store.
+//
+// Serving nodes and copying nodes refuse each other's connections. Both activities need a majority, so no transaction
+// can change while the store is being copied.
 type Duty string
 
 const (
-	// Serve is a server's: the node leads when it is elected.
+	// Serve is the duty of an ordinary server, which leads when it is elected.
 	Serve Duty = ""
-	// Lend gives the node's log to a copy that another one makes. It votes and keeps what comes, but passes the lead on to
-	// that one.
+	// Lend is the duty of a node that helps to form a majority while another node copies ("qiao store lend"). It votes
+	// and stores entries, but if it is elected, it transfers the leadership to the copying node.
 	Lend Duty = "lends"
-	// Copy is for the one node whose leadership reads or fills the cluster's store.
+	// Copy is the duty of the single node that performs the copy. As the leader, it reads or fills the cluster's store.
 	Copy Duty = "copies"
-	// Copied is what the node that copied says at the end, to those that lent.
+	// Copied is sent by the copying node to the lending nodes, to announce that the copy is finished.
 	Copied Duty = "copied"
 )
 
-// agree refuses a node with a duty that does not go with this one's.
+// agree returns an error if the node named self, with duty d, must refuse the node named other, with duty others.
 func (d Duty) agree(self, other string, others Duty) error {
 	switch {
 	case d == Serve && others != Serve:
@@ -95,26 +106,27 @@ func (d Duty) agree(self, other string, others Duty) error {
 
 const (
 	longestLog = 64
-	// patience bounds the beginning of a connection, and each write.
+	// patience is the timeout for dialing, for the handshake, and for each write.
 	patience = 5 * time.Second
 )
 
 var (
-	// ErrRefused: another node is there, and wants no connection with this one.
+	// ErrRefused means that the other node is reachable but has rejected the connection.
 	ErrRefused = errors.New("refused")
-	// ErrOtherLog: it is one of a cluster with the same name that began by itself.
+	// ErrOtherLog means that the other node belongs to a cluster that has the same name but was created separately.
 	ErrOtherLog = errors.New("its log is another one")
-	// ErrCopy: it has a copy of this node's data directory.
+	// ErrCopy means that the other node runs on a copy of this node's data directory.
 	ErrCopy = errors.New("its data directory is a copy")
-	// ErrStranger begins the reason for which Node.Admit refuses a node that is no member of the cluster.
+	// ErrStranger is wrapped by the error with which Node.Admit refuses a node that is not a member of the cluster.
 	ErrStranger = errors.New("not a member of the cluster")
-	// ErrEarlier: its release keeps logs of format 1. Neither node has a part in what the other decides.
+	// ErrEarlier means that the other node runs a release with log format 1. The two nodes cannot replicate to each
+	// other or vote for each other.
 	ErrEarlier = errors.New("it runs an earlier release, and has no part in this node's log until it is upgraded, too")
-	// ErrUnheard: the first attempt to reach it is under way.
+	// ErrUnheard means that the first attempt to reach the other node is still in progress.
 	ErrUnheard = errors.New("has not been heard from yet")
 )
 
-// refusal is the error of a caller that was refused.
+// refusal builds the error that a caller returns when the reply, theirs, rejects its connection.
 func (mine *Hello) refusal(theirs *Hello) error {
 	switch {
 	case theirs.Cluster != mine.Cluster:
@@ -126,7 +138,7 @@ func (mine *Hello) refusal(theirs *Hello) error {
 	return fmt.Errorf("%w: %s", ErrRefused, theirs.Refused)
 }
 
-// check reports what is wrong with a caller.
+// check compares a caller's Hello with this node's, and returns the reason to refuse the caller, or nil.
 func (mine *Hello) check(theirs *Hello) error {
 	switch {
 	case theirs.Process == mine.Process:
@@ -149,6 +161,7 @@ func (mine *Hello) check(theirs *Hello) error {
 	return mine.Duty.agree(mine.Name, theirs.Name, theirs.Duty)
 }
 
+// writeHello writes prefix and h as one line.
 func writeHello(nc net.Conn, prefix string, h *Hello) error {
 	text, err := json.Marshal(h)
 	if err == nil {
@@ -157,9 +170,10 @@ func writeHello(nc net.Conn, prefix string, h *Hello) error {
 	return err
 }
 
-// readAnswer reads what the node says that this one has called.
+// readAnswer reads the called node's reply to the handshake.
 func readAnswer(nc net.Conn) (h Hello, err error) {
-	line, err := bufio.NewReader(nc).ReadSlice('\n') // nothing follows until it is asked for
+	// The temporary buffer loses no data, because the other node sends nothing more until it gets a request.
+	line, err := bufio.NewReader(nc).ReadSlice('\n')
 	if err == nil && bytes.HasPrefix(line, []byte(earlierRefusal)) {
 		return h, ErrEarlier
 	}
@@ -172,7 +186,8 @@ func readAnswer(nc net.Conn) (h Hello, err error) {
 	return h, err
 }
 
-// readCaller reads how a connection begins, and refuses a node of an earlier release.
+// readCaller reads the caller's Hello from a new connection. If the caller runs an earlier release, readCaller sends it
+// a refusal in that release's format and returns an error that wraps ErrEarlier.
 func (mine *Hello) readCaller(nc net.Conn, in *bufio.Reader) (h Hello, err error) {
 	line, err := in.ReadSlice('\n')
 	if err == nil && bytes.HasPrefix(line, []byte(EarlierOpening)) {
@@ -180,7 +195,8 @@ func (mine *Hello) readCaller(nc net.Conn, in *bufio.Reader) (h Hello, err error
 		if words := bytes.Fields(line); len(words) > 4 {
 			caller = string(words[4])
 		}
-		_, _ = fmt.Fprintf(nc, "%snode %s runs a later release, and has no part in the log of node %.64s until that is upgraded, too\n", earlierRefusal, mine.Name, caller) // it calls again
+		// If this write fails, the caller will dial again.
+		_, _ = fmt.Fprintf(nc, "%snode %s runs a later release, and has no part in the log of node %.64s until that is upgraded, too\n", earlierRefusal, mine.Name, caller)
 		return h, fmt.Errorf("node %.64s was refused: %w", caller, ErrEarlier)
 	}
 	text, ours := bytes.CutPrefix(line, []byte(Opening))

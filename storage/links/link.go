@@ -16,18 +16,22 @@ import (
 	"github.com/qiao-tx/qiao/storage/quorum"
 )
 
-// link sends messages to one node.
+// link is the outgoing connection to one other node, with its queues of messages. Links.Follow creates it and starts
+// its goroutine (run), which reconnects whenever the connection fails.
 type link struct {
-	of  *Links
+	of *Links
+	// end stops the link's goroutine.
 	end context.CancelFunc
-	// waiting has the messages for the node, and bytes is their size. Raft sends those again for which there is no
-	// space.
+	// waiting queues the messages for the node, and bytes is their total size. Messages that do not fit are dropped,
+	// and Raft resends them.
 	waiting chan quorum.Message
 	bytes   atomic.Int64
-	// beats has the leader's heartbeats, which overtake everything else; aside: they also have a connection of their own.
+	// beats queues the leader's heartbeats separately, so that they overtake other messages.
 	beats chan quorum.Message
+	// aside is true while heartbeats have a separate connection (see sendHeartbeats).
 	aside atomic.Bool
-	// again has the link try again at once, as the other node has just called. Its capacity is 1.
+	// again cuts the backoff before the next dial short. It is signaled when the other node has just connected to this
+	// node. Its capacity is 1.
 	again chan struct{}
 
 	// Guarded by of.mu.
@@ -36,19 +40,20 @@ type link struct {
 }
 
 const (
-	// Both are more than Raft's library sends to a node that does not answer. But one that was frozen answers many heartbeats at once,
-	// and each answer may have the same entries sent again.
+	// maxWaiting and maxWaitingBytes limit the queue of a link. Both exceed the amount that the Raft library sends to a
+	// node that does not respond. The queue can still fill up: a node that was frozen replies to many heartbeats at
+	// once, and each reply may make the library resend the same entries.
 	maxWaiting      = 1024
 	maxWaitingBytes = 128 << 20
-	// togetherBytes is how much is written at once.
+	// togetherBytes is the size up to which queued messages are combined into one write.
 	togetherBytes = 1 << 20
-	// maxBeats is more than a node needs to hear of its leader: the next one comes soon.
+	// maxBeats limits the queued heartbeats. A few are enough: if a heartbeat is dropped, the next one follows soon.
 	maxBeats = 4
 	pause    = 50 * time.Millisecond
 	maxPause = time.Second
 )
 
-// put queues a message if there is space. The caller has of.mu.
+// put queues a message, and reports whether there was room for it. The caller must hold of.mu.
 func (k *link) put(m quorum.Message) bool {
 	if m.Type == raftpb.MsgHeartbeat {
 		select {
@@ -70,7 +75,8 @@ func (k *link) put(m quorum.Message) bool {
 	}
 }
 
-// run connects again and again.
+// run dials the node and sends the queued messages until ctx ends. When the connection fails, it reconnects with
+// backoff. It logs one warning if the node stays unreachable.
 func (k *link) run(ctx context.Context) {
 	answered, told, place := time.Now(), false, 0
 	for attempt := 0; ctx.Err() == nil; attempt++ {
@@ -87,7 +93,7 @@ func (k *link) run(ctx context.Context) {
 			k.of.drop(nc)
 			k.of.node.Unreachable(theirs.ID)
 			answered, told, attempt = time.Now(), false, 0
-		} else if theirs.Name != k.peer.Name { // else the node is there, and refuses
+		} else if theirs.Name != k.peer.Name { // try the next address, unless the right node has refused
 			place++
 		}
 		if !told && time.Since(answered) > patience && ctx.Err() == nil {
@@ -106,7 +112,8 @@ func (k *link) run(ctx context.Context) {
 	}
 }
 
-// selectAddress chooses the address to dial; the candidates are tried in turn.
+// selectAddress sets the address to dial to candidate number place, wrapping around. The candidates are k.places and
+// the address that the node has announced, if it is connected to this node.
 func (k *link) selectAddress(place int) {
 	k.of.mu.Lock()
 	defer k.of.mu.Unlock()
@@ -119,7 +126,8 @@ func (k *link) selectAddress(place int) {
 
 var errEnded = errors.New("the connection has ended")
 
-// recordStatus records the result of a handshake, or the connection's failure.
+// recordStatus records the result of a handshake or the end of a connection, and discards the messages in k.waiting.
+// away is nil if the node is connected.
 func (k *link) recordStatus(theirs *Hello, away error) {
 	l := k.of
 	l.mu.Lock()
@@ -136,9 +144,10 @@ func (k *link) recordStatus(theirs *Hello, away error) {
 	k.bytes.Store(0)
 }
 
-// write sends what there is until the connection ends.
+// write sends queued messages over nc until the connection or ctx ends.
 func (k *link) write(ctx context.Context, nc net.Conn) error {
-	open, to := untilItEnds(ctx, nc), k.peer.Member // as run may look for the node elsewhere meanwhile
+	// Copy the Member for the goroutines started below, because run may change the address while they are running.
+	open, to := untilItEnds(ctx, nc), k.peer.Member
 	var buffer []byte
 	var sent entries
 	for {
@@ -163,7 +172,8 @@ func (k *link) write(ctx context.Context, nc net.Conn) error {
 		if len(k.waiting) > 0 && len(buffer) < togetherBytes {
 			continue
 		}
-		if len(buffer) > 2*togetherBytes && k.aside.CompareAndSwap(false, true) { // one entry may take 32 MiB
+		if len(buffer) > 2*togetherBytes && k.aside.CompareAndSwap(false, true) {
+			// The buffer holds a large entry (up to 32 MiB), which must not delay heartbeats.
 			k.of.running.Go(func() {
 				defer k.aside.Store(false)
 				k.sendHeartbeats(open, to)
@@ -179,8 +189,10 @@ func (k *link) write(ctx context.Context, nc net.Conn) error {
 	}
 }
 
-// sendHeartbeats sends heartbeats over a connection of their own: while a large entry is on its way, a slow network would keep them for longer than the
-// others wait for a leader. They would elect another one, which has not got the entry, again and again.
+// sendHeartbeats sends heartbeats over a separate connection until ctx or that connection ends.
+//
+// On a slow network, a heartbeat behind a large entry could be delayed beyond the election timeout. The followers would
+// then elect a leader that lacks the entry, and this could repeat forever.
 func (k *link) sendHeartbeats(ctx context.Context, to Member) {
 	mine := k.of.hello(to.Name)
 	nc, _, err := k.of.dialPeer(ctx, to, &mine)
@@ -201,7 +213,8 @@ func (k *link) sendHeartbeats(ctx context.Context, to Member) {
 	}
 }
 
-// untilItEnds returns a context that ends with a connection on which nothing else comes.
+// untilItEnds returns a context that is canceled when nc is closed or fails. It discards all input from nc, so use it
+// only for a connection on which no more data is expected.
 func untilItEnds(ctx context.Context, nc net.Conn) context.Context {
 	open, ended := context.WithCancel(ctx)
 	go func() {
@@ -211,13 +224,18 @@ func untilItEnds(ctx context.Context, nc net.Conn) context.Context {
 	return open
 }
 
-// entries are those that were written last. For each heartbeat that is answered meanwhile Raft's library may send the same again.
+// entries identifies the most recently written append message (MsgApp), so that duplicates can be skipped. While a slow
+// write is in progress, the Raft library may queue the same entries again for each heartbeat response.
 type entries struct {
+	// term and after are the message's term and the index that precedes its entries.
 	term, after uint64
-	queued      int // so many messages had come when they were written
+	// queued counts the remaining messages that were already in the queue when the write finished. Only these messages
+	// can count as duplicates.
+	queued int
 }
 
-// isDuplicate reports whether the next message only repeats them.
+// isDuplicate reports whether m repeats the last append message and was queued before that message's write finished. It
+// must be called for each message taken from the queue.
 func (e *entries) isDuplicate(m *quorum.Message) bool {
 	early := e.queued > 0
 	e.queued = max(0, e.queued-1)
@@ -231,7 +249,8 @@ func (e *entries) isDuplicate(m *quorum.Message) bool {
 	return false
 }
 
-// writeAll writes piece by piece, each with a time-out of its own: a slow network may take longer for all that waits.
+// writeAll writes b in chunks, with a separate timeout for each chunk. On a slow network, all of b may take longer than
+// one timeout.
 func writeAll(nc net.Conn, b []byte) error {
 	for len(b) > 0 {
 		n := min(len(b), piece)

@@ -19,52 +19,61 @@ import (
 	"github.com/qiao-tx/qiao/storage/quorum"
 )
 
-// Node is what the links serve.
+// Node is the local Raft node, as the transport sees it. Links calls it to perform handshakes and to deliver messages
+// and snapshots. Package storage/replica implements it.
 type Node interface {
-	// Hello is what the node says of itself now.
+	// Hello returns the node's current identity and state for a handshake.
 	Hello() Hello
-	// Admit reports why another node is not wanted, or returns nil.
+	// Admit returns the reason to refuse a connection from another node, or nil to accept it.
 	Admit(*Hello) error
-	// Adopt has a node without a log take part in one, which is durable when Adopt returns. It is an error if the
-	// node has a part of another one.
+	// Adopt makes a node that has no log join the log with the given name. The choice is durable when Adopt returns. It
+	// fails if the node already belongs to a different log.
 	Adopt(log string) error
-	// Voters are the ids of the directories that vote, by the names of their nodes.
+	// Voters maps the name of each voting node to its Raft id.
 	Voters() map[string]uint64
-	// Returned tells that the copy is done to which this node lends its log.
+	// Returned notifies a node with the duty Lend that the copy is finished.
 	Returned()
 	Receive(quorum.Message)
-	// Unreachable tells that messages for a node were lost, and Sent what became of a snapshot.
+	// Unreachable reports that the connection to a node has ended, and that messages for the node were lost.
 	Unreachable(id uint64)
 	Sent(to uint64, arrived bool)
-	// Content returns the snapshot that a message announces.
+	// Content opens the data of the snapshot that an outgoing message announces.
 	Content(*raftpb.Snapshot) (io.ReadCloser, error)
-	// Arrive takes the content of a snapshot, and checks it.
+	// Arrive stores and verifies the data of an incoming snapshot. If it succeeds, the message that announced the
+	// snapshot is passed to Receive.
 	Arrive(*raftpb.Snapshot, io.Reader) error
 }
 
-// Links connects a node with the others.
+// Links manages all connections between the local node and the other nodes of its cluster. Follow sets the nodes to
+// dial, Send queues a message for one of them, and Serve handles an incoming connection. It is safe for concurrent use.
 type Links struct {
-	node    Node
-	dial    func(ctx context.Context, network, address string) (net.Conn, error)
-	logger  *slog.Logger
+	node   Node
+	dial   func(ctx context.Context, network, address string) (net.Conn, error)
+	logger *slog.Logger
+	// process is the random id that this process sends as Hello.Process.
 	process string
 	running sync.WaitGroup
 
 	mu     sync.Mutex
 	closed bool
-	links  map[string]*link // by name
-	// callers are the nodes that are connected to this one.
+	links  map[string]*link // outgoing connections, by node name
+	// callers holds the nodes that have a connection to this node, by name.
 	callers map[string]*caller
-	open    map[net.Conn]struct{}
-	told    map[string]time.Time
+	// open holds the connections that Close must close.
+	open map[net.Conn]struct{}
+	// told records when each error was last logged (see isNews).
+	told map[string]time.Time
 }
 
+// caller describes the incoming connections from one other node.
 type caller struct {
+	// calls is the number of open connections.
 	calls int
-	says  string
+	// says is the address that the node announced in its Hello.
+	says string
 }
 
-// New returns links to nobody. Follow tells to whom.
+// New returns a Links without any connections. Call Follow to set the nodes to connect to.
 func New(node Node, dial func(ctx context.Context, network, address string) (net.Conn, error), logger *slog.Logger) *Links {
 	return &Links{
 		node: node, dial: dial, logger: logger, process: rand.Text(),
@@ -72,23 +81,25 @@ func New(node Node, dial func(ctx context.Context, network, address string) (net
 	}
 }
 
-// Peer is another node.
+// Peer describes another node and the state of the connections with it.
 type Peer struct {
 	Member
-	// Away is nil if it has answered, and the connection lasts. Otherwise it tells why not, and Excludes whether the node knows that
-	// this one is no member of the cluster. The other fields are of the last answer that was no refusal.
-	Away                    error
-	Excludes                bool
+	// Away is nil while the outgoing connection to the node is established. Otherwise it is the reason why there is no
+	// connection.
+	Away error
+	// Excludes is true if the node has replied that the local node is not a member of the cluster.
+	Excludes bool
+	// ID and the following fields up to TracksReads come from the node's Hello in the last handshake that it accepted.
 	ID                      uint64
 	Log                     string
 	Duty                    Duty
 	SharedLocks, LockGroups bool
 	TracksReads             bool
-	// Calls counts the connections that it has to this node.
+	// Calls is the number of connections from the node to the local node.
 	Calls int
 }
 
-// Peers reports how the others stand, in the order of their names.
+// Peers returns the state of the nodes that Follow has set, sorted by name.
 func (l *Links) Peers() (all []Peer) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -103,8 +114,10 @@ func (l *Links) Peers() (all []Peer) {
 	return all
 }
 
-// Follow connects to these nodes, and to no others any more. A node that is not at its address may have moved: it is looked for at
-// that which it gives when it calls, and at that which others has for it, too.
+// Follow sets the nodes to connect to. It dials new members, and closes the links to nodes that are not in members.
+//
+// A node that does not respond at its address may have moved. So its link also tries the address that others lists
+// under the same name, and the address that the node announces when it connects to this node.
 func (l *Links) Follow(members, others []Member) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -137,7 +150,7 @@ func (l *Links) Follow(members, others []Member) {
 	}
 }
 
-// Send sends a message, or loses it. It does not wait.
+// Send queues a message without blocking. It drops the message if the recipient is not connected or its queue is full.
 func (l *Links) Send(m quorum.Message) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -149,22 +162,23 @@ func (l *Links) Send(m quorum.Message) {
 	l.reportLostSnapshot(m)
 }
 
-// reportLostSnapshot tells the node of a snapshot that gets nowhere. Of other messages it need not know.
+// reportLostSnapshot notifies the local node if the dropped message m announced a snapshot. Raft needs no notice of
+// other dropped messages.
 func (l *Links) reportLostSnapshot(m quorum.Message) {
 	if m.Type == raftpb.MsgSnap {
 		l.node.Sent(m.To, false)
 	}
 }
 
-// hello is what this node says to another one.
+// hello returns this node's Hello for a handshake with the node named to.
 func (l *Links) hello(to string) Hello {
 	h := l.node.Hello()
 	h.Process, h.To = l.process, to
 	return h
 }
 
-// Ask introduces this node to another one, as duty, and returns what that one says of itself. A node that refuses is an
-// error, but says that, too.
+// Ask performs a handshake with another node under the given duty, closes the connection, and returns that node's
+// Hello. If the node refuses the connection, Ask returns both its Hello and an error.
 func (l *Links) Ask(ctx context.Context, to Member, duty Duty) (Hello, error) {
 	mine := l.hello(to.Name)
 	mine.Duty = duty
@@ -175,10 +189,11 @@ func (l *Links) Ask(ctx context.Context, to Member, duty Duty) (Hello, error) {
 	return theirs, err
 }
 
-// Itself reports whether an answer comes from this very process.
+// Itself reports whether a Hello comes from this same process, which means that the node has dialed itself.
 func (l *Links) Itself(theirs *Hello) bool { return theirs.Process == l.process }
 
-// dialPeer connects to a node and performs the handshake.
+// dialPeer connects to a node and performs the handshake. After a success, the caller must release the connection with
+// drop.
 func (l *Links) dialPeer(ctx context.Context, to Member, mine *Hello) (nc net.Conn, theirs Hello, err error) {
 	opening, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -188,7 +203,8 @@ func (l *Links) dialPeer(ctx context.Context, to Member, mine *Hello) (nc net.Co
 	if !l.track(nc) {
 		return nil, theirs, errors.Join(net.ErrClosed, nc.Close())
 	}
-	if !mine.Snapshot { // whose receiver may wait for its disk
+	if !mine.Snapshot {
+		// A snapshot's connection gets no such timeout, because the receiver may stall while it waits for its disk.
 		setUserTimeout(nc, patience)
 	}
 	if err = nc.SetDeadline(time.Now().Add(patience)); err == nil {
@@ -210,7 +226,8 @@ func (l *Links) dialPeer(ctx context.Context, to Member, mine *Hello) (nc net.Co
 	return nc, theirs, nil
 }
 
-// track notes a connection, for which Close waits until it is dropped.
+// track registers a connection, so that Close closes it and waits until it is dropped. It returns false if Close has
+// already been called.
 func (l *Links) track(nc net.Conn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -222,17 +239,20 @@ func (l *Links) track(nc net.Conn) bool {
 	return true
 }
 
-// drop closes a connection. Whoever reads or writes notices.
+// drop closes a connection that track has registered. Pending reads and writes fail.
 func (l *Links) drop(nc net.Conn) {
 	l.mu.Lock()
 	delete(l.open, nc)
 	l.mu.Unlock()
-	_ = nc.Close() // of a connection that nobody uses
+	_ = nc.Close() // the connection is no longer needed
 	l.running.Done()
 }
 
-// Serve takes a connection that begins with Opening, from its first byte on. It returns when both ends have introduced
-// themselves; the error says why the caller was refused, once a minute for the same reason.
+// Serve takes over an incoming connection that starts with Opening. The prefix must still be readable from nc. Serve
+// returns after the handshake, and receives messages in the background.
+//
+// The error says why the caller was refused. To keep the log short, the same error is returned at most once a minute,
+// and nil otherwise.
 func (l *Links) Serve(nc net.Conn) error {
 	if !l.track(nc) {
 		return errors.Join(net.ErrClosed, nc.Close())
@@ -252,7 +272,8 @@ func (l *Links) Serve(nc net.Conn) error {
 	return nil
 }
 
-// acceptHandshake answers a caller. It returns nil if there is nothing more to hear from it.
+// acceptHandshake reads a caller's Hello, decides whether to accept the connection, and replies. It returns the
+// caller's Hello if messages or a snapshot will follow, and nil if the connection should be closed.
 func (l *Links) acceptHandshake(nc net.Conn, in *bufio.Reader) (*Hello, error) {
 	if err := nc.SetDeadline(time.Now().Add(patience)); err != nil {
 		return nil, err
@@ -288,7 +309,8 @@ func (l *Links) acceptHandshake(nc net.Conn, in *bufio.Reader) (*Hello, error) {
 	return &theirs, nil
 }
 
-// listen takes what a caller has to say, until the connection ends.
+// listen receives messages or a snapshot from a caller until the connection ends. It returns nil if the connection was
+// merely closed or lost.
 func (l *Links) listen(nc net.Conn, in *bufio.Reader, theirs *Hello) error {
 	if theirs.Snapshot {
 		return l.receiveSnapshot(nc, in, theirs)
@@ -310,7 +332,8 @@ func (l *Links) listen(nc net.Conn, in *bufio.Reader, theirs *Hello) error {
 	}
 }
 
-// read reads a message. Its sender may have got its log since it introduced itself, so each message names the log.
+// read reads one message and checks its sender and its log. Each message names the log, because the sender may have
+// joined a log after the handshake.
 func (l *Links) read(in *bufio.Reader, theirs *Hello) (quorum.Message, error) {
 	log, m, err := readFrame(in)
 	switch {
@@ -329,7 +352,8 @@ func (l *Links) read(in *bufio.Reader, theirs *Hello) (quorum.Message, error) {
 	return m, nil
 }
 
-// called notes that a node has begun a connection to this one, or ended it.
+// called updates the number of connections from another node: change is 1 for a new connection, and -1 for a closed
+// one. If the link to that node is waiting to reconnect, it dials at once.
 func (l *Links) called(theirs *Hello, change int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -350,13 +374,14 @@ func (l *Links) called(theirs *Hello, change int) {
 	}
 }
 
-// hasEnded reports whether an error is that of a connection that the other end or the network has ended.
+// hasEnded reports whether err means that the connection was closed or lost, as opposed to a protocol error.
 func hasEnded(err error) bool {
 	var of net.Error
 	return errors.As(err, &of) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed)
 }
 
-// logInterval is how often one reason is told; nodes try several times a second.
+// logInterval is the minimum time between two log messages for the same error. Without it the log would be flooded,
+// because nodes redial several times a second.
 const logInterval = time.Minute
 
 // unlessLogged returns err, or nil if the same error was logged recently.
@@ -367,6 +392,8 @@ func (l *Links) unlessLogged(err error) error {
 	return err
 }
 
+// isNews reports whether the topic about should be logged, because it has not been logged within logInterval. If so, it
+// records the time.
 func (l *Links) isNews(about string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -374,14 +401,14 @@ func (l *Links) isNews(about string) bool {
 	if now.Sub(l.told[about]) < logInterval {
 		return false
 	}
-	if len(l.told) > 64 { // reasons have what strangers send in them
+	if len(l.told) > 64 { // Limit the map, because the errors contain text that unknown callers choose.
 		clear(l.told)
 	}
 	l.told[about] = now
 	return true
 }
 
-// Close ends all connections.
+// Close closes all connections, and waits for their goroutines to finish.
 func (l *Links) Close() {
 	l.mu.Lock()
 	l.closed = true
@@ -389,7 +416,7 @@ func (l *Links) Close() {
 		link.end()
 	}
 	for nc := range l.open {
-		_ = nc.Close() // whoever uses it gets an error
+		_ = nc.Close() // the goroutine that uses it gets an error
 	}
 	l.mu.Unlock()
 	l.running.Wait()

@@ -7,8 +7,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// setUserTimeout has the system end a connection when the other end acknowledges nothing for a while. By itself the system
-// repeats what was lost ever more rarely: a node that was cut off for a minute would hear nothing for up to another one.
+// setUserTimeout sets TCP_USER_TIMEOUT, so that the kernel closes the connection if sent data stays unacknowledged for
+// the given time.
+//
+// By default, the kernel retransmits with exponential backoff. A node that was cut off for a minute could then receive
+// nothing for up to another minute after the network recovers.
 func setUserTimeout(nc net.Conn, after time.Duration) {
 	if secured, ok := nc.(interface{ NetConn() net.Conn }); ok {
 		nc = secured.NetConn()
@@ -18,7 +21,7 @@ func setUserTimeout(nc net.Conn, after time.Duration) {
 		return
 	}
 	if raw, err := tcp.SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) { // without it the node is found later
+		_ = raw.Control(func(fd uintptr) { // Errors are ignored: without the option, reconnecting only takes longer.
 			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(after.Milliseconds()))
 		})
 	}

@@ -7,5 +7,5 @@ import (
 	"time"
 )
 
-// setUserTimeout leaves it to the system when a connection without answers ends.
+// setUserTimeout does nothing outside of Linux. The system's defaults decide when an unresponsive connection is closed.
 func setUserTimeout(net.Conn, time.Duration) {}

@@ -15,14 +15,17 @@ import (
 	"github.com/qiao-tx/qiao/storage/quorum"
 )
 
-// A snapshot has a connection of its own: the message that announces it, then its content in pieces, each after its
-// length, up to an empty one. The answer is a line that says "whole", or nothing.
+// Each snapshot is sent over a separate connection. After the handshake comes the frame of the MsgSnap message, and
+// then the data in chunks of at most piece bytes. Each chunk is preceded by its length, and an empty chunk marks the
+// end. The receiver replies with the line "whole" if it has stored the snapshot, and otherwise closes the connection
+// without a reply.
 const (
 	piece = 256 << 10
 	whole = "whole\n"
 )
 
-// sendSnapshot reports whether the other node has the snapshot.
+// sendSnapshot sends the snapshot that m announces, and reports whether the other node has confirmed it. It logs
+// failures.
 func (l *Links) sendSnapshot(ctx context.Context, to Member, m *quorum.Message) bool {
 	err := l.copySnapshot(ctx, to, m)
 	if err != nil && ctx.Err() == nil && l.isNews("a snapshot for "+to.Name) {
@@ -31,6 +34,7 @@ func (l *Links) sendSnapshot(ctx context.Context, to Member, m *quorum.Message) 
 	return err == nil
 }
 
+// copySnapshot dials the node, sends m and the snapshot's data, and waits for the confirmation.
 func (l *Links) copySnapshot(ctx context.Context, to Member, m *quorum.Message) error {
 	content, err := l.node.Content(m.Snapshot)
 	if err != nil {
@@ -56,7 +60,8 @@ func (l *Links) copySnapshot(ctx context.Context, to Member, m *quorum.Message) 
 		_, err = out.Write(nil)
 	}
 	if err == nil {
-		err = nc.SetReadDeadline(time.Now().Add(10 * time.Minute)) // the other one makes it durable and reads it
+		// The receiver needs time to sync the snapshot and to read it.
+		err = nc.SetReadDeadline(time.Now().Add(10 * time.Minute))
 	}
 	answer := make([]byte, len(whole))
 	if err == nil {
@@ -65,7 +70,7 @@ func (l *Links) copySnapshot(ctx context.Context, to Member, m *quorum.Message) 
 	return err
 }
 
-// chunkWriter writes each piece after its length.
+// chunkWriter sends each Write as one chunk, preceded by its length. An empty Write marks the end of the data.
 type chunkWriter struct{ nc net.Conn }
 
 func (p *chunkWriter) Write(b []byte) (int, error) {
@@ -75,10 +80,11 @@ func (p *chunkWriter) Write(b []byte) (int, error) {
 	return len(b), writeAll(p.nc, b)
 }
 
-// chunkReader reads pieces up to the empty one.
+// chunkReader reads the data that a chunkWriter has sent. It returns io.EOF at the empty chunk.
 type chunkReader struct {
-	nc   net.Conn
-	in   *bufio.Reader
+	nc net.Conn
+	in *bufio.Reader
+	// left is the number of unread bytes in the current chunk.
 	left int
 }
 
@@ -106,7 +112,7 @@ func (r *chunkReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// receiveSnapshot takes what sendSnapshot sends.
+// receiveSnapshot receives a snapshot from sendSnapshot, passes it to the local node, and confirms it.
 func (l *Links) receiveSnapshot(nc net.Conn, in *bufio.Reader, theirs *Hello) error {
 	m, err := l.read(in, theirs)
 	if err != nil {
@@ -119,12 +125,13 @@ func (l *Links) receiveSnapshot(nc net.Conn, in *bufio.Reader, theirs *Hello) er
 		return errors.New("a connection for a snapshot begins with another message")
 	}
 	if err := l.node.Arrive(m.Snapshot, &chunkReader{nc: nc, in: in}); err != nil {
-		if !l.isNews("a snapshot of " + theirs.Name) { // the reason may name a file, which is another one each time
+		if !l.isNews("a snapshot of " + theirs.Name) {
+			// Limit the logging by sender and not by error text, which may contain a different file name each time.
 			return nil
 		}
 		return fmt.Errorf("take a snapshot from another node: %w", err)
 	}
 	l.node.Receive(m)
-	_, _ = nc.Write([]byte(whole)) // without it the sender sends it again
+	_, _ = nc.Write([]byte(whole)) // If the confirmation is lost, the snapshot is sent again.
 	return nil
 }

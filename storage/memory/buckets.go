@@ -2,24 +2,26 @@ package memory
 
 import "iter"
 
-// buckets is an index of transactions by a number. Adding and removing touch a linked list
-// and, most of the time, nothing else: order inside a bucket is made when it is asked for.
+// buckets is an index that groups transactions by a numeric key. The store has two such indexes: by due time and by id.
+//
+// Each bucket is an unordered, doubly linked list. So inserting or removing a transaction usually only changes a few
+// pointers. Readers sort a bucket when they need it in order.
 type buckets struct {
-	// which of a transaction's places are of this index.
+	// which selects the element of txn.beside that this index uses: byDue or byID.
 	which int
-	// first has the first transaction of each bucket.
+	// first maps the key of each non-empty bucket to the head of its list.
 	first map[int64]*txn
-	keys  sortedSet // of first
+	keys  sortedSet // the keys of first, in order
 }
 
-// The indexes of a transaction.
+// These constants number the indexes that link a transaction (see txn.beside).
 const (
 	byDue = iota
 	byID
 	indexes
 )
 
-// neighbours are the transactions beside one in its bucket.
+// neighbours holds a transaction's links in the list of its bucket.
 type neighbours struct{ next, prev *txn }
 
 func newBuckets(which int) buckets { return buckets{which: which, first: make(map[int64]*txn)} }
@@ -52,7 +54,7 @@ func (b *buckets) remove(t *txn, key int64) {
 	*beside = neighbours{}
 }
 
-// in has the transactions of a bucket, in no order.
+// in iterates over the transactions of a bucket, in no particular order.
 func (b *buckets) in(key int64) iter.Seq[*txn] {
 	return func(yield func(*txn) bool) {
 		for t := b.first[key]; t != nil && yield(t); t = t.beside[b.which].next {

@@ -9,28 +9,34 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// bulkKey is the length of a lock key from which its rows are kept as a whole. A map entry for each row would take so long that all
-// others wait; a rowSet is made beforehand, and then only compared with what else is locked.
+// bulkKey is the length of a lock key, in bytes, from which the branch's rows are stored as a bulk. (A lock key lists
+// the rows that a branch locks, for example "stock:1,2;orders:7".)
+//
+// Inserting a map entry for each of so many rows would block the store for too long. A bulk is built before the store's
+// mutex is taken, and under the mutex it is only compared with the existing locks.
 const bulkKey = 32 << 10
 
-// equalBulks is with how many of its own size a bulk is compared at most. Beyond that, map entries take less time.
+// equalBulks limits the cost of comparing a new bulk with the existing bulks, to that of comparing it with this many
+// bulks of its own size. Beyond that cost, ordinary map entries are faster.
 const equalBulks = 4
 
-// bulk has the rows of a branch, by table.
+// bulk holds the row locks of a branch with a very long lock key, as one rowSet for each table. It is locked and
+// released as a unit. See bulkKey.
 type bulk struct {
 	branch  int64
 	lockKey string
 	sets    map[table]*rowSet
 }
 
-// rowSet has the rows of a branch in one table: a hash table with linear probing that is at most three quarters full. It has no
-// pointers to the rows, which are parts of the lock key.
+// rowSet holds the rows that a bulk locks in one table. It is a hash table with linear probing that is at most three
+// quarters full. The slots contain no pointers: they refer to a row by the offset of its primary key in lockKey.
 type rowSet struct {
 	txn     *txn
 	branch  int64
 	lockKey string
 	count   int
-	// slots have a part of the row's hash above the place of the row in the lock key, counted from 1. 0 is a free one.
+	// Each slot holds the upper 32 bits of the row's hash, followed by 32 bits with the row's offset in lockKey plus 1.
+	// A free slot is 0.
 	slots []uint64
 }
 
@@ -38,22 +44,25 @@ var seed = maphash.MakeSeed()
 
 func hash(row string) uint64 { return maphash.String(seed, row) }
 
-// isBulk reports whether the rows of a new branch are to be kept as a whole. Where a name has a ^ a row is not where
-// the lock key says.
+// isBulk reports whether the rows of a new branch should be stored as a bulk. That requires a long lock key, no shared
+// locks, and an acceptable cost (see equalBulks).
+//
+// A branch with "^" in its lock key or resource id is never a bulk. The function place may split such names differently
+// from the lock key, so offsets could not identify the rows.
 func (l *lockTable) isBulk(b *storage.Branch) bool {
 	size := len(b.LockKey)
 	if size < l.bulkFrom || b.Shares() {
 		return false
 	}
-	compared := 0 // of two bulks, the rows of the smaller one are looked up in the other
+	compared := 0 // Comparing two bulks costs one lookup for each row of the smaller bulk.
 	for _, other := range l.bulks {
 		compared += min(size, len(other.lockKey))
 	}
 	return compared <= equalBulks*size && strings.IndexByte(b.LockKey, '^') < 0 && strings.IndexByte(b.ResourceID, '^') < 0
 }
 
-// bulkOf makes the bulk of a branch, unless it is the one that was made last. It may be called without the store's lock.
-// The error is that of a bad lock key.
+// bulkOf builds the bulk of a branch, or returns it from the cache l.made. It may be called without the store's mutex.
+// It fails if the lock key is malformed.
 func (l *lockTable) bulkOf(b *storage.Branch) (*bulk, error) {
 	if made := l.made.Load(); made != nil && made.branch == b.ID && made.lockKey == b.LockKey {
 		return made, nil
@@ -74,7 +83,8 @@ func (l *lockTable) bulkOf(b *storage.Branch) (*bulk, error) {
 	return made, nil
 }
 
-// each calls f with each row and its set.
+// each calls f for each row in b's lock key, with the set of the row's table and the row's offset. It creates missing
+// sets.
 func (k *bulk) each(b *storage.Branch, f func(set *rowSet, row string, at int)) error {
 	var set *rowSet
 	last := ""
@@ -91,9 +101,10 @@ func (k *bulk) each(b *storage.Branch, f func(set *rowSet, row string, at int)) 
 	})
 }
 
+// placeBits is the number of low bits of a slot that hold the row's offset.
 const placeBits = 32
 
-// row is what a slot stands for.
+// row returns the primary key that an occupied slot refers to.
 func (s *rowSet) row(slot uint64) string {
 	rest := s.lockKey[uint32(slot)-1:]
 	if end := strings.IndexAny(rest, ",;"); end >= 0 {
@@ -102,13 +113,13 @@ func (s *rowSet) row(slot uint64) string {
 	return rest
 }
 
-// is reports whether a slot stands for a row.
+// is reports whether an occupied slot refers to row.
 func (s *rowSet) is(slot uint64, row string) bool {
 	rest := s.lockKey[uint32(slot)-1:]
 	return strings.HasPrefix(rest, row) && (len(rest) == len(row) || rest[len(row)] == ',' || rest[len(row)] == ';')
 }
 
-// find returns the slot of a row, or the free one where it belongs.
+// find returns the index of the slot that holds row, or of the free slot where row belongs. sum must be hash(row).
 func (s *rowSet) find(row string, sum uint64) int {
 	mask := len(s.slots) - 1
 	i := int(sum) & mask
@@ -128,7 +139,8 @@ func (s *rowSet) add(row string, at int) {
 	}
 }
 
-// eachOverlap calls f with the rows of a set that others have, too, and their owners.
+// eachOverlap calls f for each row of set that is also in l.rows or in another rowSet, with the transaction that holds
+// it there. It always iterates over the smaller side. Shared locks are ignored.
 func (l *tableLocks) eachOverlap(set *rowSet, f func(row string, owner *txn)) {
 	if len(l.rows) < set.count {
 		for row, h := range l.rows {
@@ -167,7 +179,8 @@ func (s *rowSet) each(f func(row string)) {
 	}
 }
 
-// conflictOfBulk is conflict for all rows of a branch. It names the first in the lock key that another transaction has.
+// conflictOfBulk checks all rows of a bulk branch, as conflict checks a single row. If other transactions hold some of
+// the rows, it returns a *storage.LockHeld for the row that comes first in the lock key.
 func (l *lockTable) conflictOfBulk(t *txn, b *storage.Branch) error {
 	k, err := l.bulkOf(b)
 	if err != nil {
@@ -186,21 +199,22 @@ func (l *lockTable) conflictOfBulk(t *txn, b *storage.Branch) error {
 			}
 		})
 		for row, all := range here.sharers {
-			place := uint32(set.slots[set.find(row, hash(row))]) // 0 if the set lacks it
+			place := uint32(set.slots[set.find(row, hash(row))]) // 0 if the row is not in the set
 			if other, found := all.other(t); found && place != 0 && place < first {
 				first, held = place, &storage.LockHeld{Key: storage.NewRowKey(at.resource, at.name, row), Holder: other}
 			}
 		}
 	}
 	if held != nil {
-		l.made.Store(nil) // it may be large, and may never come again
+		l.made.Store(nil) // Free the cached bulk: it may be large, and the branch may never be retried.
 		return held
 	}
 	return nil
 }
 
+// acquireBulk locks the rows of branch b for t as a bulk. The caller has already checked for conflicts.
 func (l *lockTable) acquireBulk(t *txn, b *storage.Branch) {
-	k, _ := l.bulkOf(b) // was checked
+	k, _ := l.bulkOf(b) // the lock key was validated before
 	l.made.CompareAndSwap(k, nil)
 	l.bulks[b.ID] = k
 	for at, set := range k.sets {
@@ -221,18 +235,20 @@ func (l *lockTable) releaseBulk(k *bulk) {
 	}
 }
 
-// overlap counts the rows of a set that its transaction has in other places, too.
+// overlap counts the rows of set that its transaction also holds in l.rows or in another rowSet. The lock count must
+// include such rows only once.
 func (l *tableLocks) overlap(set *rowSet) int {
 	rows := make(map[string]struct{})
 	l.eachOverlap(set, func(row string, _ *txn) { rows[row] = struct{}{} })
 	return len(rows)
 }
 
-// partOf lists the rows of some slots that neither the map nor an earlier set has.
+// partOf returns the locks for a range of set's slots. It skips rows that are also in l.rows or in an earlier set, so
+// that a scan reports each row once.
 func (l *tableLocks) partOf(set *rowSet, slots []uint64) (part []heldRow) {
 	place := slices.Index(l.many, set)
 	if place < 0 {
-		return nil // it was released
+		return nil // the set has been released
 	}
 	for _, slot := range slots {
 		if slot == 0 {

@@ -8,37 +8,41 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// content is what a store holds, with its indexes. It has no lock of its own.
+// content holds the data of a Store and its indexes. It is a separate type so that Restore can replace all of it at
+// once. Store.mu guards it.
 type content struct {
-	// live holds the transactions by id, sharded by shardOf: a shard of a
-	// million transactions is small enough to be listed within a batch's time.
+	// live holds the unfinished transactions by id, sharded by shardOf. Even with a million transactions, a snapshot
+	// can list one shard in about the time that a batch takes.
 	live            [shardCount]map[int64]*txn
 	locks           lockTable
 	due             dueIndex
-	order           buckets // by id
+	order           buckets // index by id, for Scan
 	tombstones      tombstones
-	notes           map[note]string // replaced, never changed
+	notes           map[note]string // copied on write, because snapshots share it
 	idempotencyKeys idempotencyKeys
 	holdings        memoryUsage
-	lastID          int64
-	clock           int64 // the highest Batch.At
-	// snapshot, when not nil, is told of every change.
+	// lastID is the latest transaction or branch id ever seen, in the order of storage.LaterID.
+	lastID int64
+	clock  int64 // the highest Batch.At, which drives expiry
+	// snapshot is the snapshot in progress, or nil. It is notified before each change of a transaction.
 	snapshot *Snapshot
 
 	globals, branches int64
-	// prefetched keeps the compiler from dropping the loads of prefetch.
+	// prefetched receives the result of prefetch, so that the compiler cannot optimize its loads away.
 	prefetched int
 }
 
 const shardCount = 256
 
-// txn is a live transaction with its places in the indexes.
+// txn is a live (unfinished) transaction, with its links in the indexes.
 type txn struct {
-	state *storage.State // replaced, never changed
+	state *storage.State // immutable; each batch replaces it
 
+	// holder is the memory account of the application that began the transaction.
 	holder *holding
-	bytes  int64 // of the holder's
+	bytes  int64 // this transaction's share of holder.bytes
 
+	// dueAt is the time under which the due index lists the transaction, or 0.
 	dueAt  int64
 	beside [indexes]neighbours
 }
@@ -54,11 +58,11 @@ func newContent() *content {
 	return c
 }
 
-// shardOf is the index of the shard for a transaction id.
+// shardOf returns the index of the shard for a transaction id.
 func shardOf(id int64) int { return int(hashID(id) >> 56) }
 
-// find returns the live transaction, or nil, and the id in its XID, or 0 when
-// the XID has none.
+// find returns the live transaction with the XID x, or nil. It also returns the transaction id contained in x, or 0 if
+// x is malformed.
 func (c *content) find(x string) (*txn, int64) {
 	id := xid.ID(x)
 	if t := c.live[shardOf(id)][id]; t != nil && t.state.XID == x {
@@ -70,8 +74,9 @@ func (c *content) find(x string) (*txn, int64) {
 	return nil, id
 }
 
-// check reports what apply would, as far as it depends on other batches. A transaction that is not there may begin with
-// a batch that is still on its way.
+// check returns the errors of apply that depend on other batches: a revision mismatch, a finished transaction, or a
+// lock conflict. It changes nothing. An unknown transaction is not an error, because the batch that begins it may still
+// be waiting to be applied.
 func (c *content) check(b *storage.Batch) error {
 	t, id := c.find(b.XID)
 	if t == nil && c.hasTombstone(id) || t != nil && t.state.Revision != b.Revision {
@@ -80,8 +85,8 @@ func (c *content) check(b *storage.Batch) error {
 	return c.checkLocks(t, b)
 }
 
-// checkLocks reports why the branches that b adds to t, which is nil before it begins, cannot have the rows that they
-// lock.
+// checkLocks returns an error if a branch that b adds cannot lock its rows, because of a conflict or an invalid lock
+// key. t is the transaction, or nil if it has not begun yet.
 func (c *content) checkLocks(t *txn, b *storage.Batch) error {
 	for i := range b.Add {
 		branch := &b.Add[i]
@@ -110,15 +115,17 @@ func (c *content) checkLocks(t *txn, b *storage.Batch) error {
 	return nil
 }
 
-// hasTombstone reports whether id has a tombstone. An id later than all that were ever seen has none.
+// hasTombstone reports whether id has a tombstone. It skips the search for an id later than lastID, which cannot have
+// one.
 func (c *content) hasTombstone(id int64) bool {
 	return storage.LaterID(c.lastID, id) == c.lastID && c.tombstones.find(id) != 0
 }
 
-// notBegun is the state before a first batch. Like every state, it is never changed.
+// notBegun is the state of a transaction before its first batch. Like every state, it is immutable.
 var notBegun storage.State
 
-// apply checks everything that can be refused before it changes anything.
+// apply applies b atomically, and reports it to hook, which may be nil. It runs all checks before it changes anything,
+// so a refused batch leaves no trace.
 func (c *content) apply(b *storage.Batch, hook finishHook) error {
 	if isNotes(b) {
 		c.keepNotes(b.Notes)
@@ -139,7 +146,7 @@ func (c *content) apply(b *storage.Batch, hook finishHook) error {
 	if err := c.checkLocks(t, b); err != nil {
 		return err
 	}
-	if err := c.idempotencyKeys.take(b); err != nil { // the last check, as it is also the first change
+	if err := c.idempotencyKeys.take(b); err != nil { // This must be the last check, because it also makes the first change.
 		return err
 	}
 
@@ -184,14 +191,15 @@ func (c *content) apply(b *storage.Batch, hook finishHook) error {
 	return nil
 }
 
+// reportProgress passes a batch that does not finish a transaction to hook, if hook is a storage.ProgressObserver.
 func reportProgress(hook finishHook, before *storage.State, b *storage.Batch) {
 	if o, ok := hook.(storage.ProgressObserver); ok {
 		o.Progressed(before, b)
 	}
 }
 
-// checkBegin refuses a batch for a transaction that does not live, unless it
-// begins a new one under an id of its own.
+// checkBegin validates a batch whose transaction is not live. Such a batch must begin a new transaction, with an id
+// that no live transaction or tombstone has.
 func (c *content) checkBegin(b *storage.Batch, id int64) error {
 	if b.Revision != 0 {
 		return storage.ErrMoved
@@ -208,7 +216,7 @@ func (c *content) checkBegin(b *storage.Batch, id int64) error {
 	return nil
 }
 
-// lock takes the rows of new branches of a transaction.
+// lock acquires the row locks of a transaction's new branches.
 func (c *content) lock(t *txn, branches []storage.Branch) {
 	for i := range branches {
 		if b := &branches[i]; b.Locked {
@@ -217,7 +225,8 @@ func (c *content) lock(t *txn, branches []storage.Branch) {
 	}
 }
 
-// unlock gives back the rows that b lets go, which the transaction's branches had, or those that b has added.
+// unlock releases the row locks of the branches that b unlocks or removes, or of all branches if b says so or finishes
+// the transaction. It considers both had, the branches before b, and the branches that b adds.
 func (c *content) unlock(b *storage.Batch, had []storage.Branch) {
 	all := b.UnlockAll || b.Finish != nil
 	if !all && len(b.Unlock)+len(b.Remove) == 0 {

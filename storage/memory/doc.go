@@ -1,6 +1,9 @@
-// Package memory keeps transactions in memory: the reference Store, the state
-// machine under the durable log, and the simulator's store.
+// Package memory keeps global transactions in memory. Its [Store] is the reference implementation of storage.Store, the
+// state machine to which the Raft log of storage/replica is applied, and the simulator's store.
 //
-// It applies Batches atomically and in order, and maintains the row locks, the due index, tombstones and snapshots. It
-// is deterministic: the same Batches in the same order give the same state.
+// The store applies Batches atomically and in order. It maintains the row locks, an index of due times, and tombstones,
+// which record the outcomes of finished transactions. It can write and restore snapshots. It is deterministic: the same
+// Batches in the same order produce the same state.
+//
+// Start reading at store.go, and then at the method apply in content.go.
 package memory

@@ -5,15 +5,15 @@ import (
 	"slices"
 )
 
-// dueWidthMillis is the width of a due bucket. Narrower ones cost more keys to
-// keep in order, wider ones more transactions to sort when they come due.
+// dueWidthMillis is the time span of one bucket of the due index. Narrower buckets mean more keys to keep sorted. Wider
+// buckets mean more transactions to sort when they become due.
 const dueWidthMillis = 256
 
-// dueIndex finds transactions by DueAt. Nearly all of them finish long before.
+// dueIndex finds transactions by DueAt, the time at which the coordinator must next look at them, for example for a
+// timeout. Nearly all transactions finish long before that time, so the index favors cheap insertion and removal.
 type dueIndex struct{ buckets }
 
-// move puts t, which may be in the index, where its due time is dueAt; 0 takes
-// it out.
+// move sets the due time under which t is indexed, and adds t if necessary. A dueAt of 0 removes t from the index.
 func (d *dueIndex) move(t *txn, dueAt int64) {
 	if t.dueAt == dueAt {
 		return
@@ -27,7 +27,7 @@ func (d *dueIndex) move(t *txn, dueAt int64) {
 	}
 }
 
-// due lists at most limit transactions due by now, earliest first.
+// due returns the XIDs of at most limit transactions that are due at now, earliest first.
 func (d *dueIndex) due(now int64, limit int) []string {
 	var xids []string
 	var ready []*txn

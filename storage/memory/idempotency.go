@@ -9,26 +9,31 @@ import (
 )
 
 const (
-	// keyCap bounds the keys to about 70 MB; beyond it those go that expire first.
+	// keyCap limits the number of idempotency keys, and so their memory to about 70 MB. At the limit, the keys that
+	// expire first are evicted.
 	keyCap = 500_000
-	// noteIdempotency is the kind of note as which a snapshot has a key, so that releases without keys can read it.
+	// noteIdempotency is the kind of note under which a snapshot stores an idempotency key. Using notes lets releases
+	// without idempotency keys read the snapshot.
 	noteIdempotency = "claim"
 )
 
-// idempotencyKeys are those of begins. What it holds depends only on the batches, so replicas agree.
+// idempotencyKeys remembers the idempotency keys with which transactions were begun, so that a repeated begin request
+// does not start a second transaction. Its content depends only on the applied batches, so all replicas agree.
 type idempotencyKeys struct {
 	byKey map[[16]byte]*storage.Claim
-	// seconds are in the order of time. Their slices are only appended to, so a snapshot can share them.
+	// seconds groups the keys by expiry time, in ascending order. Each group's slice is append-only, so a snapshot can
+	// share it.
 	seconds []keysOfSecond
 }
 
-// keysOfSecond has the keys that expire in the second before end, which is in milliseconds.
+// keysOfSecond holds the keys that expire in the second before end, a Unix time in milliseconds.
 type keysOfSecond struct {
 	end  int64
 	keys []*storage.Claim
 }
 
-// take records the key of b, if it has one, or refuses b.
+// take records the idempotency key of b, if it has one. If the key is already known, take returns a *storage.Claimed,
+// unless b is a transaction copied from another store (Batch.Resume).
 func (c *idempotencyKeys) take(b *storage.Batch) error {
 	entry, ok := b.Claim()
 	if !ok {
@@ -68,14 +73,17 @@ func (c *idempotencyKeys) expire(now int64) {
 	}
 }
 
-// expiresKeys reports whether b is a begin whose time frees keys. Only batches advance the store's clock, so a
-// store that is full of keys would stay full if it refused them all.
+// expiresKeys reports whether b adds no branches and is late enough to make some idempotency keys expire. Reserve
+// admits such a begin even when memory is full. Only batches advance the store's clock, so a store full of keys would
+// stay full if it refused every begin.
 func (s *Store) expiresKeys(b *storage.Batch) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return len(b.Add) == 0 && b.At > s.clock && len(s.idempotencyKeys.seconds) > 0 && s.idempotencyKeys.seconds[0].end <= b.At
 }
 
+// writeIdempotencyKeys writes the keys to a snapshot as notes. It calls between before each group, to let other
+// goroutines run.
 func writeIdempotencyKeys(out *bufio.Writer, seconds []keysOfSecond, between func()) {
 	for _, second := range seconds {
 		between()

@@ -12,16 +12,19 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// lockTable maps each locked row to its holder. Rows are parts of the lock keys that name them, and the names of
-// resources and tables are there once: so a row takes no memory for a text of its own.
+// lockTable holds the global row locks: it maps each locked row to the transaction that holds it.
+//
+// A branch lists its rows in a lock key, such as "stock:1,2;orders:7". The primary keys in the maps are substrings of
+// these lock keys, and each resource and table name is stored only once. So a locked row needs no string allocation.
 type lockTable struct {
-	tables map[table]*tableLocks // none is empty
-	count  int
-	// bulks are the rows that are kept as a whole, by branch.
+	tables map[table]*tableLocks // only tables that have locks
+	// count is the number of locks: one for each exclusively locked row, and one for each branch that shares a row.
+	count int
+	// bulks holds, by branch id, the locks of branches with very long lock keys (see bulk.go).
 	bulks map[int64]*bulk
-	// bulkFrom is the length of a lock key from which that is so.
+	// bulkFrom is the length from which a lock key is stored as a bulk.
 	bulkFrom int
-	// made is the last bulk that was checked, and mostly is locked next.
+	// made caches the most recently built bulk. A bulk that was just checked for conflicts is usually locked next.
 	made atomic.Pointer[bulk]
 }
 
@@ -29,26 +32,31 @@ func newLockTable() lockTable {
 	return lockTable{tables: make(map[table]*tableLocks), bulks: make(map[int64]*bulk), bulkFrom: bulkKey}
 }
 
+// table identifies a database table by its resource id and its name.
 type table struct{ resource, name string }
 
-// tableLocks are the rows of a table that have holders. One transaction may have a row in several places.
+// tableLocks holds the locked rows of one table. A transaction may hold the same row in several of these fields.
 type tableLocks struct {
-	rows map[string]holder // by primary key
-	many []*rowSet         // of bulks, in the order in which they were locked
-	// sharers has the shared locks, by primary key; the other fields have the exclusive ones.
+	rows map[string]holder // exclusive locks, by primary key
+	many []*rowSet         // exclusive locks of bulks, oldest first
+	// sharers holds the shared locks, by primary key.
 	sharers map[string]sharers
 }
 
-// holder is the transaction that has a row.
+// holder records which transaction has the exclusive lock on a row.
 type holder struct {
 	txn *txn
-	// branch is the first that took the row; 0 when that has let go, and another one has it.
+	// branch is the id of the first branch that locked the row. It is 0 if that branch has released the row and another
+	// branch still holds it.
 	branch int64
-	// times is how often the lock keys of the transaction's branches name the row, which is free when all have let go.
+	// times is a reference count: how often the row occurs in the lock keys of the transaction's branches. The row is
+	// free when all of them have released it.
 	times int
 }
 
-// place is where a row is. Rows with the same storage.RowKey have the same place, whatever is in their names.
+// place returns the table and the primary key under which a row is stored. Rows with the same storage.RowKey must get
+// the same result. So names that contain "^", the character of RowKey's separator, are joined into a RowKey and split
+// again.
 func place(resource, name, pk string) (table, string) {
 	if strings.IndexByte(resource, '^') >= 0 || strings.IndexByte(name, '^') >= 0 {
 		resource, name, pk = storage.NewRowKey(resource, name, pk).Split()
@@ -56,8 +64,8 @@ func place(resource, name, pk string) (table, string) {
 	return table{resource, name}, pk
 }
 
-// conflict answers *storage.LockHeld when a row belongs to another transaction than t, which is nil before it begins.
-// A request for a shared lock ignores the shared locks of its group.
+// conflict returns a *storage.LockHeld if a transaction other than t holds the row. t is nil if the transaction has not
+// begun yet. A request for a shared lock does not conflict with shared locks of the same group.
 func (l *lockTable) conflict(t *txn, resource, name, pk, group string, shared bool) error {
 	at, row := place(resource, name, pk)
 	here := l.tables[at]
@@ -74,7 +82,7 @@ func (l *lockTable) conflict(t *txn, resource, name, pk, group string, shared bo
 	return &storage.LockHeld{Key: storage.NewRowKey(resource, name, pk), Holder: l.holder(here, at, row)}
 }
 
-// owner is the transaction that has a row, or nil.
+// owner returns the transaction that holds the exclusive lock on a row, or nil.
 func (l *tableLocks) owner(row string) *txn {
 	if h, held := l.rows[row]; held {
 		return h.txn
@@ -85,7 +93,7 @@ func (l *tableLocks) owner(row string) *txn {
 	return nil
 }
 
-// firstOf returns the place of the first rowSet that has a row, or -1.
+// firstOf returns the index in l.many of the first rowSet that contains row, or -1.
 func (l *tableLocks) firstOf(row string) int {
 	if len(l.many) == 0 {
 		return -1
@@ -94,13 +102,13 @@ func (l *tableLocks) firstOf(row string) int {
 	return slices.IndexFunc(l.many, func(set *rowSet) bool { return set.has(row, sum) })
 }
 
-// acquire takes the rows of a branch, which are free or the transaction's own.
+// acquire locks the rows of branch b for t. The caller has already checked for conflicts.
 func (l *lockTable) acquire(t *txn, b *storage.Branch) {
 	if l.isBulk(b) {
 		l.acquireBulk(t, b)
 		return
 	}
-	_ = storage.EachRowAt(b.LockKey, func(name, pk string, offset int) error { // was checked
+	_ = storage.EachRowAt(b.LockKey, func(name, pk string, offset int) error { // The lock key was validated before.
 		at, row := place(b.ResourceID, name, pk)
 		here := l.at(at)
 		if group, shared := b.SharedAt(offset); shared {
@@ -120,31 +128,31 @@ func (l *lockTable) acquire(t *txn, b *storage.Branch) {
 	})
 }
 
-// at returns the place for locked rows of a table.
+// at returns the locks of a table, and creates the entry if necessary.
 func (l *lockTable) at(at table) *tableLocks {
 	here := l.tables[at]
 	if here == nil {
 		here = &tableLocks{rows: make(map[string]holder)}
-		at.name = strings.Clone(at.name) // the lock key may be long
+		at.name = strings.Clone(at.name) // do not keep a long lock key alive
 		l.tables[at] = here
 	}
 	return here
 }
 
-// dropIfEmpty forgets a table without locks.
+// dropIfEmpty removes the entry of a table that has no locks left.
 func (l *lockTable) dropIfEmpty(at table, here *tableLocks) {
 	if len(here.rows)+len(here.many)+len(here.sharers) == 0 {
 		delete(l.tables, at)
 	}
 }
 
-// release gives back the rows of a branch that has them. What nobody has is free already.
+// release unlocks the rows of branch b. It ignores rows that are already free.
 func (l *lockTable) release(b *storage.Branch) {
 	if k := l.bulks[b.ID]; k != nil {
 		l.releaseBulk(k)
 		return
 	}
-	_ = storage.EachRowAt(b.LockKey, func(name, pk string, offset int) error { // was checked
+	_ = storage.EachRowAt(b.LockKey, func(name, pk string, offset int) error { // The lock key was validated before.
 		at, row := place(b.ResourceID, name, pk)
 		here := l.tables[at]
 		if here == nil {
@@ -176,7 +184,8 @@ func (l *lockTable) release(b *storage.Branch) {
 	})
 }
 
-// holder describes who has a row: the first branch of its transaction that has locked it, and still does.
+// holder describes the exclusive lock on a row, which must be locked. If several branches of the transaction hold the
+// row, it names the earliest of them.
 func (l *lockTable) holder(here *tableLocks, at table, row string) storage.Lock {
 	h, held := here.rows[row]
 	if i := here.firstOf(row); i >= 0 {
@@ -199,13 +208,13 @@ func lockOf(t *txn, branch int64) storage.Lock {
 	return storage.Lock{XID: t.state.XID, BranchID: branch, Status: t.state.Global.Status}
 }
 
-// names reports whether the lock key of a branch names a row for an exclusive lock.
+// names reports whether b's lock key lists the row for an exclusive lock.
 func (l *lockTable) names(b *storage.Branch, at table, row string) (found bool) {
 	if k := l.bulks[b.ID]; k != nil {
 		set := k.sets[at]
 		return set != nil && set.has(row, hash(row))
 	}
-	_ = storage.EachRowAt(b.LockKey, func(name, pk string, offset int) error { // was checked
+	_ = storage.EachRowAt(b.LockKey, func(name, pk string, offset int) error { // The lock key was validated before.
 		one, key := place(b.ResourceID, name, pk)
 		_, shared := b.SharedAt(offset)
 		found = found || one == at && key == row && !shared
@@ -254,13 +263,14 @@ func (s *Store) ScanLocks(ctx context.Context, f func(storage.RowKey, storage.Lo
 	return nil
 }
 
-// heldRow is a row with its holder.
+// heldRow is a locked row's primary key, together with its lock.
 type heldRow struct {
 	row  string
 	lock storage.Lock
 }
 
-// parts goes through the rows of a table, which may change between two parts.
+// parts iterates over the locks of one table in chunks. It holds mu only while it collects a chunk, so locks may change
+// between two chunks.
 func (l *lockTable) parts(mu *sync.RWMutex, here *tableLocks, at table) iter.Seq[[]heldRow] {
 	return func(yield func([]heldRow) bool) {
 		for part := range parts(mu, here.rows, func(row string, _ holder) heldRow { return heldRow{row, l.holder(here, at, row)} }) {

@@ -11,20 +11,21 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// note is where a note is kept.
+// note is the map key of a storage.Note. Notes are small durable records beside the transactions, such as access tokens
+// and audit records.
 type note struct{ kind, key string }
 
-// isNotes reports whether a Batch has only notes.
+// isNotes reports whether b only writes notes, and belongs to no transaction.
 func isNotes(b *storage.Batch) bool {
 	return len(b.Notes) > 0 && b.XID == "" && b.Global == nil && len(b.Add) == 0 && b.Finish == nil
 }
 
-// keepNotes writes the notes of a Batch.
+// keepNotes stores the notes of a Batch. A note with an empty value is deleted.
 func (c *content) keepNotes(all []storage.Note) {
 	if len(all) == 0 {
 		return
 	}
-	// A snapshot may hold the map: it is replaced, as it is small.
+	// Copy the map, because a snapshot may share it. The map is small.
 	notes := maps.Clone(c.notes)
 	if notes == nil {
 		notes = make(map[note]string)
@@ -59,7 +60,7 @@ func (s *Store) SwapNote(ctx context.Context, old string, n storage.Note) error 
 	return storage.ErrMoved
 }
 
-// Note returns the value of one note, or an empty text.
+// Note returns the value of one note, or "" if the note does not exist.
 func (s *Store) Note(kind, key string) string {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -89,7 +90,7 @@ func sortedNotes(notes map[note]string, wanted func(note) bool) []storage.Note {
 	return list
 }
 
-// writeNotes ends a snapshot that has notes.
+// writeNotes writes the notes and the zero that ends their list. This is the last section of a snapshot that has notes.
 func writeNotes(out *bufio.Writer, notes map[note]string) {
 	for _, n := range sortedNotes(notes, func(note) bool { return true }) {
 		writeNote(out, n)
@@ -99,12 +100,14 @@ func writeNotes(out *bufio.Writer, notes map[note]string) {
 
 func writeNote(out *bufio.Writer, n storage.Note) {
 	for _, text := range []string{n.Kind, n.Key, n.Value} {
-		out.Write(binary.AppendUvarint(out.AvailableBuffer(), uint64(len(text)))) // errors stick until Flush
+		// The writer keeps any error, and Flush returns it.
+		out.Write(binary.AppendUvarint(out.AvailableBuffer(), uint64(len(text))))
 		out.WriteString(text)
 	}
 }
 
-// notes reads what writeIdempotencyKeys and writeNotes wrote. No kind is empty.
+// notes reads the section that writeIdempotencyKeys and writeNotes wrote. It adds the idempotency keys to keys, and
+// returns the other notes. No note has an empty kind, so an empty kind marks the end.
 func (r *reader) notes(keys *idempotencyKeys) map[note]string {
 	notes := make(map[note]string)
 	for kind := r.text(); kind != "" && r.err == nil; kind = r.text() {
@@ -118,7 +121,7 @@ func (r *reader) notes(keys *idempotencyKeys) map[note]string {
 	return notes
 }
 
-// Others implements storage.Movable.
+// Others implements storage.Movable. The list is always empty, because no other coordinator can share this store.
 func (s *Store) Others(ctx context.Context) ([]storage.Node, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -5,11 +5,14 @@ import (
 	"sync"
 )
 
-// partSize is how many entries of a map are read under one hold of the store's lock.
+// partSize is the number of map entries that are read before the store's mutex is released.
 const partSize = 512
 
-// parts goes through a map of the store, which may change between two parts: it then has each entry that was there all the
-// time. A part is good until the next.
+// parts iterates over a map that mu guards, and yields its entries in chunks, converted by take. It holds the read lock
+// only while it collects a chunk, so that a long scan does not block writers.
+//
+// The map may change between two chunks. Every entry that exists during the whole iteration is included. A chunk is
+// valid only until the next one is requested.
 func parts[K comparable, V, T any](mu *sync.RWMutex, all map[K]V, take func(K, V) T) iter.Seq[[]T] {
 	return func(yield func([]T) bool) {
 		part := make([]T, 0, partSize)

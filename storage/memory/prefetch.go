@@ -5,8 +5,9 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// prefetch loads what apply will read for a chunk of batches. With thousands of open transactions, apply mostly waits
-// for one cache miss after another. In these short loops the processor overlaps the misses of different batches.
+// prefetch pulls the data that apply will read for a chunk of batches into the CPU cache. With thousands of open
+// transactions, apply mostly waits for one cache miss after another. In these short loops, the CPU can overlap the
+// misses of different batches.
 func (c *content) prefetch(batches []*storage.Batch) {
 	var (
 		ids   [chunk]int64
@@ -34,7 +35,8 @@ func (c *content) prefetch(batches []*storage.Batch) {
 	c.prefetched = sum
 }
 
-// lockKeyBytes reads only the first branches, as a transaction may have thousands.
+// lockKeyBytes touches the strings of the branches to load them into the cache. It reads only the first few branches,
+// because a transaction may have thousands.
 func lockKeyBytes(branches []storage.Branch) (sum int) {
 	for i := range min(len(branches), 4) {
 		sum += lastByte(branches[i].LockKey) + lastByte(branches[i].ResourceID)

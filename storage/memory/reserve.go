@@ -15,53 +15,62 @@ import (
 )
 
 const (
-	// fullForLargest and fullForAll are how many percent of the process's memory limit (GOMEMLIMIT) live objects
-	// may take before the application that holds most of the open transactions, and then all, begin nothing new. In between an
-	// application may hold a part of what all do, which falls from everything to nothing: so who holds little goes on while the
-	// largest waits. The rest of the memory is for garbage, and for finishing what has begun.
+	// fullForLargest and fullForAll are thresholds for the live heap, in percent of the process's memory limit
+	// (GOMEMLIMIT). Below fullForLargest, all new work is accepted. Above fullForAll, no application can begin a
+	// transaction or add a branch. The rest of the memory is needed for garbage, and for finishing the open
+	// transactions.
+	//
+	// Between the thresholds, each application may hold a limited share of the memory of all open transactions. That
+	// share falls linearly from all to nothing: at 70 %, for example, an application that holds more than half is
+	// refused. So small applications continue while the largest waits.
 	fullForLargest, fullForAll = 65, 75
-	// reserveEvery is how often the memory is measured.
+	// reserveEvery is the minimum interval at which Refuse measures the memory.
 	reserveEvery = 50 * time.Millisecond
-	// watchEvery is the shortest pause of Watch. After a garbage collection it pauses collectionPause times as long as
-	// that took.
+	// watchEvery is the shortest pause between two rounds of Watch. After a garbage collection, Watch pauses at least
+	// collectionPause times as long as the collection took.
 	watchEvery, collectionPause = 500 * time.Millisecond, 5
 )
 
-// Reserve keeps the state in memory from growing over what the process may use.
+// Reserve keeps a Store from outgrowing the memory limit of the process. When memory is nearly full, it refuses new
+// transactions and branches, starting with the application that uses the most. This leaves enough memory to finish the
+// open transactions.
 type Reserve struct {
 	store   *Store
 	log     *slog.Logger
-	limit   func() int64  // in bytes; math.MaxInt64 is none
-	live    func() uint64 // as of the last garbage collection
+	limit   func() int64  // memory limit in bytes; math.MaxInt64 means none
+	live    func() uint64 // live heap after the last garbage collection
 	collect func()
-	nextAsk atomic.Int64  // Unix nanoseconds
-	used    atomic.Uint64 // percent, a float64
+	nextAsk atomic.Int64  // time of Refuse's next measurement, in Unix nanoseconds
+	used    atomic.Uint64 // percentage of the limit in use, as float64 bits
 
 	mu sync.Mutex
-	// collected is what live said last, and heldThen what transactions held when that was new.
+	// collected is the last result of live. heldThen is the estimated size of all open transactions when that result
+	// was first seen.
 	collected uint64
 	heldThen  int64
 	warned    bool
 }
 
-// NewReserve returns the reserve of a process that keeps s.
+// NewReserve returns a Reserve that guards s against the memory limit of this process.
 func NewReserve(s *Store, log *slog.Logger) *Reserve {
 	limit := func() int64 { return debug.SetMemoryLimit(-1) }
 	return &Reserve{store: s, log: log, limit: limit, live: liveBytes, collect: runtime.GC}
 }
 
-// liveBytes is what the last garbage collection left.
+// liveBytes returns the size of the heap objects that survived the last garbage collection.
 func liveBytes() uint64 {
 	sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	metrics.Read(sample)
 	return sample[0].Value.Uint64()
 }
 
-// Refuse returns nil if there is space for what b adds, or an error that wraps storage.ErrFull. Ask for batches that
-// begin a transaction or add branches; others make space.
+// Refuse returns nil if there is enough memory for b, and otherwise an error that wraps storage.ErrFull. Call it only
+// for batches that begin a transaction or add branches. Other batches must pass, because they lead to memory being
+// freed.
 func (r *Reserve) Refuse(b *storage.Batch) error {
 	now := time.Now().UnixNano()
-	// It is further away than that when the clock was set back, perhaps by hours.
+	// If the next measurement is more than reserveEvery away, the clock was set back, perhaps by hours. Measure at once
+	// in that case, too.
 	if next := r.nextAsk.Load(); (now >= next || next-now > int64(reserveEvery)) && r.nextAsk.CompareAndSwap(next, now+int64(reserveEvery)) {
 		r.measure()
 	}
@@ -84,8 +93,8 @@ func (r *Reserve) Usage() (percent float64, full bool) {
 	return percent, percent >= fullForLargest
 }
 
-// Watch collects garbage while the memory counts as full, until stop is closed. Only a collection shows that memory
-// was freed, and a server that refuses work allocates too little to cause one.
+// Watch forces garbage collections while the memory counts as full, until stop is closed. Only a collection shows that
+// memory was freed, and a server that refuses work allocates too little to trigger one.
 func (r *Reserve) Watch(stop <-chan struct{}) {
 	for pause := watchEvery; ; {
 		select {
@@ -102,8 +111,9 @@ func (r *Reserve) Watch(stop <-chan struct{}) {
 	}
 }
 
-// measure counts what transactions have taken since the last garbage collection to what that left: a
-// quick application fills much memory between two.
+// measure updates r.used, and logs when the memory becomes full or free again. The estimate is the live heap after the
+// last garbage collection, plus the growth of the open transactions since then. The growth matters because a fast
+// application can fill a lot of memory between two collections.
 func (r *Reserve) measure() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -130,7 +140,7 @@ func (r *Reserve) measure() {
 	}
 }
 
-// largest is the application that holds most.
+// largest returns the application whose open transactions use the most memory.
 func (s *Store) largest() (application string) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -7,19 +7,19 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// idWidth is the width of a bucket of ids. All of one are listed under one hold of the store's
-// lock.
+// idWidth is the number of consecutive ids in one bucket of the id index. A scan reads a whole bucket without releasing
+// the store's mutex.
 const idWidth = 1 << 10
 
-// scan is where a Scan has come to.
+// scan is the cursor of a Store.Scan.
 type scan struct {
-	// after is the id behind which it goes on, latest the store's when it began: who begins
-	// transactions meanwhile does not keep it from its end.
+	// after is the id after which the scan continues. latest is the store's last id when the scan began. Later
+	// transactions are skipped, so that a stream of new transactions cannot keep the scan from ending.
 	after, latest int64
 	part          []*storage.State
 }
 
-// next lists further transactions, in the order of their ids; none at the end.
+// next fills n.part with the next transactions, sorted by id. At the end of the scan, n.part is empty.
 func (s *Store) next(ctx context.Context, n *scan) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

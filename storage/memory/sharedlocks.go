@@ -7,7 +7,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// sharer is a branch that holds a shared lock.
+// sharer is a branch that holds a shared lock on a row. Several transactions can hold such a lock at once if they are
+// in the same lock group, which means that they move each of the row's counters in the same direction.
 type sharer struct {
 	txn    *txn
 	branch int64
@@ -20,14 +21,16 @@ func (s sharer) lock() storage.Lock {
 	return l
 }
 
-// sharers are the holders of one row, by branch id: that order is the same after a snapshot is restored.
+// sharers lists the holders of a shared lock on one row. It is sorted by branch id, so that the order is the same after
+// a snapshot is restored.
 type sharers []sharer
 
 func (all sharers) find(branch int64) (int, bool) {
 	return slices.BinarySearchFunc(all, branch, func(s sharer, id int64) int { return cmp.Compare(s.branch, id) })
 }
 
-// other returns the first holder that does not belong to t, with the group of all such holders.
+// other returns the lock of the first holder that does not belong to t, or false if there is none. The lock's Group
+// stands for all holders outside of t: it is storage.SeveralGroups if their groups differ.
 func (all sharers) other(t *txn) (storage.Lock, bool) {
 	i := slices.IndexFunc(all, func(s sharer) bool { return s.txn != t })
 	if i < 0 {
@@ -35,7 +38,8 @@ func (all sharers) other(t *txn) (storage.Lock, bool) {
 	}
 	l := all[i].lock()
 	for _, s := range all[i+1:] {
-		if s.txn != all[i].txn { // only a sole holder can be in several groups
+		if s.txn != all[i].txn {
+			// Stop at a second transaction: only a transaction that holds the row alone can be in several groups.
 			break
 		}
 		if s.group != l.Group {
@@ -77,7 +81,7 @@ func (l *lockTable) releaseShared(here *tableLocks, row string, branch int64) {
 	}
 }
 
-// sharedRows lists a row once for each of its holders.
+// sharedRows returns one heldRow for each holder of a shared row.
 func sharedRows(row string, all sharers) []heldRow {
 	rows := make([]heldRow, len(all))
 	for i, s := range all {

@@ -13,9 +13,11 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Snapshot is the store as it was at one moment. Batches go on meanwhile: until
-// a shard is written, the first batch that changes a transaction of it leaves
-// the state it found.
+// Snapshot is a view of the store at one moment, which can be written out while batches continue to be applied. The
+// Raft log uses snapshots to discard old entries and to bring other nodes up to date.
+//
+// It works by copy-on-write. The transactions are written shard by shard. Until a shard has been written, the first
+// batch that changes one of its transactions saves the previous state in the snapshot.
 type Snapshot struct {
 	store           *Store
 	content         *content
@@ -24,19 +26,19 @@ type Snapshot struct {
 	idempotencyKeys []keysOfSecond
 	lastID          int64
 	clock           int64
-	// found are, in each shard not yet written, the transactions that changed,
-	// as they were; nil when there was none.
+	// found holds, for each shard that is not written yet, the original state of the transactions that have changed
+	// since the snapshot was taken. A nil state means that the transaction did not exist then.
 	found   [shardCount]map[int64]*storage.State
 	written [shardCount]bool
-	listed  []*storage.State // for use again
-	between func()           // lets others run
+	listed  []*storage.State // buffer that is reused for each shard
+	between func()           // yields the CPU to other goroutines
 }
 
-// ErrSnapshotTaken reports a snapshot taken while another is not released.
+// ErrSnapshotTaken is returned by Store.Snapshot if the previous snapshot has not been released.
 var ErrSnapshotTaken = errors.New("a snapshot is under way")
 
-// Snapshot captures the store in a time that does not grow with the number of
-// transactions. The caller must call Release.
+// Snapshot captures the current state of the store. Its cost does not grow with the number of transactions. The caller
+// must call Release.
 func (s *Store) Snapshot() (*Snapshot, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -49,10 +51,11 @@ func (s *Store) Snapshot() (*Snapshot, error) {
 	return n, nil
 }
 
-// Latest is the time of the latest Batch in it, in milliseconds since 1970; 0 if there is none.
+// Latest returns the time of the latest Batch in the snapshot, in Unix milliseconds, or 0 if there is none.
 func (n *Snapshot) Latest() int64 { return n.clock }
 
-// keep is called before transaction id changes; t is nil before it begins.
+// keep saves the state of transaction id before its first change, unless its shard is already written. t is nil if the
+// transaction is about to begin. The caller must hold the store's mutex.
 func (n *Snapshot) keep(id int64, t *txn) {
 	i := shardOf(id)
 	if n.written[i] {
@@ -71,8 +74,8 @@ func (n *Snapshot) keep(id int64, t *txn) {
 	}
 }
 
-// take returns shard i as it was, by id, and forgets it. The list is good until
-// the next.
+// take returns the transactions of shard i as they were when the snapshot was taken, sorted by id. It can be called
+// only once for each shard. The result is valid until the next call.
 func (n *Snapshot) take(i int) []*storage.State {
 	states, found := n.list(i)
 	for _, state := range found {
@@ -82,12 +85,12 @@ func (n *Snapshot) take(i int) []*storage.State {
 	}
 	sortByID(states)
 	n.listed = states
-	// What changed after it was listed has been found too, the same as listed.
+	// A transaction that changed after list had read it appears twice, with the same pointer.
 	return slices.Compact(states)
 }
 
-// list returns the transactions of shard i that had not changed when it came to
-// them, and those that were found.
+// list returns the transactions of shard i that were still unchanged when it read them, and the saved states of the
+// changed transactions. It marks the shard as written, so that keep saves no more states for it.
 func (n *Snapshot) list(i int) (states []*storage.State, found map[int64]*storage.State) {
 	states = n.listed[:0]
 	unchanged := func(id int64, t *txn) *storage.State {
@@ -111,7 +114,7 @@ func (n *Snapshot) list(i int) (states []*storage.State, found map[int64]*storag
 	return states, found
 }
 
-// Release lets the store forget the snapshot. It may be called again.
+// Release ends the snapshot, so that the store stops saving states for it. It is idempotent.
 func (n *Snapshot) Release() {
 	n.store.mu.Lock()
 	defer n.store.mu.Unlock()
@@ -120,23 +123,26 @@ func (n *Snapshot) Release() {
 	}
 }
 
-// The form of a snapshot: the version, then varints and states as written by
-// Write. Lists end with a zero. Equal stores have equal snapshots. Only a store
-// with notes has a snapshot that older versions of the program do not read.
+// A snapshot consists of a version byte, the store's clock and last id, the list of transactions, and the list of
+// tombstone cohorts. Version 2 adds a list of notes and idempotency keys. Numbers are varints, and each list ends with
+// a zero. Equal stores produce identical snapshots.
+//
+// Version 2 is written only when its extra list is needed, because older releases cannot read it.
 const (
 	snapshotVersion          = 1
 	snapshotVersionWithNotes = 2
 )
 
-// How many states and tombstones are encoded in one go. A goroutine that works on
-// keeps a processor for 10 ms, and a batch passes through several goroutines.
+// These constants say how many states and tombstones are encoded before the writer yields the CPU. A goroutine that
+// never yields keeps its CPU for 10 ms. A batch passes through several goroutines, so it could suffer that delay
+// several times.
 const (
 	statesAtOnce     = 64
 	tombstonesAtOnce = 2048
 )
 
-// Write writes the snapshot, once. Damage is for the caller to detect: the form
-// has no checksum of its own.
+// Write encodes the snapshot to w. It may be called only once. The format has no checksum, so the caller is responsible
+// for detecting corruption.
 func (n *Snapshot) Write(w io.Writer) error {
 	out := bufio.NewWriterSize(w, 1<<16)
 	buf := []byte{snapshotVersion}
@@ -154,7 +160,8 @@ func (n *Snapshot) Write(w io.Writer) error {
 				n.between()
 			}
 			encoded := storage.AppendState(buf[:0], state)
-			out.Write(binary.AppendUvarint(out.AvailableBuffer(), uint64(len(encoded)))) // errors stick until Flush
+			// The writer keeps any error, and later calls return it.
+			out.Write(binary.AppendUvarint(out.AvailableBuffer(), uint64(len(encoded))))
 			if _, err := out.Write(encoded); err != nil {
 				return err
 			}
@@ -195,11 +202,11 @@ func (g *cohort) write(out *bufio.Writer, between func()) error {
 	return nil
 }
 
-// ErrBadSnapshot reports bytes that Write cannot have written.
+// ErrBadSnapshot means that the input is not a valid snapshot.
 var ErrBadSnapshot = errors.New("bad snapshot")
 
-// Restore replaces what the store holds by what Write wrote. After an error it
-// holds what it held before. The error wraps ErrBadSnapshot.
+// Restore replaces the store's content with a snapshot that Snapshot.Write has written. On failure, the store is
+// unchanged and the error wraps ErrBadSnapshot.
 func (s *Store) Restore(r io.Reader) error {
 	c, err := readContent(r)
 	if err != nil {
@@ -211,13 +218,14 @@ func (s *Store) Restore(r io.Reader) error {
 	return nil
 }
 
-// Become has s hold what another store did, which must not be used again.
+// Become replaces the content of s with the content of other. other must not be used afterwards.
 func (s *Store) Become(other *Store) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.content = other.content
 }
 
+// readContent decodes a snapshot and rebuilds the locks and indexes.
 func readContent(r io.Reader) (*content, error) {
 	c := newContent()
 	in := &reader{in: bufio.NewReaderSize(r, 1<<16)}
@@ -228,7 +236,7 @@ func readContent(r io.Reader) (*content, error) {
 	}
 	c.clock = in.varint()
 	c.lastID = int64(in.uvarint())
-	// To decode the transactions and to put them into the indexes takes about as long.
+	// Decoding the transactions takes about as long as indexing them, so the two run concurrently.
 	states, restored := make(chan []*storage.State, 4), make(chan error, 1)
 	go func() { restored <- c.restoreAll(states) }()
 	in.states(states)
@@ -252,7 +260,8 @@ func readContent(r io.Reader) (*content, error) {
 	return c, in.err
 }
 
-// restoreAll restores the transactions of a channel, all of which it takes, up to the first that cannot be.
+// restoreAll restores the transactions received from states, and returns the first error. After an error it still
+// drains the channel, so that the sender does not block.
 func (c *content) restoreAll(states <-chan []*storage.State) (err error) {
 	for part := range states {
 		for _, state := range part {
@@ -264,7 +273,7 @@ func (c *content) restoreAll(states <-chan []*storage.State) (err error) {
 	return err
 }
 
-// restore puts a live transaction and its locks in place.
+// restore validates a live transaction from a snapshot, and adds it with its locks and index entries.
 func (c *content) restore(state *storage.State) error {
 	other, id := c.find(state.XID)
 	if id == 0 || id != state.Global.ID || other != nil || state.Finished() || state.Revision == 0 {
@@ -285,7 +294,7 @@ func (c *content) restore(state *storage.State) error {
 	return nil
 }
 
-// reader reads a snapshot; after the first error it returns zeros.
+// reader decodes a snapshot. It keeps the first error in err, and a failed read returns a zero value.
 type reader struct {
 	in    *bufio.Reader
 	buf   []byte
@@ -328,10 +337,11 @@ func (r *reader) uvarint() uint64 {
 	return v
 }
 
-// fillAtOnce is how much memory is taken at once.
+// fillAtOnce is the number of bytes by which fill grows its buffer in one step.
 const fillAtOnce = 1 << 20
 
-// fill reads n bytes into buf. Memory is taken as they come: a transaction may take more than a GiB, and damage may announce anything.
+// fill reads n bytes into r.buf, and reports whether it succeeded. It grows the buffer only as data arrives, because a
+// corrupt length could be arbitrarily large. A fixed limit would not do: a valid transaction may exceed a GiB.
 func (r *reader) fill(n uint64) bool {
 	r.buf = r.buf[:0]
 	for n > 0 {
@@ -353,7 +363,7 @@ func (r *reader) text() string {
 	return string(r.buf)
 }
 
-// states reads the transactions up to the end of their list, and closes the channel.
+// states decodes the list of transactions, sends them to the channel in chunks, and closes the channel.
 func (r *reader) states(to chan<- []*storage.State) {
 	defer close(to)
 	var part []*storage.State

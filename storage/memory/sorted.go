@@ -6,25 +6,27 @@ import (
 	"slices"
 )
 
-// maxRun bounds the numbers that one change of a sortedSet moves.
+// maxRun is the maximum length of a run. It limits how many numbers one change of a sortedSet has to shift.
 const maxRun = 256
 
-// sortedSet is an ordered set of numbers. One slice would not do: each short transaction adds and removes a due time
-// in front of those of all the sagas that wait.
+// sortedSet is an ordered set of numbers, stored as a list of short sorted slices (runs). A single slice would be too
+// slow for the due index: each short transaction adds and removes a due time in front of the due times of all waiting
+// sagas, which would shift them all.
 type sortedSet struct {
-	// runs are ascending, within each and from one to the next. None is empty, unless it is the only one: that is kept
-	// so that a quiet store allocates nothing.
+	// runs holds the numbers in ascending order, within each run and across runs. Empty runs are removed. Only the last
+	// remaining run is kept when it is empty, so that a nearly idle store does not allocate.
 	runs [][]int64
 }
 
-// locate returns the place of the lowest number that is not below n, or else the end of the last run. There must be a run.
+// locate returns the position of the lowest number that is at least n. If there is none, it returns the end of the last
+// run. s.runs must not be empty.
 func (s *sortedSet) locate(n int64) (run, index int) {
 	run, _ = slices.BinarySearchFunc(s.runs[:len(s.runs)-1], n, func(r []int64, n int64) int { return cmp.Compare(r[len(r)-1], n) })
 	index, _ = slices.BinarySearch(s.runs[run], n)
 	return run, index
 }
 
-// add adds a number that is not in the set.
+// add inserts n, which must not be in the set.
 func (s *sortedSet) add(n int64) {
 	if s.runs == nil {
 		s.runs = make([][]int64, 1)
@@ -39,7 +41,7 @@ func (s *sortedSet) add(n int64) {
 	s.runs = slices.Insert(s.runs, run+1, slices.Clone(grown[maxRun/2:]))
 }
 
-// remove removes a number that is in the set.
+// remove deletes n, which must be in the set.
 func (s *sortedSet) remove(n int64) {
 	run, index := s.locate(n)
 	s.runs[run] = slices.Delete(s.runs[run], index, index+1)
@@ -48,7 +50,7 @@ func (s *sortedSet) remove(n int64) {
 	}
 }
 
-// from returns the lowest number that is not below n.
+// from returns the lowest number that is at least n, or false if there is none.
 func (s *sortedSet) from(n int64) (int64, bool) {
 	if s.runs == nil {
 		return 0, false
@@ -60,7 +62,7 @@ func (s *sortedSet) from(n int64) (int64, bool) {
 	return s.runs[run][index], true
 }
 
-// all has the numbers in ascending order.
+// all iterates over the numbers in ascending order.
 func (s *sortedSet) all() iter.Seq[int64] {
 	return func(yield func(int64) bool) {
 		for _, run := range s.runs {

@@ -10,14 +10,14 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Store implements storage.Store in memory. What it holds is a function of the
-// batches applied, in their order.
+// Store implements storage.Store in memory. Its content depends only on the applied batches and their order. It is safe
+// for concurrent use.
 type Store struct {
 	mu      sync.RWMutex
 	closed  bool
 	batches uint64
 	*content
-	// answering counts the Batches whose callers are being told.
+	// answering tracks the running callbacks of Submit, so that Close can wait for them.
 	answering sync.WaitGroup
 	finished  finishHook
 }
@@ -27,13 +27,15 @@ var _ storage.Movable = (*Store)(nil)
 // New returns an empty store.
 func New() *Store { return &Store{content: newContent()} }
 
-// finishHook is an interface, since a field of a function type would make Store incomparable.
+// finishHook is notified when a transaction finishes. It is an interface because a field of function type would make
+// Store incomparable.
 type finishHook interface {
 	Finished(before *storage.State, b *storage.Batch)
 }
 
-// Observe reports each batch that ends a transaction to hook, while the store is locked. Call it before the first batch.
-// A hook that is a storage.ProgressObserver gets the other batches too.
+// Observe registers a hook that is called for each batch that finishes a transaction. If the hook is a
+// storage.ProgressObserver, it gets the other batches too. The hook runs while the store's mutex is held. Call Observe
+// before the first batch is applied.
 func (s *Store) Observe(hook finishHook) { s.finished = hook }
 
 // Apply implements storage.Store.
@@ -44,7 +46,8 @@ func (s *Store) Apply(ctx context.Context, b *storage.Batch) error {
 	return s.applied(b, func() {})
 }
 
-// applied applies b, and calls then before anything else is, unless it is refused.
+// applied applies b. If that succeeds, it calls the callback then while it still holds the mutex, so before any other
+// batch is applied.
 func (s *Store) applied(b *storage.Batch, then func()) error {
 	s.prepare(b)
 	s.mu.Lock()
@@ -67,7 +70,7 @@ func (s *Store) Submit(b *storage.Batch, done func(error)) error {
 // ReadsAtOnce implements storage.Store.
 func (s *Store) ReadsAtOnce() bool { return true }
 
-// count counts a batch that was applied.
+// count increments the batch counter if err is nil, and returns err.
 func (s *Store) count(err error) error {
 	if err == nil {
 		s.batches++
@@ -75,13 +78,14 @@ func (s *Store) count(err error) error {
 	return err
 }
 
-// chunk is how many batches are applied before readers get their turn.
+// chunk is the number of batches that ApplyAll applies before it releases the mutex for readers.
 const chunk = 64
 
-// ApplyAll applies batches in order, each by itself, and puts their results
-// into errs, which has the same length. It works on a closed store too: a log
-// goes on until it has come to an end. A note that belongs to a step (Batch.Parts) is
-// refused if that was.
+// ApplyAll applies batches in order, each one independently, and stores their results in errs, which must have the same
+// length. It also works on a closed store, because the Raft log keeps applying entries until it has stopped.
+//
+// Batch.Parts splits a transaction's batch into a step and its notes. If the step is refused, these notes are refused
+// with the same error.
 func (s *Store) ApplyAll(batches []*storage.Batch, errs []error) {
 	var step error
 	for len(batches) > 0 {
@@ -102,7 +106,9 @@ func (s *Store) ApplyAll(batches []*storage.Batch, errs []error) {
 	}
 }
 
-// Check reports why Apply would refuse b even after batches that are on their way, and changes nothing.
+// Check returns an error if Apply would refuse b because of a lock conflict or an outdated revision. It changes
+// nothing, so a leader can reject b without writing a log entry. It accepts an unknown transaction, whose begin may
+// still be waiting in the log.
 func (s *Store) Check(b *storage.Batch) error {
 	s.prepare(b)
 	s.mu.RLock()
@@ -113,7 +119,8 @@ func (s *Store) Check(b *storage.Batch) error {
 	return s.check(b)
 }
 
-// prepare does what takes long for a branch with very many rows before the store is locked for it.
+// prepare builds the bulk of a branch with very many rows in advance, so that this slow work is not done under the
+// store's mutex.
 func (s *Store) prepare(b *storage.Batch) {
 	for i := range b.Add {
 		if branch := &b.Add[i]; branch.Locked && len(branch.LockKey) >= bulkKey {
@@ -122,13 +129,13 @@ func (s *Store) prepare(b *storage.Batch) {
 			bulk := locks.isBulk(branch)
 			s.mu.RUnlock()
 			if bulk {
-				_, _ = locks.bulkOf(branch) // a bad lock key is refused later
+				_, _ = locks.bulkOf(branch) // a malformed lock key is refused later
 			}
 		}
 	}
 }
 
-// open reports why nothing can be read now, or nil; the caller holds mu.
+// open returns an error if the store is closed or ctx has ended. The caller must hold mu.
 func (s *Store) open(ctx context.Context) error {
 	if s.closed {
 		return storage.ErrClosed
@@ -189,7 +196,7 @@ func (s *Store) LastID(ctx context.Context) (int64, error) {
 	return s.lastID, s.open(ctx)
 }
 
-// Stats implements storage.Store. A batch is an entry of its own here.
+// Stats implements storage.Store. This store has no log, so each batch counts as one entry.
 func (s *Store) Stats() storage.Stats {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

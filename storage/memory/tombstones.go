@@ -8,21 +8,24 @@ import (
 )
 
 const (
-	// cohortMillis is the time whose tombstones expire together.
+	// cohortMillis is the granularity of expiry. Tombstones that expire within the same interval of this length are
+	// dropped together.
 	cohortMillis = 5_000
-	// cohortCap caps the tombstones of one cohort, so that neither growing it nor
-	// copying it for a snapshot delays a batch by more than a few milliseconds.
+	// cohortCap limits the tombstones in one cohort, so that growing it or copying it for a snapshot delays a batch by
+	// at most a few milliseconds.
 	cohortCap = 3 << 16
-	// tombstoneCap caps all tombstones; beyond it the cohort with the oldest transactions
-	// goes early.
+	// tombstoneCap limits the total number of tombstones. Beyond it, the cohort with the oldest transactions is dropped
+	// early.
 	tombstoneCap = 4 << 20
 )
 
-// tombstones remembers how finished transactions ended, by transaction id, in
-// cohorts by the time they expire. A tombstone stays until its ExpiresAt and up
-// to cohortMillis longer.
+// tombstones remembers the outcomes of finished transactions by id, so that a late or repeated request still gets the
+// right reply.
+//
+// The tombstones are grouped by expiry time into cohorts, and a cohort is dropped as a whole. So a tombstone stays
+// until its ExpiresAt, and up to cohortMillis longer.
 type tombstones struct {
-	cohorts []*cohort // by expiresAt; full ones before the open one of the same time
+	cohorts []*cohort // cohorts is sorted by expiresAt. Among cohorts with the same time, only the last can have room.
 	count   int
 	cap     int
 }
@@ -50,7 +53,7 @@ func (t *tombstones) add(id int64, stone storage.Tombstone) {
 	}
 }
 
-// raise keeps cohort.highest true after the ids of a cohort have changed.
+// raise updates cohort.highest, starting at index from, after ids were added to that cohort.
 func (t *tombstones) raise(from int) {
 	highest := int64(0)
 	if from > 0 {
@@ -86,8 +89,8 @@ func (t *tombstones) drop(i int) {
 	t.cohorts = slices.Delete(t.cohorts, i, i+1)
 }
 
-// oldest is the cohort with the oldest transactions. It is not always the one that expires first: since outcomes are kept for a
-// shorter time, the latest ones do.
+// oldest returns the index of the cohort with the oldest transactions. That is not always the cohort that expires
+// first: after the retention time has been shortened, the newest tombstones expire first.
 func (t *tombstones) oldest() (first int) {
 	for i, g := range t.cohorts {
 		if latest := t.cohorts[first].latest; g.latest != latest && storage.LaterID(g.latest, latest) == latest {
@@ -97,7 +100,8 @@ func (t *tombstones) oldest() (first int) {
 	return first
 }
 
-// share returns the cohorts as they are; later changes are made to copies.
+// share returns the current cohorts, which the caller may read without the store's mutex. It marks them as shared, so
+// that later changes are made to copies.
 func (t *tombstones) share() []*cohort {
 	cohorts := make([]*cohort, len(t.cohorts))
 	copy(cohorts, t.cohorts)
@@ -107,21 +111,22 @@ func (t *tombstones) share() []*cohort {
 	return cohorts
 }
 
-// cohort is a hash table from transaction id to outcome: open addressing with
-// linear probing, between 3/8 and 3/4 full, so 12 to 24 bytes an entry. (A Go
-// map pads the outcome to eight bytes.)
+// cohort holds tombstones that expire together, as a hash table from transaction id to outcome. The table uses open
+// addressing with linear probing and is between 3/8 and 3/4 full, so an entry takes 12 to 24 bytes. (A Go map would pad
+// the outcome to eight bytes.)
 type cohort struct {
 	expiresAt int64
-	shared    bool // a snapshot reads it: copy before the next change
+	shared    bool // a snapshot reads it, so copy it before a change
 	count     int
-	// minID and maxID spare nearly every search: ids grow with time, so a new
-	// one is in none of the older cohorts.
+	// minID and maxID make most searches unnecessary. Ids grow with time, so a new id is outside the range of all older
+	// cohorts.
 	minID, maxID int64
-	// latest is the id that was given last, whichever node made it.
+	// latest is the most recently issued id in the cohort, regardless of which node issued it (see storage.LaterID).
 	latest int64
-	// highest is the highest id of this cohort and all before it, and maybe of some that are gone.
+	// highest is an upper bound of the ids in this cohort and in all cohorts before it, which lets a search stop early.
+	// It is not lowered when a cohort is dropped.
 	highest  int64
-	ids      []int64 // 0 is a free slot; a power of two of them
+	ids      []int64 // 0 marks a free slot; the length is a power of two
 	outcomes []protocol.GlobalStatus
 }
 
@@ -138,7 +143,7 @@ func (g *cohort) alloc(slots int) {
 	g.outcomes = make([]protocol.GlobalStatus, slots)
 }
 
-// slot is where id is, or the free slot where it belongs.
+// slot returns the index of the slot that holds id, or of the free slot where id belongs.
 func (g *cohort) slot(id int64) int {
 	mask := len(g.ids) - 1
 	i := int(hashID(id)>>32) & mask
@@ -186,8 +191,7 @@ func (g *cohort) clone() *cohort {
 	return &c
 }
 
-// hashID makes all bits of a transaction id count: their low bits alone are
-// often equal.
+// hashID mixes all bits of a transaction id, because many ids have the same low bits.
 func hashID(id int64) uint64 {
 	x := uint64(id)
 	x ^= x >> 32

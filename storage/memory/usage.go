@@ -6,27 +6,30 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// memoryUsage are the bytes, about, that live transactions take, by the application that began them.
+// memoryUsage estimates the memory that live transactions use, in total and for each application that began them.
+// Reserve uses it to decide which application to refuse when memory is short.
 type memoryUsage struct {
 	of  map[string]*holding
 	all int64
 }
 
+// holding is the memory account of one application.
 type holding struct {
 	application  string
 	transactions int
 	bytes        int64
 }
 
-// What transactions, branches and locked rows take beside their texts: see TestHoldingsAreWhatTheHeapGrowsBy.
+// These are the estimated sizes of a transaction, a branch and a locked row, without their strings.
+// TestHoldingsAreWhatTheHeapGrowsBy compares them with the real heap.
 const (
 	transactionBytes = 290
 	branchBytes      = 115
 	rowBytes         = 85
-	bulkRowBytes     = 16 // of a rowSet
+	bulkRowBytes     = 16 // a row in a rowSet
 )
 
-// sizeOf is how many bytes a batch adds.
+// sizeOf estimates how many bytes of memory a batch adds.
 func sizeOf(b *storage.Batch) (bytes int) {
 	if b.Revision == 0 && b.Global != nil {
 		bytes += transactionBytes + len(b.Global.Labels)
@@ -51,8 +54,8 @@ func sizeOf(b *storage.Batch) (bytes int) {
 	return bytes
 }
 
-// add counts what b adds to t, whose state has it. What branches leave when they end counts until the
-// transaction ends, which is soon.
+// add charges the size of b to t and its application. t.state must already include b. The memory of a removed branch
+// stays charged until the transaction finishes, which usually happens soon.
 func (h *memoryUsage) add(t *txn, b *storage.Batch) {
 	if t.holder == nil {
 		application := t.state.Global.ApplicationID
@@ -68,7 +71,7 @@ func (h *memoryUsage) add(t *txn, b *storage.Batch) {
 	h.all += size
 }
 
-// drop forgets a transaction that has ended.
+// drop subtracts the memory of a finished transaction.
 func (h *memoryUsage) drop(t *txn) {
 	h.all -= t.bytes
 	t.holder.bytes -= t.bytes
@@ -77,7 +80,8 @@ func (h *memoryUsage) drop(t *txn) {
 	}
 }
 
-// held returns what all applications hold, and what the one does to whose transactions b belongs.
+// held returns the application that b's transaction belongs to, the bytes which that application uses, and the bytes
+// that all applications use.
 func (s *Store) held(b *storage.Batch) (application string, its, all int64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -14,7 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// compare answers ErrDiffers unless the destination holds just what the source holds.
+// compare verifies the copy. It returns an error that wraps ErrDiffers unless the destination has exactly the source's
+// transactions and locks, all its unexpired outcomes and copied notes, and a last id that is at least as late.
 func (c *copier) compare(ctx context.Context) error {
 	if err := c.compareTransactions(ctx); err != nil {
 		return err
@@ -39,7 +40,8 @@ func (c *copier) compare(ctx context.Context) error {
 	return err
 }
 
-// scan hands out the transactions in the order of their ids, and at the end the error.
+// scan iterates over the transactions of a store in the order of their ids. If the scan fails, the last element carries
+// the error.
 func scan(ctx context.Context, store storage.Store) iter.Seq2[*storage.State, error] {
 	return func(yield func(*storage.State, error) bool) {
 		stopped := false
@@ -53,6 +55,8 @@ func scan(ctx context.Context, store storage.Store) iter.Seq2[*storage.State, er
 	}
 }
 
+// compareTransactions walks through both stores in id order and compares each transaction. If the destination cannot
+// store all fields (storage.Keeper), only the fields that it keeps are compared.
 func (c *copier) compareTransactions(ctx context.Context) error {
 	next, stop := iter.Pull2(scan(ctx, c.to))
 	defer stop()
@@ -89,7 +93,7 @@ func (c *copier) compareTransactions(ctx context.Context) error {
 	return nil
 }
 
-// redacted is a transaction as an error may have it, without the credentials of databases.
+// redacted returns a copy of s without database credentials, for use in error messages.
 func redacted(s *storage.State) storage.State {
 	t := *s
 	t.Branches = slices.Clone(s.Branches)
@@ -99,12 +103,14 @@ func redacted(s *storage.State) storage.State {
 	return t
 }
 
+// surplus returns the error for a transaction that exists only in the destination.
 func (c *copier) surplus(t *storage.State) error {
 	return fmt.Errorf("%w: the destination has transaction %s, and the source does not: a server used the source after an earlier attempt; empty the destination and copy again",
 		ErrDiffers, t.XID)
 }
 
-// digest is the sum of the digests of locks: equal for equal sets in any order.
+// digest is a checksum of a set of locks. It is the sum of the locks' hashes, so it does not depend on the order in
+// which a store lists them.
 type digest struct {
 	count int64
 	sum   [4]uint64
@@ -139,12 +145,13 @@ func (c *copier) compareLocks(ctx context.Context) error {
 		c.findLock(ctx))
 }
 
-// findLock names a lock of the source that the destination does not have.
+// findLock returns an error that describes a lock of the source which the destination lacks, or nil if it finds none.
 func (c *copier) findLock(ctx context.Context) (found error) {
 	err := c.from.scanLocks(ctx, nil, func(row storage.RowKey, l storage.Lock) bool {
 		var held *storage.LockHeld
 		err := c.to.CheckLocks(ctx, "", []storage.RowKey{row})
-		if errors.As(err, &held) && (held.Holder == l || l.Shared) { // only one of several holders is named
+		if errors.As(err, &held) && (held.Holder == l || l.Shared) {
+			// The holder of a shared lock need not match, because CheckLocks names only one of several holders.
 			return true
 		}
 		found = fmt.Errorf("at the source: %w; at the destination: %v", &storage.LockHeld{Key: row, Holder: l}, err)
@@ -185,7 +192,7 @@ func (c *copier) compareOutcomes(ctx context.Context) error {
 	var differs error
 	err = c.from.outcomes(ctx, nil, func(g storage.Outcome) bool {
 		t, found := there[g.ID]
-		// What was copied by an earlier attempt may be of an earlier moment.
+		// The expiry times need not be equal: an earlier attempt may have copied the outcome as it was at that time.
 		if g.ExpiresAt > c.Now && (!found || t.Outcome != g.Outcome || t.ExpiresAt < g.ExpiresAt) {
 			differs = fmt.Errorf("%w: transaction %d ended as %s (known until %d), at the destination as %s (%d)",
 				ErrDiffers, g.ID, g.Outcome, g.ExpiresAt, t.Outcome, t.ExpiresAt)

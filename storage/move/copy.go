@@ -10,45 +10,45 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Errors of Copy. After each the destination is as useful, or as useless, as before.
+// These errors are returned by Copy. A copy that is refused at the start leaves the destination unchanged.
 var (
-	// ErrInUse: a coordinator has one of the stores open. Stop it.
+	// ErrInUse means that a coordinator has one of the stores open. Stop the coordinator first.
 	ErrInUse = errors.New("the store is in use")
-	// ErrNotEmpty: the destination has transactions, and they are no interrupted
-	// copy of this source. Choose another, or empty it.
+	// ErrNotEmpty means that the destination has transactions that do not come from an interrupted copy of this source.
+	// Choose another destination, or empty it.
 	ErrNotEmpty = errors.New("the destination is not empty")
-	// ErrUnfinished: the store is the destination of a copy that has not been
-	// finished. Run the copy again.
+	// ErrUnfinished means that the store is the destination of an unfinished copy. Run that copy again.
 	ErrUnfinished = errors.New("the store holds an unfinished copy")
-	// ErrDiffers: what was copied is not what the source holds. The destination stays
-	// marked as unfinished.
+	// ErrDiffers means that verification found a difference between the source and the destination. The destination
+	// stays marked as unfinished.
 	ErrDiffers = errors.New("the copy differs from its source")
 )
 
-// Options say how to copy.
+// Options configures Copy.
 type Options struct {
-	// Source names the source, the same in each attempt: by it an interrupted copy
-	// is recognised.
+	// Source is a name for the source store. It must be the same in each attempt, because Copy recognizes an
+	// interrupted copy by it.
 	Source string
-	// Now is the time in milliseconds since 1970: outcomes that have expired by then
-	// are left behind.
+	// Now is the current time in Unix milliseconds. Outcomes that have expired by then are not copied.
 	Now int64
-	// Parallel is how many transactions are on their way into the destination at
-	// once: a store makes few records of many. Default 1024.
+	// Parallel is the number of concurrent writes to the destination. A high number lets the store combine many
+	// transactions into few writes. The default is 1024.
 	Parallel int
-	// Patience is how long one of the stores may be unavailable, for example while it fails over, or
-	// because the copy itself keeps its database busy. Default 10 minutes.
+	// Patience is how long Copy keeps retrying while a store is unavailable, for example during a failover, or because
+	// the copy itself overloads the database. The default is 10 minutes.
 	Patience time.Duration
-	// Progress, when not nil, tells how far the copy is.
+	// Progress, if not nil, is updated as the copy advances.
 	Progress *Progress
 }
 
 const defaultParallel = 1024
 
-// Copy copies what from holds into to, compares both, and returns what was there.
-// Nobody else may use either meanwhile. It may be repeated after any error: what
-// is there already is not written again. Until it has returned without an error,
-// Unfinished refuses the destination.
+// Copy copies the content of from into to, verifies the result, and returns a summary of the source. No other process
+// may use either store meanwhile.
+//
+// Before it writes any data, Copy marks the destination as unfinished, and it removes the mark only on success.
+// [Unfinished] reports this mark. Copy may be repeated after any error, and then skips the transactions that it has
+// already written.
 func Copy(ctx context.Context, from, to storage.Movable, o Options) (Content, error) {
 	if o.Parallel == 0 {
 		o.Parallel = defaultParallel
@@ -67,11 +67,11 @@ func Copy(ctx context.Context, from, to storage.Movable, o Options) (Content, er
 	return content, nil
 }
 
-// copier is one attempt.
+// copier holds the state of one call of Copy.
 type copier struct {
 	Options
 	from, to *retryingStore
-	// present are the transactions that an earlier attempt has written.
+	// present holds the ids of the transactions that an earlier attempt has written. It is nil in the first attempt.
 	present map[int64]struct{}
 }
 
@@ -95,7 +95,9 @@ func (c *copier) run(ctx context.Context) (Content, error) {
 	if err := c.transactions(ctx); err != nil {
 		return content, err
 	}
-	if len(c.present) > 0 { // before anything else is written: they may be of another day
+	if len(c.present) > 0 {
+		// Check these transactions before anything else is written, because the source may have changed since the
+		// earlier attempt.
 		c.Progress.enter("compare what an earlier attempt has written", content.Transactions)
 		if err := c.compareTransactions(ctx); err != nil {
 			return content, err
@@ -118,7 +120,7 @@ func (c *copier) run(ctx context.Context) (Content, error) {
 	return content, c.to.PutNote(ctx, storage.Note{Kind: storage.NoteMove, Key: c.Source})
 }
 
-// checkExclusive refuses stores that somebody else uses.
+// checkExclusive returns ErrInUse if another process has the source or the destination open.
 func (c *copier) checkExclusive(ctx context.Context) error {
 	for _, side := range []*retryingStore{c.from, c.to} {
 		others, err := side.Others(ctx)
@@ -133,7 +135,8 @@ func (c *copier) checkExclusive(ctx context.Context) error {
 	return nil
 }
 
-// checkSharedLocks refuses a source with shared row locks if the destination cannot keep them.
+// checkSharedLocks returns an error if the source has shared row locks or lock groups that the destination cannot
+// store.
 func (c *copier) checkSharedLocks(ctx context.Context) (refused error) {
 	shares, groups := storage.SharesLocks(c.to.Movable), storage.GroupsLocks(c.to.Movable)
 	if shares && groups {
@@ -149,6 +152,7 @@ func (c *copier) checkSharedLocks(ctx context.Context) (refused error) {
 	return errors.Join(err, refused)
 }
 
+// who describes the process that has a store open, for an error message.
 func who(n storage.Node) string {
 	if n.Address == "" {
 		return "another qiao store command"
@@ -156,7 +160,8 @@ func who(n storage.Node) string {
 	return "the coordinator " + n.Address
 }
 
-// markUnfinished marks the destination as an unfinished copy, unless it is one of this source.
+// markUnfinished checks that the destination is empty, and marks it as an unfinished copy. If it already has the mark
+// for this source, the copy is resumed: markUnfinished then only fills c.present.
 func (c *copier) markUnfinished(ctx context.Context) error {
 	marks, err := c.to.Notes(ctx, storage.NoteMove)
 	if err != nil {
@@ -188,8 +193,8 @@ func (c *copier) markUnfinished(ctx context.Context) error {
 	return nil
 }
 
-// noLocks refuses a destination with locks, which may be of a transaction that
-// another program has not written down yet.
+// noLocks returns ErrNotEmpty if the destination has row locks. They may belong to a transaction that another program
+// has not stored yet.
 func noLocks(ctx context.Context, store *retryingStore) (held error) {
 	err := store.scanLocks(ctx, nil, func(row storage.RowKey, l storage.Lock) bool {
 		held = fmt.Errorf("%w: it has row locks: %w; choose another, or empty it", ErrNotEmpty, &storage.LockHeld{Key: row, Holder: l})
@@ -198,8 +203,8 @@ func noLocks(ctx context.Context, store *retryingStore) (held error) {
 	return errors.Join(err, held)
 }
 
-// Unfinished answers ErrUnfinished when the store is the destination of a copy that
-// is not done: no coordinator may use it.
+// Unfinished returns an error that wraps ErrUnfinished if the store is the destination of an unfinished copy. No
+// coordinator may use such a store.
 func Unfinished(ctx context.Context, store storage.Movable) error {
 	marks, err := store.Notes(ctx, storage.NoteMove)
 	if err != nil || len(marks) == 0 {
@@ -208,7 +213,7 @@ func Unfinished(ctx context.Context, store storage.Movable) error {
 	return fmt.Errorf("%w of %s: some of its transactions may be missing; run the same copy again, or empty the store", ErrUnfinished, marks[0].Key)
 }
 
-// transactions writes those that are not there yet.
+// transactions copies the open transactions that the destination does not have yet.
 func (c *copier) transactions(ctx context.Context) error {
 	w := newWriters(c.Parallel)
 	err := c.from.Scan(ctx, 0, func(s storage.State) bool {
@@ -228,6 +233,7 @@ func (c *copier) transactions(ctx context.Context) error {
 	return errors.Join(err, w.wait())
 }
 
+// outcomes copies the unexpired outcomes of finished transactions. total is their number, for the progress report.
 func (c *copier) outcomes(ctx context.Context, total int64) error {
 	w := newWriters(c.Parallel)
 	begin := func() { c.Progress.enter("copy the outcomes of finished transactions", total) }
@@ -236,7 +242,7 @@ func (c *copier) outcomes(ctx context.Context, total int64) error {
 			return true
 		}
 		return w.write(ctx, func() error {
-			// One that is there already was moved: compare looks at it.
+			// ErrMoved means that the outcome is already there. compare verifies it later.
 			if err := c.to.Apply(ctx, g.Whole()); err != nil && !errors.Is(err, storage.ErrMoved) {
 				return fmt.Errorf("write the outcome of transaction %d: %w", g.ID, err)
 			}
@@ -247,7 +253,7 @@ func (c *copier) outcomes(ctx context.Context, total int64) error {
 	return errors.Join(err, w.wait())
 }
 
-// copiedNotes are the kinds of notes that belong to the content of a store, as people call them.
+// copiedNotes lists the kinds of notes that are copied, each with its name for error messages.
 var copiedNotes = []struct{ kind, name string }{
 	{storage.NoteGroup, "transaction group"}, {storage.NoteAudit, "record of an operator's action"},
 	{storage.NotePeople, "list of accounts"}, {storage.NoteToken, "access token"},
@@ -266,7 +272,8 @@ func (c *copier) notes(ctx context.Context) error {
 	return c.withdrawTokens(ctx)
 }
 
-// withdrawTokens removes the access tokens that an earlier attempt has copied, and that were withdrawn at the source since.
+// withdrawTokens deletes the access tokens that an earlier attempt has copied, and that have since been revoked at the
+// source.
 func (c *copier) withdrawTokens(ctx context.Context) error {
 	if c.present == nil {
 		return nil
@@ -282,8 +289,8 @@ func (c *copier) withdrawTokens(ctx context.Context) error {
 	return err
 }
 
-// lastID keeps the destination from using an id again that the source has used for
-// something that is gone.
+// lastID raises the destination's last id to the source's. Otherwise the destination could reuse the id of a
+// transaction or branch that no longer exists.
 func (c *copier) lastID(ctx context.Context) error {
 	last, err := c.from.LastID(ctx)
 	if err != nil || last == 0 {

@@ -6,15 +6,15 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Content says what a store holds.
+// Content summarizes the data in a store.
 type Content struct {
 	Transactions int64 `json:"transactions"`
 	Branches     int64 `json:"branches"`
 	// Locks counts the rows that are locked.
 	Locks int64 `json:"locks"`
-	// Outcomes counts the finished transactions that still answer with theirs.
+	// Outcomes counts the finished transactions whose outcomes have not expired.
 	Outcomes int64 `json:"outcomes"`
-	// Groups counts the transaction groups that have a cluster.
+	// Groups counts the transaction groups that are mapped to a cluster.
 	Groups int64 `json:"groups"`
 	// LastID is the latest transaction or branch id ever used.
 	LastID int64 `json:"lastId,string"`
@@ -22,8 +22,9 @@ type Content struct {
 	Statuses map[string]int64 `json:"statuses"`
 }
 
-// Look reports what Copy would copy at a time, in milliseconds since 1970, and refuses an unfinished copy as Copy does.
-// Meanwhile progress reports whether the store answers.
+// Look returns a summary of the data that Copy would copy from store at the time now, in Unix milliseconds. Like Copy,
+// it refuses a store that holds an unfinished copy. While Look runs, progress shows whether it is waiting for the
+// store.
 func Look(ctx context.Context, store storage.Movable, now int64, progress *Progress) (Content, error) {
 	progress.enter(lookAtSource, 0)
 	p := &retryingStore{store, "source", defaultPatience, progress}
@@ -35,6 +36,7 @@ func Look(ctx context.Context, store storage.Movable, now int64, progress *Progr
 
 const lookAtSource = "look at the source"
 
+// look scans the store and counts its content.
 func (p *retryingStore) look(ctx context.Context, now int64) (Content, error) {
 	c := Content{Statuses: make(map[string]int64)}
 	err := p.Scan(ctx, 0, func(s storage.State) bool {

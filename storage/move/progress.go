@@ -2,29 +2,30 @@ package move
 
 import "sync"
 
-// Progress reports how far a copy is. It is safe for concurrent use.
+// Progress lets another goroutine watch how far a copy has come. It is safe for concurrent use.
 type Progress struct {
 	mu   sync.Mutex
 	step Step
 }
 
-// Step is what a copy is about.
+// Step describes the progress of a copy at one moment.
 type Step struct {
-	// Stage says what is done now.
+	// Stage describes the current activity, for example "copy the transactions".
 	Stage string
-	// Done of Total are; a Total of 0 is not known.
+	// Done and Total count the finished items and all items of this stage. Total is 0 if it is unknown.
 	Done, Total int64
-	// Waits says which store does not answer, and why; it is empty while both do.
+	// Waits says which store is unavailable, and why. It is empty while both stores respond.
 	Waits string
 }
 
-// Step returns how far the copy is now.
+// Step returns the current progress.
 func (p *Progress) Step() Step {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.step
 }
 
+// enter starts a new stage with total items.
 func (p *Progress) enter(stage string, total int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -37,7 +38,7 @@ func (p *Progress) add(n int64) {
 	p.step.Done += n
 }
 
-// wait notes why a store does not answer, or, without a reason, that it does again.
+// wait records why a store is unavailable. An empty reason records that the store responds again.
 func (p *Progress) wait(store, why string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

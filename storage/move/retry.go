@@ -12,13 +12,14 @@ import (
 )
 
 const (
-	// defaultPatience is longer than a database takes to fail over, or a Redis to load its data.
+	// defaultPatience is longer than a database needs for a failover, or Redis needs to load its data.
 	defaultPatience = 10 * time.Minute
-	// rest is the time between two attempts.
+	// rest is the pause between two attempts.
 	rest = 200 * time.Millisecond
 )
 
-// retryingStore retries operations while a store is unavailable. Progress tells what is waited for.
+// retryingStore wraps a store and retries its operations while it is unavailable, for up to patience. It reports the
+// reason for the wait to progress.
 type retryingStore struct {
 	storage.Movable
 	name     string // "source" or "destination"
@@ -31,8 +32,11 @@ func (p *retryingStore) retry(ctx context.Context, try func() error) error {
 	return p.list(ctx, func(func(int)) error { return try() })
 }
 
-// list is retry for a list, which may take longer than the time limit: try calls heard after each entry, with its number. One
-// that begins anew and always breaks off at the same place gets nowhere.
+// list works like retry, but for a scan, which may take longer than the time limit even when it succeeds. try must call
+// heard after each item, with the item's number.
+//
+// The time limit restarts whenever the scan gets further than it has before. So a scan that starts over and always
+// fails at the same item still times out.
 func (p *retryingStore) list(ctx context.Context, try func(heard func(n int)) error) error {
 	last, furthest := time.Now(), 0
 	heard := func(n int) {
@@ -59,15 +63,16 @@ func (p *retryingStore) list(ctx context.Context, try func(heard func(n int)) er
 	}
 }
 
-// isTransient reports whether an error may be gone when the store is asked again.
+// isTransient reports whether a retry may succeed after err.
 func isTransient(err error) bool {
 	is := func(cause error) bool { return errors.Is(err, cause) }
 	return slices.ContainsFunc([]error{storage.ErrUnavailable, storage.ErrUnknown, context.DeadlineExceeded}, is) &&
 		!slices.ContainsFunc([]error{storage.ErrDamaged, storage.ErrLasting}, is)
 }
 
-// Apply implements storage.Store for Batches that write something whole. One whose outcome was unknown may be there
-// when it comes again: the comparison reports whether that is what was written.
+// Apply implements storage.Store for Batches that write a whole transaction or outcome. After an attempt with an
+// unknown outcome, the retry may find the data already there and get ErrMoved. Apply treats that as success, because
+// the final comparison verifies the data.
 func (p *retryingStore) Apply(ctx context.Context, b *storage.Batch) error {
 	unknown := false
 	return p.retry(ctx, func() error {
@@ -80,7 +85,7 @@ func (p *retryingStore) Apply(ctx context.Context, b *storage.Batch) error {
 	})
 }
 
-// Scan implements storage.Store. It goes on after the last transaction that it came to.
+// Scan implements storage.Store. A retry resumes after the last transaction that was passed to f.
 func (p *retryingStore) Scan(ctx context.Context, after int64, f func(storage.State) bool) error {
 	n := 0
 	return p.list(ctx, func(heard func(int)) error {
@@ -121,7 +126,8 @@ func (p *retryingStore) Others(ctx context.Context) (nodes []storage.Node, err e
 	return nodes, err
 }
 
-// scanLocks is ScanLocks, which calls begin, unless that is nil, and starts anew when the store was unavailable.
+// scanLocks calls ScanLocks, and starts over if the store was unavailable. It calls begin, unless that is nil, before
+// each attempt, so that the caller can reset its state.
 func (p *retryingStore) scanLocks(ctx context.Context, begin func(), f func(storage.RowKey, storage.Lock) bool) error {
 	return p.list(ctx, func(heard func(int)) error {
 		if begin != nil {
@@ -136,7 +142,8 @@ func (p *retryingStore) scanLocks(ctx context.Context, begin func(), f func(stor
 	})
 }
 
-// outcomes is Outcomes in the same way.
+// outcomes calls Outcomes, and starts over if the store was unavailable. It calls begin, unless that is nil, before
+// each attempt.
 func (p *retryingStore) outcomes(ctx context.Context, begin func(), f func(storage.Outcome) bool) error {
 	return p.list(ctx, func(heard func(int)) error {
 		if begin != nil {

@@ -5,8 +5,9 @@ import (
 	"sync"
 )
 
-// writers carries out several writes at once until one fails.
+// writers runs a limited number of writes concurrently, and keeps the first error.
 type writers struct {
+	// free is a semaphore with one element for each running write.
 	free   chan struct{}
 	failed chan struct{} // closed by the first error
 	once   sync.Once
@@ -18,7 +19,8 @@ func newWriters(n int) *writers {
 	return &writers{free: make(chan struct{}, n), failed: make(chan struct{})}
 }
 
-// write has f called, and waits while too many are; false means that one failed.
+// write starts f in a goroutine, after waiting for a free slot. It returns false if it did not start f, because an
+// earlier write has failed or ctx has ended.
 func (w *writers) write(ctx context.Context, f func() error) bool {
 	select {
 	case w.free <- struct{}{}:
@@ -44,7 +46,7 @@ func (w *writers) fail(err error) {
 	})
 }
 
-// wait returns the first error when all are done.
+// wait waits for all writes to finish, and returns the first error.
 func (w *writers) wait() error {
 	w.busy.Wait()
 	return w.err

@@ -2,11 +2,15 @@ package quorum
 
 import "time"
 
-// A silent leader is replaced when the promises to it expire: the other voters campaign one after another, in the order
-// of their ids. They start at once if the connection to it has ended, as its process probably has; otherwise after a
-// whole time-out, as it may only be slow.
+// This file replaces a silent leader sooner than Raft's randomized timeouts would. The other voters campaign one after
+// another, one tick apart, in the order of their ids.
+//
+// If the connection to the leader has closed, its process has probably died. The voters then start as soon as their
+// promises not to vote have expired (see lease.go). Otherwise they wait for a whole election timeout, because the
+// leader may only be slow.
 
-// electionDeadline returns when this node campaigns to replace the leader that it followed last.
+// electionDeadline returns the time at which this node should campaign to replace the leader that it followed last.
+// stands is false if the node has no such deadline, for example because it is the leader or is not a voter.
 func (n *Node) electionDeadline() (at time.Duration, stands bool) {
 	p := &n.promises
 	if n.isSoleVoter() && !n.isLeader {
@@ -17,7 +21,8 @@ func (n *Node) electionDeadline() (at time.Duration, stands bool) {
 	}
 	followed := p.until - n.promiseDuration()
 	at = followed + n.config.Timeout
-	// What the leader had sent may be read later, by a node that is busy. If more comes, the leader is there.
+	// A busy node may process the leader's last messages after it has seen the disconnect. But if messages still arrive
+	// more than half a timeout later, the leader is alive, and the disconnect is ignored.
 	if p.disconnectedAt > 0 && followed <= p.disconnectedAt+electionTicks/2*n.tick() {
 		at = max(p.until, p.disconnectedAt)
 	}
@@ -37,6 +42,6 @@ func (n *Node) electionDeadline() (at time.Duration, stands bool) {
 func (n *Node) maybeCampaign() {
 	if at, stands := n.electionDeadline(); stands && n.now >= at {
 		n.promises.nextCampaign = n.now + time.Duration(len(n.applied.Members.Voters))*n.tick()
-		_ = n.raw.Campaign() // which does nothing where this node cannot lead
+		_ = n.raw.Campaign() // does nothing if this node cannot become leader
 	}
 }

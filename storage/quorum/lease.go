@@ -7,18 +7,20 @@ import (
 	"time"
 )
 
-// Leadership is one node's lead in one term, from the moment at which it has applied all that was
-// committed before. Its methods may be called by any goroutine. DESIGN.md, "The lease", says on what it rests.
+// Leadership represents this node's time as the leader of one term, and holds its lease. It begins when the node has
+// applied all entries that were committed in earlier terms. Its methods are safe for concurrent use. "The lease" in
+// DESIGN.md explains why the lease is safe.
 type Leadership struct {
 	Term  uint64
-	until atomic.Int64 // on the node's clock; 0 when it is over
+	until atomic.Int64 // end of the lease on the node's clock; 0 after the leadership has ended
 }
 
 // Holds reports whether the lease is valid at now, on the node's clock. If so, no other node can lead, and the applied
 // state is current.
 func (l *Leadership) Holds(now time.Duration) bool { return now < time.Duration(l.until.Load()) }
 
-// Overdue is for how long another node may have led without this one having found out.
+// Overdue returns how long ago the lease expired. Another node may have been the leader for that long without this node
+// knowing. It returns 0 if the lease is valid or the leadership has ended.
 func (l *Leadership) Overdue(now time.Duration) time.Duration {
 	until := time.Duration(l.until.Load())
 	if until == 0 {
@@ -27,27 +29,31 @@ func (l *Leadership) Overdue(now time.Duration) time.Duration {
 	return max(0, now-until)
 }
 
-// The lease and the promise as shares of the election time-out, in percent. A follower's clock may be a quarter faster than
-// the leader's. One that was late makes up for up to three ticks just after it has followed, so it may stand for election
-// itself after 17 of 20: a longer promise would be of no use.
+// These are the durations of the leader's lease and of a follower's promise, in percent of the election timeout. The
+// difference allows a follower's clock to run a quarter faster than the leader's.
+//
+// A longer promise would be useless. A follower that was stalled may catch up by up to three ticks right after it has
+// accepted a message, so it may start an election itself after 17 of the 20 ticks.
 const (
 	leaseShare   = 65
 	promiseShare = 85
 )
 
-// promises is the basis of the leader lease: by accepting a leader's message, a follower promises not to vote for
-// promiseDuration.
+// promises holds the state behind the leader lease. By accepting a leader's message, a follower promises not to vote
+// for promiseDuration. The leader has a lease as long as a majority is bound by this promise.
 type promises struct {
-	// until is when this node may vote again; term, leader and asked are of the message that it
-	// has followed last.
-	until  time.Duration
+	// until is the time from which this node may vote again.
+	until time.Duration
+	// term, leader and asked describe the newest leader's message that this node has accepted: its term, its sender and
+	// its Message.Asked.
 	term   uint64
 	leader uint64
 	asked  time.Duration
-	// disconnectedAt is when the connection to that leader ended, or 0. nextCampaign is the earliest time to retry an election.
+	// disconnectedAt is the time when the connection to that leader closed, or 0. nextCampaign is the earliest time to
+	// retry an election.
 	disconnectedAt, nextCampaign time.Duration
-	// acked has, while this node leads, for each other the newest of its own messages that the
-	// other has followed.
+	// acked is used while this node leads. For each other node, it holds the send time of the newest message which that
+	// node has acknowledged (Message.Echo).
 	acked map[uint64]time.Duration
 }
 
@@ -65,7 +71,8 @@ func (n *Node) extendPromise(m *Message) {
 	p.asked = max(p.asked, m.Asked)
 }
 
-// echo returns the timestamp that a response echoes to the leader, which counts its lease from it.
+// echo returns the timestamp for a response to node to in the given term. The leader counts its lease from that
+// timestamp. It is 0 if this node has made no promise to that leader in that term.
 func (p *promises) echo(to, term uint64) time.Duration {
 	if to != p.leader || term != p.term {
 		return 0
@@ -73,13 +80,15 @@ func (p *promises) echo(to, term uint64) time.Duration {
 	return p.asked
 }
 
-// isSoleVoter reports whether nobody else can lead.
+// isSoleVoter reports whether this node is the only voter, so that no other node can lead.
 func (n *Node) isSoleVoter() bool {
 	members := &n.applied.Members
 	return len(members.Voters) == 1 && members.Voters[0] == n.config.ID && len(members.VotersOutgoing) == 0
 }
 
-// leaseExpiry returns until when no other node can lead, as a majority of each group of voters has promised to follow this one.
+// leaseExpiry returns the time until which no other node can lead, because a majority has promised not to vote. During
+// a membership change, it needs a majority of both the old and the new voters. It returns 0 if no majority has
+// responded yet.
 func (n *Node) leaseExpiry() time.Duration {
 	if n.isSoleVoter() {
 		return math.MaxInt64
@@ -95,7 +104,8 @@ func (n *Node) leaseExpiry() time.Duration {
 	return since + n.config.Timeout*leaseShare/100
 }
 
-// majoritySince is the time from which on a majority has promised to follow this node.
+// majoritySince returns the latest time such that a majority of voters has acknowledged a message sent at or after it.
+// This node counts as having acknowledged just now.
 func (n *Node) majoritySince(voters []uint64) time.Duration {
 	var times [16]time.Duration
 	heard := times[:0]
@@ -110,12 +120,13 @@ func (n *Node) majoritySince(voters []uint64) time.Duration {
 	return heard[(len(heard)-1)/2]
 }
 
-// silentAfter is how many election time-outs a member may be silent before it counts as away. One that is busy with its disk
-// for a moment does not.
+// silentAfter is the number of election timeouts after which a member that does not respond counts as silent. It is
+// long enough to tolerate a short stall of the member's disk.
 const silentAfter = 4
 
-// Silent lists the members that have followed nothing that this node has sent lately, though it leads. A frozen process or one whose
-// disk hangs keeps its connections.
+// Silent returns the members that have not acknowledged any recent message of this leader, or nil if this node does not
+// lead. The state of the connections cannot reveal such members, because a frozen process, or a process whose disk
+// hangs, keeps its connections open.
 func (n *Node) Silent() (ids []uint64) {
 	if n.status.Leads == nil {
 		return nil

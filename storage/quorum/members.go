@@ -10,11 +10,12 @@ import (
 	"github.com/qiao-tx/qiao/storage/journal"
 )
 
-// ErrChanging: a change of members is under way. Ask again.
+// ErrChanging means that a membership change is in progress. Retry later.
 var ErrChanging = errors.New("the members of the cluster change already")
 
-// ChangeMembers proposes other members, among them at least one that votes. The change holds when it is applied, of which
-// World.Stands tells. Several at once go through a joint majority of the old and the new ones.
+// ChangeMembers proposes a membership change, which must leave at least one voter. The change takes effect when it is
+// applied, and World.Stands reports that. Several changes at once use Raft's joint consensus, which needs a majority of
+// both the old and the new voters.
 func (n *Node) ChangeMembers(changes ...raftpb.ConfChangeSingle) error {
 	defer n.recoverRaftPanic()
 	switch {
@@ -30,13 +31,14 @@ func (n *Node) ChangeMembers(changes ...raftpb.ConfChangeSingle) error {
 	return nil
 }
 
-// confChangePending reports whether a change of members is under way.
+// confChangePending reports whether a membership change is in progress.
 func (n *Node) confChangePending() bool {
 	return n.changing || len(n.applied.Members.VotersOutgoing) > 0
 }
 
-// Settled reports whether no change of members is under way, and all who vote know of the last one but those that are
-// silent. Until then this leader must not be stopped: the others might need the votes of nodes that have left.
+// Settled reports whether no membership change is in progress, and all voters except the silent ones know of the last
+// change. Until then this leader must not be stopped, because the other voters might still need the votes of nodes that
+// have left.
 func (n *Node) Settled() bool {
 	away := n.Silent()
 	return !n.confChangePending() && !slices.ContainsFunc(n.applied.Members.Voters, func(id uint64) bool {
@@ -44,6 +46,7 @@ func (n *Node) Settled() bool {
 	})
 }
 
+// applyChange applies a committed membership change and publishes the new members.
 func (n *Node) applyChange(e *raftpb.Entry) error {
 	var change raftpb.ConfChangeV2
 	if err := change.Unmarshal(e.Data); err != nil {

@@ -6,48 +6,50 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// Message goes from one node to another. It may be lost, doubled, delayed, and overtaken.
+// Message is a Raft message between two nodes, extended by the timestamps for the leader lease. The transport may lose,
+// duplicate, delay and reorder messages.
 type Message struct {
 	raftpb.Message
-	// Asked is the time on the sender's clock when it sent this as a leader.
+	// Asked is set in a leader's messages. It is the time of sending, on the leader's clock.
 	Asked time.Duration
-	// Echo is the Asked of the newest message that the sender has followed, from the node that
-	// this one is for, in the term that this one names. See lease.go.
+	// Echo is set in a follower's responses. It repeats the Asked of the newest message that the follower has accepted
+	// from the recipient in this term. See lease.go.
 	Echo time.Duration
 }
 
-// FromLeader reports whether only the leader of a term sends such a message.
+// FromLeader reports whether only a leader sends messages of type t.
 func FromLeader(t raftpb.MessageType) bool {
 	return t == raftpb.MsgApp || t == raftpb.MsgHeartbeat || t == raftpb.MsgSnap
 }
 
-// toLeader reports whether a message answers one of the leader's.
+// toLeader reports whether t is the type of a follower's response to its leader.
 func toLeader(t raftpb.MessageType) bool {
 	return t == raftpb.MsgAppResp || t == raftpb.MsgHeartbeatResp
 }
 
-// needsDurableState reports whether a message promises something that must be durable first. Whatever else a node has
-// to say may leave while its own disk is still at work: the entries, for the others.
+// needsDurableState reports whether a message of type t makes a promise, and so may be sent only after the node's state
+// is synced to disk. Other messages may be sent before the write. In particular, the leader sends entries to its
+// followers while it writes them itself.
 func needsDurableState(t raftpb.MessageType) bool {
 	switch t {
 	case raftpb.MsgAppResp, raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
 		return true
-	case raftpb.MsgHeartbeatResp: // promises to follow its sender, whose term is to be remembered
+	case raftpb.MsgHeartbeatResp: // promises to follow the leader, whose term must be durable
 		return true
-	case raftpb.MsgVote, raftpb.MsgPreVote: // names the end of the log, for which it gets votes
+	case raftpb.MsgVote, raftpb.MsgPreVote: // asks for votes based on the end of the log
 		return true
 	}
 	return false
 }
 
-// betweenNodes reports whether nodes send each other such a message. Raft's library would also take others, such as a
-// request to give the lead away, of which the leader's lease would not know.
+// betweenNodes reports whether nodes may send each other messages of type t. Receive drops all other types. The Raft
+// library would accept more, such as a request to transfer the leadership, which would bypass the leader lease.
 func betweenNodes(t raftpb.MessageType) bool {
 	return needsDurableState(t) || FromLeader(t) || t == raftpb.MsgTimeoutNow
 }
 
-// isUnforcedVoteRequest reports whether a message asks for a vote though the leader has not given its lead to the
-// sender.
+// isUnforcedVoteRequest reports whether m is an ordinary vote or pre-vote request, as opposed to a request caused by a
+// leadership transfer.
 func isUnforcedVoteRequest(m *Message) bool {
 	return (m.Type == raftpb.MsgVote || m.Type == raftpb.MsgPreVote) && string(m.Context) != "CampaignTransfer"
 }

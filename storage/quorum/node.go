@@ -15,14 +15,15 @@ import (
 	"github.com/qiao-tx/qiao/storage/journal"
 )
 
-// World is a node's transport and state machine. Its methods are called by Turn, and must not call the Node.
+// World connects a Node to its transport and its state machine. The Node calls these methods synchronously, mostly
+// during Turn. They must not call back into the Node.
 type World interface {
-	// Send sends a message, or loses it.
+	// Send sends a message to another node. It may drop the message.
 	Send(Message)
-	// Apply gets committed entries, in the order of the log and each once, on every node.
+	// Apply applies committed entries to the state machine. On every node, it gets each entry once and in log order.
 	Apply([]Committed)
-	// Install replaces all that was applied by a snapshot that has arrived, and makes it the one to
-	// start from, durably.
+	// Install replaces the state machine's content with a snapshot received from the leader. Before it returns, it must
+	// durably record that snapshot as the one to load after a restart.
 	Install(journal.Base) error
 	// Stands is called whenever the node's status changes.
 	Stands(Standing)
@@ -31,33 +32,36 @@ type World interface {
 // Standing is a node's Raft status: term, leader and members.
 type Standing struct {
 	Term uint64
-	// Leader is the node that leads, or 0.
+	// Leader is the id of the current leader, or 0 if none is known.
 	Leader uint64
-	// Leads is this node's leadership, or nil.
+	// Leads is this node's leadership, or nil if it does not lead.
 	Leads *Leadership
-	// Members are those of the newest applied change.
+	// Members is the membership as of the last applied change.
 	Members raftpb.ConfState
 }
 
-// Committed is an entry that no node can lose.
+// Committed is a log entry that a majority has stored, so that it can no longer be lost.
 type Committed = raftpb.Entry
 
-// Config is what a node needs.
+// Config holds the settings and dependencies of a Node.
 type Config struct {
-	// ID is the node's for as long as it has its directory. A node that has lost that is another one.
+	// ID is the node's Raft id, which belongs to its data directory. A node that has lost its directory must use a new
+	// id.
 	ID uint64
-	// Timeout is how long a node follows a leader that it does not hear; the same on all nodes.
+	// Timeout is the election timeout: how long a follower waits for a silent leader. It must be the same on all nodes.
 	Timeout time.Duration
 	Journal *journal.Journal
-	// Snapshot is the end of the snapshot that the node starts from, which has been applied; or zero.
+	// Snapshot identifies the last entry of the snapshot that the node starts from, or is zero if there is none. The
+	// caller must already have loaded that snapshot into the state machine.
 	Snapshot journal.Base
 	World    World
-	// Now is the time on the node's clock, which never goes back while the node runs.
+	// Now is the current time on the node's clock, which must be monotonic while the node runs.
 	Now    time.Duration
 	Logger *slog.Logger
 }
 
-// firstTerm is that of the entry with which a log begins, and Beginning its index. Leaders have later ones.
+// firstTerm and Beginning are the term and the index of the initial entry of a new log. Elected leaders have higher
+// terms.
 const (
 	firstTerm = 1
 	Beginning = 1
@@ -66,50 +70,59 @@ const (
 const (
 	electionTicks  = 20
 	heartbeatTicks = 2
-	// maxTicks bounds what a node makes up for after it stalled. Messages that have come in the meantime count first.
+	// maxTicks limits how many missed ticks a node catches up on after a stall. So the messages that arrived during the
+	// stall are processed before the election timeout can expire.
 	maxTicks = 2
 
 	maxMessageBytes = 1 << 20
 	maxInflight     = 256
-	// maxInflightBytes is how much a node that lags is sent before it answers. It writes all of that at once, and answers no heartbeat
-	// meanwhile: if the leader needs it for a majority, that must not take a slow disk as long as the election time-out.
+	// maxInflightBytes limits the unacknowledged data sent to a lagging follower. The follower writes all that data at
+	// once, and responds to no heartbeat meanwhile. The leader may need this follower for its majority, so even a slow
+	// disk must finish the write within the election timeout.
 	maxInflightBytes  = 8 << 20
 	maxUncommitted    = 64 << 20
 	maxCommittedBytes = 4 << 20
 )
 
-// Node is one member of a cluster. It is for one goroutine, which calls Receive, Propose and the like
-// for whatever has happened, and then Turn.
+// Node is one member of a Raft cluster. It wraps etcd's raft.RawNode, stores the log in a journal, and maintains the
+// leader lease.
+//
+// A Node is not safe for concurrent use. One goroutine passes in all pending events through Receive, Propose and
+// similar methods, and then calls Turn, which does the resulting I/O. Wake says when Turn must be called even without
+// events.
 type Node struct {
-	config   Config
-	raw      *raft.RawNode
-	now      time.Duration
+	config Config
+	raw    *raft.RawNode
+	now    time.Duration
+	// ticked is the time of the last Raft tick.
 	ticked   time.Duration
 	promises promises
-	// state is what the journal is to have with the next write, and written when the last one was.
-	state   raftpb.HardState
+	// state is the hard state that the next write to the journal will store.
+	state raftpb.HardState
+	// written is the time of the last write to the journal.
 	written time.Duration
 
 	status      Standing
-	isLeader    bool          // as Raft sees it
+	isLeader    bool          // Raft's view; status.Leads is set later
 	leaderSince time.Duration // when the current leadership began
-	// transferredTerm: the leadership of this term was given away, and cannot be had again.
+	// transferredTerm is the last term in which this node started a leadership transfer. The node takes no new lease in
+	// that term.
 	transferredTerm uint64
 	applied         journal.Base
-	snapshot        journal.Base  // the newest one, which other nodes get
+	snapshot        journal.Base  // the newest snapshot, sent to lagging followers
 	snapshotWanted  bool          // a follower needs a snapshot that does not exist yet
-	failed          error         // why this node cannot go on
-	changing        bool          // this leadership has a change of members in the log that is not applied
-	changed         time.Duration // when one was applied last
-	answered        []uint64      // who has answered to a heartbeat since the last Turn
+	failed          error         // the fatal error that has stopped this node
+	changing        bool          // this leader has proposed a membership change that is not applied yet
+	changed         time.Duration // when the last membership change was applied
+	answered        []uint64      // nodes that have responded to a heartbeat since the last Turn
 }
 
-// Open starts a node from what its disk has.
+// Open starts a node from the state in its journal and its snapshot.
 func Open(config Config) (node *Node, err error) {
 	config.Logger = cmp.Or(config.Logger, slog.New(slog.DiscardHandler))
 	n := &Node{
 		config: config, now: config.Now, ticked: config.Now, snapshot: config.Snapshot,
-		// A node that restarts has forgotten whom it has promised to follow.
+		// A restarted node has forgotten its promise to the leader, so it refuses to vote for one whole timeout.
 		promises: promises{until: config.Now + config.Timeout, acked: map[uint64]time.Duration{}},
 	}
 	if n.applied, err = StartingPoint(config.Journal, config.Snapshot); err != nil {
@@ -134,19 +147,23 @@ func Open(config Config) (node *Node, err error) {
 	}
 	n.publishStatus()
 	if n.state.Term <= firstTerm {
-		n.promises.until = 0 // it has never followed anybody
+		n.promises.until = 0 // it has never followed a leader
 		if slices.Contains(n.applied.Members.Voters, config.ID) {
-			return n, n.raw.Campaign() // nobody has led yet
+			return n, n.raw.Campaign() // the cluster has had no leader yet
 		}
 	}
 	return n, nil
 }
 
-// ErrNotLeader: this node does not lead. Nothing was written.
+// ErrNotLeader means that this node does not lead. Nothing was written.
 var ErrNotLeader = errors.New("this node does not lead the cluster")
 
-// Propose has an entry written in the term of a leadership. Until that is over, of which World.Stands tells, these entries are applied
-// in this order and no others, as a leader alone makes those of its term. What becomes of the rest is decided elsewhere.
+// Propose appends an entry to the log, provided that in is still the current leadership. Otherwise it returns
+// ErrNotLeader.
+//
+// While that leadership lasts, exactly the proposed entries are applied, in the order of the calls, because only the
+// leader creates entries in its term. World.Stands reports the end of the leadership. Entries that are not applied by
+// then may or may not be committed by a later leader.
 func (n *Node) Propose(in *Leadership, data []byte) error {
 	defer n.recoverRaftPanic()
 	if in == nil || in != n.status.Leads {
@@ -158,7 +175,8 @@ func (n *Node) Propose(in *Leadership, data []byte) error {
 	return nil
 }
 
-// Receive takes a message from another node.
+// Receive processes a message from another node. now is the current time on this node's clock. Responses are sent, and
+// fatal errors are returned, by the next Turn.
 func (n *Node) Receive(m Message, now time.Duration) {
 	defer n.recoverRaftPanic()
 	n.now = max(n.now, now)
@@ -166,24 +184,27 @@ func (n *Node) Receive(m Message, now time.Duration) {
 		return
 	}
 	if isUnforcedVoteRequest(&m) {
-		// Raft refuses, too, while it knows of a leader. But it forgets its leader when anyone
-		// tells it of a higher term, and the promise to the leader is for a time.
+		// Keep the promise not to vote. Raft also refuses votes while it knows of a leader, but it forgets the leader
+		// when any message carries a higher term. The promise must hold for its full duration.
 		if n.now < n.promises.until {
 			return
 		}
-		_ = n.raw.ForgetLeader() // Raft counts ticks, which may go on for a moment
+		_ = n.raw.ForgetLeader() // The promise has expired, but Raft counts ticks and might refuse the vote a little longer.
 	}
 	if toLeader(m.Type) && n.isLeader && m.Term == n.status.Term && m.Echo > n.promises.acked[m.From] {
 		n.promises.acked[m.From] = m.Echo
 	}
 	if m.Type == raftpb.MsgHeartbeatResp && m.Term == n.state.Term {
 		if slices.Contains(n.answered, m.From) {
-			return // for each one Raft's library may send the same entries again
+			// Process only one response from each node in a Turn, because each response may make Raft resend the same
+			// entries.
+			return
 		}
 		n.answered = append(n.answered, m.From)
 	}
 	if last := n.config.Journal.Last(); m.Type == raftpb.MsgHeartbeat && m.Term >= n.state.Term && m.Commit > last {
-		// A leader names only what this node has acknowledged to it.
+		// The commit index in a heartbeat never exceeds the entries that this node has acknowledged, so this node has
+		// lost entries.
 		n.failed = fmt.Errorf("%w: it ends with entry %d, and this node has acknowledged entry %d: its files are an old copy, or some were lost",
 			journal.ErrDamaged, last, m.Commit)
 		return
@@ -192,13 +213,13 @@ func (n *Node) Receive(m Message, now time.Duration) {
 		n.failOnPanic(contradiction(fmt.Sprintf("entry %d is of term %d there", m.Index, m.LogTerm)))
 		return
 	}
-	_ = n.raw.Step(m.Message) // which only refuses answers of nodes that take no part any more
+	_ = n.raw.Step(m.Message) // Step only fails for responses from nodes that are no longer members.
 	if status := n.raw.BasicStatus(); FromLeader(m.Type) && status.Lead == m.From && status.Term == m.Term {
 		n.extendPromise(&m)
 	}
 }
 
-// Unreachable tells that the connection to a node has ended, and messages for it are lost.
+// Unreachable notifies the node that its connection to node id has closed, and that messages for that node were lost.
 func (n *Node) Unreachable(id uint64) {
 	n.raw.ReportUnreachable(id)
 	if id == n.promises.leader {
@@ -206,7 +227,7 @@ func (n *Node) Unreachable(id uint64) {
 	}
 }
 
-// SnapshotSent reports whether another node has got the snapshot that a message was about.
+// SnapshotSent notifies the node whether a snapshot that it sent has reached its recipient.
 func (n *Node) SnapshotSent(to uint64, arrived bool) {
 	status := raft.SnapshotFailure
 	if arrived {
@@ -215,12 +236,12 @@ func (n *Node) SnapshotSent(to uint64, arrived bool) {
 	n.raw.ReportSnapshot(to, status)
 }
 
-// Applied is the last entry that was applied, with the members as of then. It is what a snapshot ends with that
-// is taken between two calls of Turn.
+// Applied returns the index and term of the last applied entry, and the membership at that point. A snapshot taken
+// between two calls of Turn ends at this entry.
 func (n *Node) Applied() journal.Base { return n.applied }
 
-// Behind notes how many entries each member lacks, as far as this leader knows. A member is missing there as long as it has
-// nothing, or needs a snapshot: then the number says little about how long it will take.
+// Behind stores in the map how many entries each member lacks, as far as this leader knows. It omits members that have
+// acknowledged no entry yet or need a snapshot, because for them the number says little about the time to catch up.
 func (n *Node) Behind(behind map[uint64]uint64) {
 	last := n.config.Journal.Last()
 	n.raw.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
@@ -230,19 +251,20 @@ func (n *Node) Behind(behind map[uint64]uint64) {
 	})
 }
 
-// WantsSnapshot reports whether another node needs a snapshot, and there is none that it would take.
+// WantsSnapshot reports whether the caller should take a snapshot, because a follower needs one and no suitable
+// snapshot exists.
 func (n *Node) WantsSnapshot() bool { return n.snapshotWanted }
 
-// Snapshot is the end of the newest one.
+// Snapshot returns the position of the last entry in the newest snapshot.
 func (n *Node) Snapshot() journal.Base { return n.snapshot }
 
-// Compact records a durable snapshot, and forgets the log up to the one before it: a node that has missed less needs
-// none.
+// Compact records a new durable snapshot, and discards the log up to the previous snapshot. The entries between the two
+// snapshots are kept, so that a follower that lags only a little can catch up without a snapshot.
 func (n *Node) Compact(snapshot journal.Base) error {
 	before := n.snapshot
 	n.snapshotWanted = false
 	if snapshot.Index <= before.Index {
-		return nil // a leader's has come in the meantime
+		return nil // a snapshot from the leader was installed meanwhile
 	}
 	n.snapshot = snapshot
 	return n.config.Journal.Compact(before.Index)
@@ -253,13 +275,15 @@ func (n *Node) Compact(snapshot journal.Base) error {
 func (n *Node) Transfer(to uint64) error {
 	defer n.recoverRaftPanic()
 	if n.status.Leads == nil || n.raw.BasicStatus().RaftState != raft.StateLeader {
-		return ErrNotLeader // a message since the last Turn may have ended it
+		return ErrNotLeader // a message since the last Turn may have ended the leadership
 	}
 	if to == n.config.ID || !slices.Contains(n.applied.Members.Voters, to) {
 		return fmt.Errorf("node %d cannot lead: it is not another voting member", to)
 	}
 	if n.confChangePending() || n.promises.acked[to] <= n.changed {
-		return ErrChanging // the next leader would need the votes of nodes that have left, and perhaps that of this one, which may end
+		// The successor may not know of the last membership change. It would then need the votes of nodes that have
+		// left, and perhaps the vote of this node, which may be about to stop.
+		return ErrChanging
 	}
 	n.endLeadership()
 	n.transferredTerm = n.status.Term
@@ -276,10 +300,12 @@ func (n *Node) Wake() time.Duration {
 	return wake
 }
 
+// tick returns the duration of one Raft tick.
 func (n *Node) tick() time.Duration { return n.config.Timeout / electionTicks }
 
-// Turn advances Raft's clock and processes every Ready: it persists, sends and applies. After an error the node is to
-// be closed; nothing that had failed was acknowledged.
+// Turn advances Raft's clock to now and processes every pending raft.Ready: it writes to the journal, sends messages
+// and applies committed entries. After an error the node must not be used again. A failed write is never acknowledged
+// to other nodes.
 func (n *Node) Turn(now time.Duration) (err error) {
 	defer func() {
 		if n.failOnPanic(recover()); n.failed != nil {
@@ -309,7 +335,7 @@ func (n *Node) Turn(now time.Duration) (err error) {
 	}
 	n.renewLease()
 	if n.now-n.written >= n.config.Timeout {
-		return n.persistCommit(n.state.Commit) // nothing else is written that could take the commit index along
+		return n.persistCommit(n.state.Commit) // The node is idle, so no other write will store the commit index.
 	}
 	return nil
 }
@@ -318,7 +344,7 @@ func (n *Node) Turn(now time.Duration) (err error) {
 // no other node runs.
 func (n *Node) Stop() error { return n.persistCommit(n.state.Commit) }
 
-// persistCommit writes the commit index, unless the stored one already covers entry.
+// persistCommit writes the commit index to the journal, unless the stored index is already at least entry.
 func (n *Node) persistCommit(entry uint64) error {
 	if n.config.Journal.State().Commit >= entry {
 		return nil
@@ -326,28 +352,31 @@ func (n *Node) persistCommit(entry uint64) error {
 	return n.append(nil)
 }
 
-// append writes the state, and entries.
+// append writes the hard state and the entries to the journal, and syncs it.
 func (n *Node) append(entries []raftpb.Entry) error {
 	n.written = n.now
 	return n.config.Journal.Append(n.state, entries)
 }
 
-// leaveTerm ends a term whose leadership was given away and that nobody took. The node to which it was
-// given may still get the message, and would be elected at once in spite of all promises. So the lead can
-// be had again only in a later term, in which that message counts for nothing.
+// leaveTerm makes this node step down after a leadership transfer has failed.
+//
+// The intended successor may still receive the transfer message, and would then be elected at once, despite all
+// promises. So this node can safely hold a lease again only in a later term, in which that message is ignored.
 func (n *Node) leaveTerm() {
 	if n.raw.BasicStatus().LeadTransferee != raft.None {
-		return // it may still take it
+		return // the transfer may still succeed
 	}
 	for _, id := range n.applied.Members.Voters {
 		if id != n.config.ID {
-			// This is what a follower answers that has seen a later term.
+			// Fake the response of a follower that has seen a later term, which makes Raft step down.
 			_ = n.raw.Step(raftpb.Message{Type: raftpb.MsgHeartbeatResp, From: id, To: n.config.ID, Term: n.status.Term + 1})
 			return
 		}
 	}
 }
 
+// handleReady carries out one raft.Ready. Messages that promise nothing are sent before the write, so that the
+// followers' disks work at the same time as the leader's.
 func (n *Node) handleReady(ready raft.Ready) error {
 	n.updateStatus(&ready)
 	n.send(ready.Messages, false)
@@ -362,14 +391,17 @@ func (n *Node) handleReady(ready raft.Ready) error {
 	return nil
 }
 
-// write makes durable what must be before anything is promised.
+// write makes the snapshot, entries and hard state of a Ready durable. It must finish before any response that depends
+// on them is sent.
 func (n *Node) write(ready *raft.Ready) error {
 	if !raft.IsEmptySnap(ready.Snapshot) {
 		meta := ready.Snapshot.Metadata
 		base := journal.Base{Index: meta.Index, Term: meta.Term, Members: meta.ConfState}
-		// The term goes first: a snapshot of a later one than the log knows is what a lost log looks like.
+		// Write the term first. After a crash, a snapshot with a later term than the log's would look as if the log had
+		// been lost (see StartingPoint).
 		state := n.state
-		state.Commit = n.config.Journal.State().Commit // the new one is not about the entries that are there
+		// Keep the old commit index: the new one does not refer to the entries that the journal still holds.
+		state.Commit = n.config.Journal.State().Commit
 		if err := n.config.Journal.Append(state, nil); err != nil {
 			return err
 		}
@@ -385,8 +417,9 @@ func (n *Node) write(ready *raft.Ready) error {
 	if len(ready.Entries) > 0 || ready.MustSync {
 		return n.append(ready.Entries)
 	}
-	// A new commit index can wait for the next write, but for a change of members: a node that starts again takes part as of the index that it
-	// has written, and the directories that have left may be lost by then. A leader counts on that as soon as this node answers.
+	// A new commit index can normally wait for the next write, but not if it commits a membership change. A restarted
+	// node uses the membership as of its stored commit index, and the removed nodes may have lost their directories by
+	// then. The leader relies on this node knowing the change as soon as it responds.
 	for _, e := range ready.CommittedEntries {
 		if e.Type == raftpb.EntryConfChangeV2 {
 			if err := n.persistCommit(e.Index); err != nil {
@@ -397,8 +430,9 @@ func (n *Node) write(ready *raft.Ready) error {
 	return nil
 }
 
+// apply passes runs of ordinary committed entries to the World. It handles membership changes and empty entries itself.
 func (n *Node) apply(entries []raftpb.Entry) error {
-	first := 0 // of those that the world has not got
+	first := 0 // the first entry not yet passed to the World
 	for i := range entries {
 		e := &entries[i]
 		n.applied.Index, n.applied.Term = e.Index, e.Term
@@ -415,11 +449,12 @@ func (n *Node) apply(entries []raftpb.Entry) error {
 				return err
 			}
 		case n.isLeader && e.Term == n.status.Term && n.status.Leads == nil && n.transferredTerm != e.Term:
-			// The first entry of this node's term: all that was committed before is applied.
+			// This is the first entry of this leader's term, so all earlier committed entries are applied, and the
+			// leadership can begin.
 			n.status.Leads, n.leaderSince, n.changing = &Leadership{Term: e.Term}, n.now, false
 			n.renewLease()
 			n.publishStatus()
-		default: // an empty entry stands for a change of members that Raft's library has refused
+		default: // Raft replaces a membership change that it refuses with an empty entry.
 			n.changing = false
 		}
 	}
@@ -429,7 +464,8 @@ func (n *Node) apply(entries []raftpb.Entry) error {
 	return nil
 }
 
-// send sends those messages that may leave before the write, or the others.
+// send sends the messages that need not wait for the write if written is false, and the remaining messages if it is
+// true. It adds the lease timestamps.
 func (n *Node) send(messages []raftpb.Message, written bool) {
 	for _, m := range messages {
 		if needsDurableState(m.Type) != written {

@@ -9,13 +9,16 @@ import (
 	"github.com/qiao-tx/qiao/storage/journal"
 )
 
-// logStorage shows a Node's journal to Raft.
+// logStorage adapts a Node's journal to the raft.Storage interface.
 type logStorage Node
 
 var _ raft.Storage = (*logStorage)(nil)
 
-// StartingPoint returns the entry up to which all is applied at the start, or an error if a log and the newest snapshot do not go together.
-// The process may have ended after it had installed a leader's snapshot, and before it had reset the log.
+// StartingPoint returns the position up to which the log counts as applied at startup. It returns an error if the log
+// and the newest snapshot are inconsistent.
+//
+// The process may have died after it installed a leader's snapshot, but before it reset the log. StartingPoint then
+// completes the reset.
 func StartingPoint(log *journal.Journal, snapshot journal.Base) (journal.Base, error) {
 	if snapshot.Index == 0 {
 		if base := log.Base(); base.Index > Beginning || base.Index > 0 && len(base.Members.Voters) == 0 {
@@ -56,8 +59,9 @@ func (s *logStorage) Term(i uint64) (uint64, error) { return s.config.Journal.Te
 func (s *logStorage) FirstIndex() (uint64, error)   { return s.config.Journal.First(), nil }
 func (s *logStorage) LastIndex() (uint64, error)    { return s.config.Journal.Last(), nil }
 
-// Snapshot is for a node that needs more than the log has. A node that is new since the newest snapshot would not
-// take it, as it does not name that node.
+// Snapshot returns the metadata of the newest snapshot, for a follower that needs entries which the log has discarded.
+// A node rejects a snapshot that does not list it as a member. So if the membership has changed since the snapshot was
+// taken, or there is none, Snapshot requests a new one (see Node.WantsSnapshot).
 func (s *logStorage) Snapshot() (raftpb.Snapshot, error) {
 	if s.snapshot.Index == 0 || s.snapshot.Members.Equivalent(s.applied.Members) != nil {
 		s.snapshotWanted = true
@@ -66,16 +70,17 @@ func (s *logStorage) Snapshot() (raftpb.Snapshot, error) {
 	return raftpb.Snapshot{Metadata: raftpb.SnapshotMetadata{Index: s.snapshot.Index, Term: s.snapshot.Term, ConfState: s.snapshot.Members}}, nil
 }
 
-// raftLogger takes what Raft's library has to say, which is for its developers, and why it cannot go on.
+// raftLogger sends the Raft library's messages to the debug log, and turns its fatal errors into panics that
+// recoverRaftPanic can catch.
 type raftLogger struct{ *raft.DefaultLogger }
 
 func (raftLogger) Panicf(format string, v ...any) { panic(contradiction(fmt.Sprintf(format, v...))) }
 
-// contradiction is why Raft's library cannot go on.
+// contradiction is the panic value of a fatal error in the Raft library.
 type contradiction string
 
-// contradicts reports whether a leader has another entry than this node in a place up to which all is decided. Raft's
-// library would answer that it has the leader's.
+// contradicts reports whether the leader's append message m shows a different term for an entry that this node has
+// already applied. The Raft library does not check committed entries, and would respond that the logs match.
 func (n *Node) contradicts(m *Message) bool {
 	if m.Type != raftpb.MsgApp || m.Term < n.state.Term || m.Index > n.applied.Index {
 		return false
@@ -84,13 +89,15 @@ func (n *Node) contradicts(m *Message) bool {
 	return err == nil && term != m.LogTerm
 }
 
-// recoverRaftPanic is deferred by what may read the log, or compare it with the leader's. Raft's library panics if it cannot go
-// on; the next call of Turn returns an error instead.
+// recoverRaftPanic must be deferred by methods that may read the log or compare it with the leader's. The Raft library
+// panics on fatal errors. recoverRaftPanic catches the panic, and the next Turn returns an error.
 func (n *Node) recoverRaftPanic() { n.failOnPanic(recover()) }
 
-// failOnPanic makes an error of a panic of Raft's library.
+// failOnPanic records a recovered panic of the Raft library in n.failed. It raises other panics again, unless the node
+// has already failed.
 func (n *Node) failOnPanic(cause any) {
-	if cause == nil || n.failed != nil { // by the disk, of which the library knows only that something failed
+	if cause == nil || n.failed != nil {
+		// Keep an earlier error. After a disk error, the library panics without knowing the cause.
 		return
 	}
 	contradiction, ofRaft := cause.(contradiction)

@@ -11,8 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// advice says, by what the text of an error has in it, what to do about a Redis that
-// keeps the store from opening.
+// advice lists remedies for errors that keep the store from opening. An entry applies if the error message contains its
+// text.
 var advice = []struct{ text, remedy string }{
 	{"NOPERM", "let this user do what the store needs: ACL SETUSER … ~* +@all -@dangerous +info +config|get +keys"},
 	{"DB index is out of range", "Redis has fewer databases: check store.redis.database"},
@@ -24,10 +24,10 @@ var advice = []struct{ text, remedy string }{
 	{"MOVED", "this Redis is in a cluster: set store.redis.mode to cluster"},
 }
 
-// settings are those of connections with TLS.
+// settings names the TLS settings for Redis, for use in advice about TLS errors.
 var settings = certs.Other{Name: "Redis", Encrypt: "set store.redis.tls", Authorities: "store.redis.ca-file", Own: "store.redis.cert-file"}
 
-// explain adds to an error what to do about it.
+// explain appends a remedy to err, if one is known.
 func explain(err error) error {
 	if err == nil {
 		return nil

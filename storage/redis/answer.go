@@ -15,42 +15,42 @@ import (
 )
 
 var (
-	// ErrConfig reports a Config that cannot work, or a Redis that loses data by its
-	// own configuration.
+	// ErrConfig reports an invalid Config, or a Redis server that is configured in a way that loses data.
 	ErrConfig = shared.ErrConfig
-	// ErrDamaged reports keys whose content this program cannot have written, nor
-	// Seata. The error names them.
+	// ErrDamaged reports keys whose content neither this program nor Seata can have written. The error names the keys.
 	ErrDamaged = errors.New("the content of Redis is damaged")
-	// errRefused: Redis does not take the command for what it says, or not from this user.
+	// errRefused means that Redis rejects the command as invalid, or because this user lacks permission. Retrying does
+	// not help.
 	errRefused error = storage.Lasting("Redis refused it")
-	// errElsewhere: the connection was refused by us, as its Redis is no primary.
+	// errElsewhere means that the store rejected a new connection because the server is not a primary.
 	errElsewhere = errors.New("this Redis is not the primary")
 )
 
-// failure is what an error means for a command that was to be sent.
+// failure classifies the error of a Redis command. It says whether the command may have been executed, and how the
+// store should react.
 type failure uint8
 
 const (
-	// unknown: it may have been carried out.
+	// unknownFailure means that the command may or may not have been executed.
 	unknownFailure failure = iota
-	// absent: it was not carried out, and Redis takes nothing now.
+	// absent means that the command was not executed, because Redis is temporarily unavailable.
 	absent
-	// moved: it was not carried out, and another Redis is to be asked.
+	// moved means that the command was not executed, and should be sent to another Redis server.
 	moved
-	// moving: it was not carried out, as a cluster moves the store's keys just now.
+	// moving means that the command was not executed, because Redis Cluster is migrating the store's slot.
 	moving
-	// full: it was not carried out, as memory runs out.
+	// full means that the command was not executed, because Redis is out of memory.
 	full
-	// forgotten: Redis does not know the script.
+	// forgotten means that the script is not in Redis's script cache.
 	forgotten
-	// denied: it was not carried out, as this user may not do it.
+	// denied means that the command was not executed, because authentication failed or the user lacks permission.
 	denied
-	// broken: Redis refuses it and always will.
+	// broken means that Redis returned any other error, which a retry would not cure.
 	broken
 )
 
-// refusals are the answers by which Redis says that a script did not begin. Each of our
-// scripts has flags, so that Redis looks before it runs one.
+// refusals lists the error prefixes with which Redis rejects a script before starting it. All our scripts declare flags
+// in their first line, which makes Redis do these checks before it runs them.
 var refusals = []struct {
 	prefix string
 	failure
@@ -59,14 +59,14 @@ var refusals = []struct {
 	{"OOM", full},
 	{"MOVED", moved}, {"READONLY", moved}, {"CLUSTERDOWN", moved},
 	{"ASK", moving}, {"TRYAGAIN", moving}, {"ERR Script attempted to access a non local key", moving},
-	{"ERR Attempted to access a non local key", moving}, // Valkey's
+	{"ERR Attempted to access a non local key", moving}, // Valkey's wording
 	{"LOADING", absent}, {"MASTERDOWN", absent}, {"BUSY", absent}, {"MISCONF", absent}, {"NOREPLICAS", absent},
 	{"NOAUTH", denied}, {"WRONGPASS", denied}, {"NOPERM", denied},
 	{"ERR max number of clients", absent},
 }
 
-// classifyError reports what an error means. Errors of the network after a connection was there leave open what
-// happened.
+// classifyError returns the class of a command's error. A network error on an established connection is an
+// unknownFailure, because the command may have reached Redis.
 func classifyError(err error) failure {
 	var answer goredis.Error
 	if errors.As(err, &answer) {
@@ -90,7 +90,7 @@ func classifyError(err error) failure {
 	return unknownFailure
 }
 
-// storeError is the error for a command that was not carried out.
+// storeError wraps err in the error of package storage that corresponds to f.
 func (f failure) storeError(err error) error {
 	switch f {
 	case full:
@@ -107,7 +107,7 @@ func (f failure) storeError(err error) error {
 	return fmt.Errorf("%w: %w", storage.ErrUnavailable, err)
 }
 
-// scriptError is an error of Redis in the middle of a Batch: it may be there in part.
+// scriptError is an error that Redis raised while apply.lua was writing a Batch. The Batch may be partly written.
 type scriptError string
 
 func (e scriptError) Error() string { return "in the middle of a step: " + string(e) }
@@ -115,7 +115,7 @@ func (e scriptError) Error() string { return "in the middle of a step: " + strin
 // RedisError implements goredis.Error.
 func (scriptError) RedisError() {}
 
-// answerTo is what apply.lua answers to its n-th Batch.
+// answerTo extracts the result for Batch number n, counted from 0, from the reply of apply.lua.
 func answerTo(reply any, n int) (any, error) {
 	all, ok := reply.([]any)
 	if !ok || n >= len(all) {
@@ -127,14 +127,15 @@ func answerTo(reply any, n int) (any, error) {
 	return all[n], nil
 }
 
-// Answers of apply.lua that are numbers.
+// These are the numeric results of apply.lua. answerDone means that the Batch is written. answerMoved means that the
+// transaction has changed since the Batch was planned. answerFenced means that this node does not hold its lease.
 const (
 	answerDone   = 0
 	answerMoved  = 1
 	answerFenced = 2
 )
 
-// lockHeld reads the answer of apply.lua or check.lua that a row has a holder.
+// lockHeld decodes the reply with which apply.lua or check.lua reports a lock conflict on one of rows.
 func lockHeld(reply any, rows []storage.RowKey) (*storage.LockHeld, error) {
 	bad := fmt.Errorf("%w: a script answered with %.100v", ErrDamaged, reply)
 	list, ok := reply.([]any)
@@ -148,7 +149,7 @@ func lockHeld(reply any, rows []storage.RowKey) (*storage.LockHeld, error) {
 	branchText, _ := list[2].(string)
 	x, _ := list[3].(string)
 	statusText, _ := list[4].(string)
-	// The row is locked, whatever somebody has made of its holder.
+	// Ignore parse errors: the row is locked even if the holder's fields are corrupt.
 	branch, _ := strconv.ParseInt(branchText, 10, 64)
 	status, _ := strconv.ParseInt(statusText, 10, 8)
 	return &storage.LockHeld{

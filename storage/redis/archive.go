@@ -11,17 +11,20 @@ import (
 	"github.com/qiao-tx/qiao/storage/archive"
 )
 
-// Archive returns the place for the history.
+// Archive returns the store for the history of finished transactions, which is kept in the same Redis.
 func (s *Store) Archive() archive.Store {
 	return &blocks{server: s.server, index: s.keys.historyIndex(), content: s.keys.history()}
 }
 
-// blocks implements archive.Store.
+// blocks implements archive.Store with two keys. index is a sorted set with one entry for each block, and content is a
+// hash with each block's data and filter.
 type blocks struct {
 	server         *server
 	index, content string
 }
 
+// indexEntry encodes a block's metadata as a member of the index. The entry starts with the zero-padded id, so the
+// entries sort by id.
 func indexEntry(b *archive.Block) string {
 	return fmt.Sprintf("%s %d %d %d", member(b.ID), b.First, b.Class, b.Bytes)
 }
@@ -31,7 +34,8 @@ func filterField(id int64) string { return "f" + member(id) }
 
 func (a *blocks) Put(ctx context.Context, b *archive.Block) error {
 	return a.server.withRetry(ctx, func(c *goredis.Client) error {
-		// The index is written first and deleted last, so no content is ever without its entry.
+		// The index entry is written first and deleted last, so a failure never leaves content that the index does not
+		// list.
 		if err := c.ZAdd(ctx, a.index, goredis.Z{Member: indexEntry(b)}).Err(); err != nil {
 			return err
 		}
@@ -103,7 +107,7 @@ func (a *blocks) Delete(ctx context.Context, list []archive.Block) error {
 	})
 }
 
-// Spare keeps half of maxmemory free for transactions.
+// Spare returns how many more bytes the history may use. It keeps half of maxmemory free for transactions.
 func (a *blocks) Spare(ctx context.Context) (spare int64, err error) {
 	spare = archive.Unlimited
 	err = a.server.withRetry(ctx, func(c *goredis.Client) error {

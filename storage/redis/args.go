@@ -5,17 +5,17 @@ import (
 	"strconv"
 )
 
-// packedArgs are the arguments of apply.lua, packed into one: an array of strings in
-// MessagePack. One word of a command costs Redis several times what one of these costs.
+// packedArgs packs the arguments of apply.lua for one Batch into a single MessagePack array of strings. Each string is
+// called a word. A separate command argument would cost Redis several times as much as a word in this array.
 type packedArgs struct {
 	buf []byte
 	n   uint32
 }
 
-// newWords leaves space for the head of the array.
+// newWords returns an empty array, with room for the header that packed fills in.
 func newWords() packedArgs { return packedArgs{buf: make([]byte, 5, 1500)} }
 
-// add adds the word that the parts make together.
+// add appends one word, which is the concatenation of parts.
 func (w *packedArgs) add(parts ...string) {
 	size := 0
 	for _, part := range parts {
@@ -28,7 +28,7 @@ func (w *packedArgs) add(parts ...string) {
 		w.buf = append(w.buf, 0xd9, byte(size))
 	case size < 1<<16:
 		w.buf = binary.BigEndian.AppendUint16(append(w.buf, 0xda), uint16(size))
-	default: // a text of the protocol is far below 2^32
+	default: // the protocol's strings are far shorter than 2^32
 		w.buf = binary.BigEndian.AppendUint32(append(w.buf, 0xdb), uint32(size))
 	}
 	for _, part := range parts {
@@ -37,10 +37,10 @@ func (w *packedArgs) add(parts ...string) {
 	w.n++
 }
 
-// number adds a small number as a word.
+// number appends n as a decimal word.
 func (w *packedArgs) number(n int) { w.add(strconv.Itoa(n)) }
 
-// packed is the whole array.
+// packed fills in the array's header and returns the encoded array.
 func (w *packedArgs) packed() []byte {
 	w.buf[0] = 0xdd
 	binary.BigEndian.PutUint32(w.buf[1:], w.n)

@@ -2,17 +2,17 @@ package redis
 
 import "sync"
 
-// maxCached bounds the transactions whose state is remembered.
+// maxCached is the maximum number of transactions in the cache.
 const maxCached = 1 << 16
 
-// cache remembers the transactions that this node has read or written. What it says is
-// checked by the mark when a Batch is applied.
+// cache holds the records of the transactions that this node has read or written, so that a Batch can be planned
+// without a read from Redis. A stale entry is harmless, because apply.lua compares the record's mark before it writes.
 type cache struct {
 	mu      sync.Mutex
 	records map[string]*record
-	// lossy: Redis became another process, which may have lost what was acknowledged.
-	// A revision may then come a second time with another content, so that a Batch
-	// must be decided on what was read since.
+	// lossy is set once Redis has restarted or failed over, and may have lost acknowledged writes. A revision number
+	// can then occur a second time with different content. So a Batch is accepted only if its transaction has been read
+	// again since.
 	lossy bool
 }
 
@@ -24,12 +24,12 @@ func (c *cache) get(x string) (r *record, lossy bool) {
 	return c.records[x], c.lossy
 }
 
-// put remembers r, in place of any other one when there are too many.
+// put stores r. If the cache is full, it evicts an arbitrary record.
 func (c *cache) put(r *record) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.records) >= maxCached {
-		for x := range c.records { // the map chooses
+		for x := range c.records { // map iteration picks a random entry
 			delete(c.records, x)
 			break
 		}
@@ -43,7 +43,8 @@ func (c *cache) drop(x string) {
 	delete(c.records, x)
 }
 
-// invalidate forgets everything, and from now on takes nothing that was decided before.
+// invalidate empties the cache after a restart or failover of Redis. It also sets lossy, so that Batches based on
+// earlier reads are refused.
 func (c *cache) invalidate() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -8,8 +8,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// wrongType has an error of Redis about a transaction's keys mean that this one is damaged,
-// if it says that somebody has put something else there.
+// wrongType converts a WRONGTYPE error about a transaction's keys to storage.ErrDamaged, because it means that someone
+// has stored another type of value there. It returns other errors unchanged.
 func wrongType(key string, err error) error {
 	if err == nil || !strings.Contains(err.Error(), "WRONGTYPE") {
 		return err
@@ -17,7 +17,8 @@ func wrongType(key string, err error) error {
 	return fmt.Errorf("%w: %s, which must be a hash, or the list of its branches has another type: restore it: %w", storage.ErrDamaged, key, err)
 }
 
-// recheckDamaged resumes the damaged transactions whose record has been corrected or removed.
+// recheckDamaged reads some of the damaged transactions again. If a record has been corrected or removed, the
+// transaction no longer counts as damaged, and its processing resumes.
 func (s *Store) recheckDamaged(ctx context.Context) error {
 	members := s.damages.Some(scanPage)
 	if len(members) == 0 {

@@ -1,17 +1,20 @@
-// Package redis keeps transactions in Redis 7, under Seata's own keys.
+// Package redis implements storage.Store on Redis 7, with the same keys as Seata. Several coordinators can share the
+// store, and a Java coordinator can take over its keys. Start reading at [Store] in store.go.
 //
-// Several coordinators can share the store, and a Java coordinator can take over its keys. A Lua script writes each
-// Batch atomically; waiting Batches share a pipeline and runs of the script.
+// Each Batch is translated into a plan (plan.go, without I/O). A plan lists the preconditions, the rows that must be
+// free, and the write commands. The Lua script apply.lua checks the preconditions and the rows, and then runs the
+// commands atomically. Waiting Batches are sent together in one pipeline, and share runs of the script.
 //
-// A Batch becomes a plan (plan.go, without I/O): what must still be so, the rows that
-// must be free, and the commands that write. apply.lua checks the first two and runs
-// the third. What Seata's keys have no place for is in fields qiao_*, which a Java
-// coordinator ignores, and under keys of our own, QIAO_*.
+// Data for which Seata's keys have no place is stored in fields named qiao_*, which a Java coordinator ignores, and in
+// separate keys named QIAO_*.
 //
-// Redis replicates asynchronously, so a Batch or a read can wait until replicas have it (replicas.go). With
-// Config.WaitAllReplicas it waits for each replica that the sentinels could promote (promotable.go). In a planned
-// fail-over, the old primary accepts writes for some more seconds. None of them is acknowledged, because the promoted
-// replica is up and does not confirm them. After the primary's death, the sentinels list it as a replica that is down, so
-// the store goes on without it. The store cannot keep the sentinels from promoting a replica that was down and is still
-// behind; docs/stores.md says when they would.
+// Redis replicates asynchronously, so a Batch or a read can be configured to wait until replicas have the data
+// (replicas.go). With Config.WaitAllReplicas, it waits for each replica that the sentinels could promote
+// (promotable.go). This covers two cases:
+//   - In a planned failover, the old primary accepts writes for a few more seconds. None of them is acknowledged,
+//     because the promoted replica is up and does not confirm them.
+//   - After the primary has died, the sentinels list it as a replica that is down, so the store continues without it.
+//
+// The store cannot keep the sentinels from promoting a replica that was down and is still behind; docs/stores.md says
+// when they would.
 package redis

@@ -13,15 +13,17 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// A Java coordinator finds transactions by lists, one for each status, and those that
-// are open in a sorted set. To keep a list in order costs Redis a walk through it at
-// each step, so they are made when the last node of ours goes, and taken up, and
-// removed, when the first one comes.
+// This file hands the store over to a Java coordinator, and takes it over from one.
+//
+// A Java coordinator finds transactions through one list for each status, and finds the open transactions through a
+// sorted set. Keeping these lists up to date would make Redis scan a list at each step of a transaction. So Qiao builds
+// them only when its last node shuts down. The first node that starts adopts the listed transactions, and deletes the
+// lists.
 
-// allStatuses ends the statuses of Seata's lists.
+// allStatuses is the highest status for which Seata has a list.
 const allStatuses = protocol.StatusStopRollbackOrRollbackRetry
 
-// seataLists are the keys of those lists.
+// seataLists returns the keys of Seata's status lists and of its set of open transactions.
 func (k keys) seataLists() []string {
 	lists := []string{k.begun()}
 	for status := protocol.StatusUnKnown; status <= allStatuses; status++ {
@@ -30,13 +32,15 @@ func (k keys) seataLists() []string {
 	return lists
 }
 
-// errNotLast: another node has come while this one handed over.
+// errNotLast means that another node has started during the handover.
 var errNotLast = errors.New("another node writes meanwhile")
 
-// whileLast calls f for one page after the other, as long as there are more and this node is
-// the only one: another may start meanwhile, and goes on with what is there. Each page has a
-// time of its own, so that what ends this is a Redis that does not answer, and not a
-// great many transactions.
+// whileLast calls f repeatedly, once for each page of work, until f returns false. Before each call it renews the lease
+// and checks that this is still the only node. If another node has started, it stops and returns false, and that node
+// continues with the data as it is.
+//
+// Each page has a separate timeout. So the handover fails if Redis stops responding, but not merely because there are
+// many transactions.
 func (s *Store) whileLast(f func(ctx context.Context) (more bool, err error)) (last bool, err error) {
 	page := func() (more bool, err error) {
 		ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
@@ -59,7 +63,8 @@ func (s *Store) whileLast(f func(ctx context.Context) (more bool, err error)) (l
 	return true, nil
 }
 
-// handOver gives the transactions Seata's form, and makes the lists.
+// handOver prepares the store for a Java coordinator: it converts all transactions to Seata's form, and builds Seata's
+// lists.
 func (s *Store) handOver() error {
 	if n := s.Stats().Globals; n > scanPage {
 		s.cfg.Logger.Info("writing the transactions in Seata's form for a Java coordinator, because this is the last server; killing it meanwhile loses none", "transactions", n)
@@ -78,7 +83,7 @@ func (s *Store) handOver() error {
 		}
 		next, ok := reply.(string)
 		if !ok {
-			return true, nil // the lease ended meanwhile: the same page again, with the lease renewed
+			return true, nil // the lease expired: renew it and repeat the page
 		}
 		after = next
 		return after != "", nil
@@ -90,7 +95,8 @@ func (s *Store) removeLists(ctx context.Context) (more bool, err error) {
 	return false, s.server.client.Load().Unlink(ctx, s.keys.seataLists()...).Err()
 }
 
-// adoptAll takes up what another program left under Seata's keys, and reports how many transactions that was.
+// adoptAll takes over the transactions that another coordinator has left in Seata's lists, deletes the lists, and
+// returns the number of transactions.
 func (s *Store) adoptAll(ctx context.Context) (found int, err error) {
 	for status := protocol.StatusUnKnown; status <= allStatuses; status++ {
 		n, err := s.takeUpList(ctx, s.keys.status(status))
@@ -107,11 +113,12 @@ func (s *Store) adoptAll(ctx context.Context) (found int, err error) {
 	return found, nil
 }
 
-// list has a damaged transaction that another program left found when its record is corrected.
+// list adds a damaged transaction that another program has left to the live and due sets, so that it is found once its
+// record is corrected.
 func (s *Store) list(ctx context.Context, x string) error {
 	_, id, err := xid.Parse(x)
 	if err != nil {
-		return nil // load found none
+		return nil // load has ignored this invalid XID, too
 	}
 	pipe := s.server.client.Load().Pipeline()
 	pipe.ZAddNX(ctx, s.keys.live(), goredis.Z{Member: member(id)})
@@ -120,6 +127,7 @@ func (s *Store) list(ctx context.Context, x string) error {
 	return err
 }
 
+// takeUpList adopts the transactions in one of Seata's status lists, page by page, and returns their number.
 func (s *Store) takeUpList(ctx context.Context, list string) (found int, err error) {
 	for first, length := 0, scanPage; length == scanPage; first += length {
 		reply, err := s.server.eval(ctx, foreignScript, list, strconv.Itoa(first), strconv.Itoa(first+scanPage-1), s.keys.prefix)

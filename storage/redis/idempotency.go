@@ -6,7 +6,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// takeIdempotencyKey adds the commands for the key of b, if it has one. They must be the plan's first: see apply.lua.
+// takeIdempotencyKey adds the commands that check and record b's idempotency key, if it has one. They must be the
+// plan's first commands, because apply.lua treats only a leading GET as a precondition.
 func (p *plan) takeIdempotencyKey(b *storage.Batch) {
 	entry, ok := b.Claim()
 	if !ok {
@@ -19,7 +20,8 @@ func (p *plan) takeIdempotencyKey(b *storage.Batch) {
 	p.do("SET", key, entry.String(), "NX", "PX", strconv.FormatInt(max(entry.ExpiresAt-b.Global.BeganAt, 1), 10))
 }
 
-// keyTaken reads the answer of apply.lua that an idempotency key is taken. It returns nil for other answers.
+// keyTaken returns a *storage.Claimed if the reply of apply.lua says that the idempotency key is already in use. It
+// returns nil for other replies.
 func keyTaken(reply any) error {
 	if list, _ := reply.([]any); len(list) == 1 {
 		text, _ := list[0].(string)

@@ -8,9 +8,9 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// keys names what is in Redis. The first names are Seata's
-// (org.apache.seata.server.storage.redis), the QIAO_ ones are ours. In a cluster all
-// begin with one hash tag, so that all are in one shard.
+// keys builds the names of the Redis keys. The SEATA_ names are Seata's (org.apache.seata.server.storage.redis), and
+// the QIAO_ names are Qiao's additions. In Redis Cluster, prefix is a hash tag, which puts all keys in one shard.
+// Otherwise it is empty.
 type keys struct{ prefix string }
 
 func (k keys) global(id int64) string        { return k.globals() + strconv.FormatInt(id, 10) }
@@ -26,61 +26,62 @@ func (k keys) status(s protocol.GlobalStatus) string {
 	return k.prefix + "SEATA_STATUS_" + strconv.Itoa(int(s))
 }
 
-// live is a sorted set of the ids of live transactions, in the order of the ids.
+// live names the sorted set of the ids of unfinished transactions, in id order.
 func (k keys) live() string { return k.prefix + "QIAO_LIVE" }
 
-// due is a sorted set of the same ids by DueAt.
+// due names the sorted set of transaction ids, scored by DueAt.
 func (k keys) due() string { return k.prefix + "QIAO_DUE" }
 
-// tombstones is a sorted set of ids by tombstoneScore.
+// tombstones names the sorted set of the ids of finished transactions, scored by tombstoneScore.
 func (k keys) tombstones() string { return k.prefix + "QIAO_TOMBSTONES" }
 
-// ids is a sorted set of workers by the highest sequence of an id of theirs.
+// ids names the sorted set of worker ids, each scored by the highest sequence number that it is known to have used in
+// an id.
 func (k keys) ids() string { return k.prefix + "QIAO_IDS" }
 
-// counts is a number: branches times 2^32, plus locks.
+// counts names the counter for statistics. Its value is the number of branches times 2^32, plus the number of locks.
 func (k keys) counts() string { return k.prefix + "QIAO_COUNTS" }
 
-// workers is a hash from each worker id in use to "token address".
+// workers names the hash that maps each worker id in use to "token address".
 func (k keys) workers() string { return k.prefix + "QIAO_WORKERS" }
 
-// leases is what the key of a worker's lease begins with; its value is the token.
+// leases returns the key prefix of the workers' leases. The value of a lease is the token of its holder.
 func (k keys) leases() string          { return k.prefix + "QIAO_LEASE_" }
 func (k keys) lease(worker int) string { return k.leases() + strconv.Itoa(worker) }
 
-// ends is a hash from workers to the ends of their leases, in milliseconds since 1970, where
-// these have no time to live.
+// ends names the hash that maps worker ids to the expiry times of their leases, in Unix milliseconds. It is used when
+// the lease keys have no TTL (see node.lasting).
 func (k keys) ends() string { return k.prefix + "QIAO_LEASE_ENDS" }
 
-// confirmed is written when replicas are asked whether they have what was read.
+// confirmed names a dummy key that is written before a WAIT, to check that the replicas have all earlier writes.
 func (k keys) confirmed() string { return k.prefix + "QIAO_CONFIRMED" }
 
-// notes is a hash of the notes that Seata has no place for.
+// notes names the hash of the notes for which Seata has no key.
 func (k keys) notes() string { return k.prefix + "QIAO_NOTES" }
 
-// history is a hash with the content of the history's blocks, historyIndex a sorted set that describes them.
+// history names the hash with the content of the history's blocks. historyIndex names the sorted set that describes the
+// blocks.
 func (k keys) history() string      { return k.prefix + "QIAO_HISTORY" }
 func (k keys) historyIndex() string { return k.prefix + "QIAO_HISTORY_INDEX" }
 
-// namespaces is what the key of a namespace's transaction groups begins with: Seata's
-// hashes from a group to the cluster that serves it
-// (org.apache.seata.server.storage.redis.store.RedisVGroupMappingStoreManager).
+// namespaces returns the key prefix of Seata's hashes of transaction groups. Each namespace has one hash, which maps a
+// group to the cluster that serves it (org.apache.seata.server.storage.redis.store.RedisVGroupMappingStoreManager).
 func (k keys) namespaces() string { return k.prefix + "SEATA_NAMINGSERVER_NAMESPACE_" }
 
-// member names a transaction in live and due: texts of one length, whose order is
-// that of the ids.
+// member formats a transaction id as a member of the live and due sets. It pads the id with zeros, so that the lexical
+// order equals the numeric order.
 func member(id int64) string { return fmt.Sprintf("%019d", id) }
 
-// tombstoneScore is a tombstone's score: when it expires, and its outcome in the low bits.
+// tombstoneScore encodes a tombstone as a score: the expiry time in the high bits, and the outcome in the low bits.
 func tombstoneScore(t *storage.Tombstone) int64 {
 	return min(max(t.ExpiresAt, 0), 1<<46)<<tombstoneBits | int64(t.Outcome)&(1<<tombstoneBits-1)
 }
 
-// tombstoneBits holds every status of Seata's; a score stays below 2^53, up to which
-// Redis counts exactly.
+// tombstoneBits is the number of bits for the outcome in a score. It is enough for every Seata status, and keeps the
+// score below 2^53, up to which Redis's floating-point scores are exact.
 const tombstoneBits = 6
 
-// tombstoneOutcome is the outcome in a score.
+// tombstoneOutcome extracts the outcome from a tombstone's score.
 func tombstoneOutcome(score int64) protocol.GlobalStatus {
 	return protocol.GlobalStatus(score & (1<<tombstoneBits - 1))
 }

@@ -10,23 +10,28 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// While nodes of this program run, a transaction with few branches is lean: its hash
-// has the whole of it in one field, and no other key but those of its row locks. A word of
-// a command costs Redis about a microsecond, and Seata's form of two branches has a hundred
-// and eighty words more. It gets Seata's form when it has more branches, when another
-// program has changed it, and when the last node goes; that form it keeps.
+// A transaction is stored in one of two forms. Seata's form has a hash for the transaction, a hash for each branch, and
+// lists of the branches and their locks. In the lean form, one field of the transaction's hash holds the whole state,
+// and the only other keys are the row locks.
+//
+// While Qiao nodes run, transactions with few branches use the lean form, because it is cheaper. Each command argument
+// costs Redis about a microsecond, and Seata's form needs 180 more arguments for a transaction with two branches.
+//
+// A transaction is expanded to Seata's form when it gets more than maxLean branches, when another program has changed
+// it, or when the last node shuts down. It never returns to the lean form.
 
 const (
-	// leanField has the transaction, encoded by storage.AppendState. The hash also has its
-	// status and XID in Seata's fields.
+	// leanField is the hash field that holds a lean transaction, encoded by storage.AppendState. The hash also has the
+	// status and the XID in Seata's fields.
 	leanField = "qiao_state"
-	// labelsField has the labels, in both forms. Java and releases without labels leave it alone.
+	// labelsField is the hash field that holds the labels, in both forms. Java and releases without labels do not touch
+	// it.
 	labelsField = "qiao_labels"
-	// maxLean bounds the branches: each step writes all of them.
+	// maxLean limits the branches of a lean transaction, because each Batch rewrites all of them.
 	maxLean = 16
 )
 
-// unpack reads a lean transaction.
+// unpack decodes the value of leanField into r.
 func (r *record) unpack(packed string) error {
 	state, err := storage.DecodeState([]byte(packed))
 	if err != nil {
@@ -57,8 +62,8 @@ func (p *plan) setLean(before, after *record) {
 	p.doSet(p.key, append(fields, leanField, string(packed), "qiao_mark", after.mark))
 }
 
-// expand adds the commands that give a transaction Seata's form, at a moment in
-// milliseconds since 1970. What stands in its keys already is written again.
+// expand adds the commands that write a transaction in Seata's form. at is the modification time in Unix milliseconds.
+// Data that is already in Seata's keys is written again.
 func (p *plan) expand(r *record, at int64) {
 	now := strconv.FormatInt(at, 10)
 	p.do("DEL", p.branches(r.XID), p.locks(r.XID))
@@ -81,8 +86,8 @@ func (p *plan) expand(r *record, at int64) {
 	p.do("HDEL", p.key, leanField)
 }
 
-// handOver is the plan that gives a lean transaction Seata's form as it is: its mark and
-// so its revision stay.
+// handOver returns the plan that converts a lean transaction to Seata's form without changing its state. The mark, and
+// so the revision, stays the same.
 func (n planner) handOver(r *record) *plan {
 	listed := *r
 	listed.lean, listed.listed = false, len(r.Branches)
@@ -92,11 +97,11 @@ func (n planner) handOver(r *record) *plan {
 	return p
 }
 
-// maxExpand is how many transactions one run of the script gives Seata's form: each has
-// some two hundred words, and others wait meanwhile.
+// maxExpand is the number of transactions that one run of the script converts to Seata's form. It is small because each
+// needs about 200 arguments, and Redis serves no other client meanwhile.
 const maxExpand = 8
 
-// expandAll gives all lean transactions Seata's form, unless another node comes.
+// expandAll converts all lean transactions to Seata's form. It stops and returns false if another node starts.
 func (s *Store) expandAll() (last bool, err error) {
 	after := int64(0)
 	return s.whileLast(func(ctx context.Context) (more bool, err error) {
@@ -109,7 +114,7 @@ func (s *Store) expandAll() (last bool, err error) {
 			return false, err
 		}
 		if err := s.expandPage(ctx, records); errors.Is(err, errLeaseEnded) {
-			return true, nil // the rest of the page, with the lease renewed
+			return true, nil // renew the lease and redo the rest of the page
 		} else if err != nil {
 			return false, err
 		}
@@ -120,9 +125,11 @@ func (s *Store) expandAll() (last bool, err error) {
 	})
 }
 
-// errLeaseEnded: a page took longer than the lease lasts. Nobody else need have it.
+// errLeaseEnded means that the lease expired while a page was processed. It does not imply that another node has taken
+// the worker id.
 var errLeaseEnded = errors.New("the lease ended meanwhile")
 
+// expandPage converts the lean transactions among records, in one pipeline.
 func (s *Store) expandPage(ctx context.Context, records []*record) error {
 	var requests []*request
 	for _, r := range records {
@@ -142,7 +149,7 @@ func (s *Store) expandPage(ctx context.Context, records []*record) error {
 	for _, one := range all {
 		for i, r := range one.requests {
 			switch answer, err := one.answer(i); {
-			case err != nil: // it stays lean
+			case err != nil: // the transaction stays lean
 				s.cfg.Logger.Error("a transaction cannot be handed over to a Java coordinator; only Qiao can continue it", "xid", r.next.XID, "error", err)
 			case answer == int64(answerMoved):
 				return errNotLast

@@ -13,33 +13,37 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
-// ErrLeaseLost: another coordinator has this one's worker id, as this one was silent
-// for too long. It must not go on; started again it takes a new one.
+// ErrLeaseLost means that another coordinator has taken this node's worker id, because this node was silent for too
+// long. The node must stop. After a restart it takes a new worker id.
 var ErrLeaseLost = shared.ErrLeaseLost
 
-// node is this coordinator among those on Redis. Every Batch is refused by Redis itself unless it has the lease, so
-// that a node that stalled for long writes nothing. As long as nobody has taken the worker id it may take the lease up
-// again: when Redis was away for everybody, all nodes go on afterwards.
+// node represents this coordinator among the coordinators that share the Redis. Each of them holds a lease on a worker
+// id, which is part of every id that it generates. node implements shared.Leases with lease.lua and nodes.lua.
+//
+// apply.lua refuses every Batch from a node without a valid lease, so a node that has stalled for a long time cannot
+// write. A node may renew an expired lease as long as no other node has taken its worker id. So all nodes continue
+// after an outage of Redis.
 type node struct {
 	*shared.Node
 	s *Store
-	// token is this node's alone, and short, a part of it, in the marks it leaves.
+	// token is a random string that identifies this node as the holder of its lease. short is a prefix of token, used
+	// in the marks of transactions (see record.mark).
 	token, short string
-	// lasting is "1" where Redis evicts leases that have a time to live.
+	// lasting is "1" if Redis may evict keys that have a TTL. The lease is then stored without a TTL, and its expiry
+	// time is in keys.ends.
 	lasting string
 
 	mu sync.Mutex
-	// crashed is how many nodes had ended without giving their worker id back, when they
-	// were most.
+	// crashed is the highest number seen so far of nodes that have stopped without releasing their worker id.
 	crashed int64
-	// latest is the highest sequence of an id that this node has given to Redis: should
-	// Redis lose it, it is told again.
+	// latest is the highest sequence number of the ids that this node has sent to Redis. It is sent again with each
+	// lease operation, in case Redis has lost it.
 	latest int64
-	// run is the Redis process that had the lease last.
+	// run is the run id of the Redis process that last confirmed the lease.
 	run string
 }
 
-// join takes a worker id that nobody uses, and holds it.
+// join takes the lease on an unused worker id.
 func (s *Store) join(ctx context.Context, d Durability) (*node, error) {
 	n := &node{s: s, token: rand.Text()}
 	if d.evictsLeases() {
@@ -71,14 +75,15 @@ func (n *node) Used(ctx context.Context) (map[int]bool, error) {
 	return used, err
 }
 
-// Answers of lease.lua.
+// These are results of lease.lua. leaseOthers means that the worker id belongs to another node. leaseLast means that
+// the id was not released, because this is the last node.
 const (
 	leaseOthers  = 0
-	leaseTakenUp = 2 // it had ended
+	leaseTakenUp = 2 // the lease had expired, and was renewed
 	leaseLast    = 3
 )
 
-// lease runs lease.lua.
+// lease runs an operation of lease.lua for a worker id: "take", "keep", "leave" or "part".
 func (n *node) lease(ctx context.Context, what string, worker int) (answer int64, err error) {
 	n.mu.Lock()
 	latest := n.latest
@@ -108,7 +113,7 @@ func latestText(latest int64) string {
 	return strconv.FormatInt(latest, 10)
 }
 
-// used notes the ids that a Batch is about to use.
+// used records the sequence numbers of the new ids in b (see node.latest).
 func (n *node) used(next *record, b *storage.Batch) {
 	latest := int64(0)
 	if b.Revision == 0 {
@@ -145,8 +150,9 @@ func (n *node) Renew(ctx context.Context) error {
 	return nil
 }
 
-// retake takes the worker id again if Redis names another node as its last holder only because it has become another process, which knows an
-// earlier state.
+// retake is called when Redis names another node as the last holder of this node's worker id. If Redis has restarted or
+// failed over since the last renewal, that may only be outdated data. In that case retake tries to take the id again,
+// unless another live node has this node's address.
 func (n *node) retake(ctx context.Context) (answer int64, err error) {
 	n.mu.Lock()
 	same := n.run == n.s.server.runID()
@@ -194,19 +200,20 @@ func (n *node) Live(ctx context.Context) ([]storage.Node, error) {
 // Tend implements shared.Leases.
 func (n *node) Tend(ctx context.Context) error { return n.s.recheckDamaged(ctx) }
 
-// leave gives the worker id back.
+// leave releases the worker id.
 func (n *node) leave() error {
 	_, err := n.giveBack("leave")
 	return err
 }
 
-// leaveUnlessLast gives the worker id back unless this is the last node. Of several that go at the same
-// moment one is the last.
+// leaveUnlessLast releases the worker id, unless this is the last node, which needs its lease for the handover. If all
+// nodes stop at the same moment, exactly one of them is the last.
 func (n *node) leaveUnlessLast() (last bool, err error) { return n.giveBack("part") }
 
+// giveBack runs the operation of lease.lua that how names, "leave" or "part".
 func (n *node) giveBack(how string) (last bool, err error) {
 	if n.Err() != nil {
-		return false, nil // it is another's
+		return false, nil // the worker id belongs to another node
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()

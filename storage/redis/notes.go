@@ -16,11 +16,11 @@ import (
 
 var _ storage.Movable = (*Store)(nil)
 
-// noteSeparator stands between a note's kind and its key in our hash.
+// noteSeparator separates a note's kind from its key in the field names of the notes hash.
 const noteSeparator = "\x00"
 
-// PutNote implements storage.Movable. A transaction group is where Seata keeps it, and
-// a Java coordinator finds it there; other notes are in a hash of ours.
+// PutNote implements storage.Movable. A transaction group is stored under Seata's key, where a Java coordinator finds
+// it. Other notes are stored in the hash keys.notes.
 func (s *Store) PutNote(ctx context.Context, n storage.Note) error {
 	if err := errors.Join(s.open(ctx), s.node.Fit()); err != nil {
 		return err
@@ -62,8 +62,7 @@ func (s *Store) writeNote(ctx context.Context, kind string, args []string) error
 	return nil
 }
 
-// write runs a script that writes and may be run again, and waits for the replicas that are
-// to have it.
+// write runs an idempotent script that writes, and then waits for the replicas if the configuration requires it.
 func (s *Store) write(ctx context.Context, sc script, key string, args ...string) (reply any, err error) {
 	var short error
 	err = s.server.withRetry(ctx, func(c *goredis.Client) error {
@@ -81,7 +80,7 @@ func (s *Store) write(ctx context.Context, sc script, key string, args ...string
 	return reply, short
 }
 
-// noteArgs are what note.lua gets.
+// noteArgs returns the arguments of note.lua for writing n.
 func (s *Store) noteArgs(n storage.Note) ([]string, error) {
 	if n.Kind == "" || strings.Contains(n.Kind, noteSeparator) {
 		return nil, fmt.Errorf("%w: kind %q", storage.ErrBadNote, n.Kind)
@@ -98,8 +97,8 @@ func (s *Store) noteArgs(n storage.Note) ([]string, error) {
 	return append(args, s.keys.namespaces()+g.Namespace, g.Name, g.Cluster), nil
 }
 
-// Notes implements storage.Movable. To list the transaction groups Redis walks through
-// all of its keys, a page at a time: Seata has no list of its namespaces.
+// Notes implements storage.Movable. Listing the transaction groups makes Redis scan all its keys, page by page, because
+// Seata keeps no list of its namespaces.
 func (s *Store) Notes(ctx context.Context, kind string) ([]storage.Note, error) {
 	if err := s.open(ctx); err != nil {
 		return nil, err
@@ -124,13 +123,13 @@ func (s *Store) Notes(ctx context.Context, kind string) ([]storage.Note, error) 
 		}
 	}
 	slices.SortFunc(notes, func(a, b storage.Note) int { return cmp.Compare(a.Key, b.Key) })
-	return slices.Compact(notes), nil // the walk may meet a key twice
+	return slices.Compact(notes), nil // SCAN may return a key twice
 }
 
-// groupsPage is how many keys Redis looks at in one go.
+// groupsPage is the number of keys that Redis examines in one step of the scan.
 const groupsPage = 2000
 
-// groups lists the transaction groups that are where Seata keeps them.
+// groups lists the transaction groups that are stored under Seata's keys.
 func (s *Store) groups(ctx context.Context) (groups []storage.Note, err error) {
 	prefix := s.keys.namespaces()
 	for cursor := "0"; ; {
@@ -161,15 +160,15 @@ func (s *Store) groups(ctx context.Context) (groups []storage.Note, err error) {
 	}
 }
 
-// escapeGlob is text as a pattern of Redis that only it matches.
+// escapeGlob returns a Redis glob pattern that matches only text.
 func escapeGlob(text string) string {
 	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`, `]`, `\]`).Replace(text)
 }
 
 // Outcomes implements storage.Movable.
 func (s *Store) Outcomes(ctx context.Context, f func(storage.Outcome) bool) error {
-	// A page begins at the score where the last one ended, after those of that score
-	// which were in it.
+	// Several tombstones can have the same score. So each page starts at the last score of the previous page, and skips
+	// the entries with that score that were already seen.
 	for from, seen := "-inf", int64(0); ; {
 		if err := s.open(ctx); err != nil {
 			return err
@@ -200,7 +199,7 @@ func (s *Store) Outcomes(ctx context.Context, f func(storage.Outcome) bool) erro
 	}
 }
 
-// tombstoneOf reads a member of the tombstones.
+// tombstoneOf decodes an entry of the sorted set of tombstones.
 func tombstoneOf(z goredis.Z) (g storage.Outcome, err error) {
 	text, _ := z.Member.(string)
 	if g.ID, err = strconv.ParseInt(text, 10, 64); err != nil {
@@ -216,7 +215,7 @@ func (s *Store) Others(ctx context.Context) ([]storage.Node, error) {
 	if err := s.open(ctx); err != nil {
 		return nil, err
 	}
-	// With the lease renewed the node that has this one's worker id is this one.
+	// Renew the lease first. That proves that the listed node with this worker id is this node.
 	if err := s.node.Keep(ctx); err != nil {
 		return nil, s.failedRead("look for other nodes", err)
 	}

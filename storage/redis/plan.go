@@ -12,43 +12,44 @@ import (
 )
 
 const (
-	// maxRows bounds the rows of a transaction, which its end frees in one Batch: Redis does nothing else while it runs a
-	// script, and takes about a million words in one command.
+	// maxRows limits the rows that one transaction may lock, because a single Batch releases them all at its end. Redis
+	// serves no other client while it runs a script, and accepts about a million arguments in one command.
 	maxRows = 50_000
-	// maxWords bounds one command of a script: Lua's stack is small.
+	// maxWords limits the arguments of one command in a script, because Lua's stack is small.
 	maxWords = 1000
 )
 
-// ErrTooManyRows reports a Batch with which a transaction would lock so many rows that its end kept Redis from everything else
-// for too long. Nothing was written, and to try again does not help: change fewer rows in one transaction.
+// ErrTooManyRows means that a Batch would make a transaction lock so many rows that releasing them would block Redis
+// for too long. Nothing was written, and a retry does not help. Change fewer rows in one transaction.
 var ErrTooManyRows error = storage.Unfit(fmt.Sprintf("more than %d row locks in one transaction", maxRows))
 
-// plan is what apply.lua gets for one Batch. It is computed without I/O.
+// plan is the translation of one Batch into the input of apply.lua: the preconditions, the rows that must be free, and
+// the Redis commands to run. It is computed without I/O. The head of apply.lua describes the layout of words.
 type plan struct {
 	keys
-	key   string // the transaction's hash
+	key   string // the key of the transaction's hash
 	words packedArgs
-	// wanted are the rows that must be free, in the order of the words.
+	// wanted lists the rows that must be free, in the same order as in words.
 	wanted []storage.RowKey
-	// next is what the transaction is when the Batch has been applied.
+	// next is the transaction's record after the Batch has been applied.
 	next *record
-	// adds: the Batch begins a transaction or adds branches, which a store that is
-	// nearly full refuses.
+	// adds is true if the Batch begins a transaction or adds branches. Redis refuses such a Batch when it is out of
+	// memory.
 	adds bool
-	// count is what the Batch adds to the number in keys.counts.
+	// count is the amount that the Batch adds to the counter keys.counts.
 	count int64
-	// tombstone is the score of the tombstone that it leaves, or empty.
+	// tombstone is the score of the transaction's tombstone if the Batch finishes it, and empty otherwise.
 	tombstone string
 }
 
-// planner is what all plans of a node have in common.
+// planner builds plans. It holds the values that all plans of a node have in common.
 type planner struct {
 	keys
-	lease, token string // this node's
+	lease, token string // the key of this node's lease, and its token
 }
 
-// plan computes how b is applied to a transaction that is as before says. batch is a
-// text that no other Batch has.
+// plan returns the plan that applies b to the transaction whose current record is before. batch is a unique token for
+// this Batch (see Store.batchToken).
 func (n planner) plan(before *record, b *storage.Batch, batch string) (*plan, error) {
 	if err := shared.CheckBegin(b); err != nil {
 		return nil, err
@@ -62,7 +63,8 @@ func (n planner) plan(before *record, b *storage.Batch, batch string) (*plan, er
 		return nil, err
 	}
 	after := before.successor(b, next, batch)
-	if len(wanted) > 0 && len(after.held) > maxRows { // what is locked must always be freed
+	if len(wanted) > 0 && len(after.held) > maxRows {
+		// Only a Batch that takes locks is limited, because releasing locks must always be possible.
 		return nil, fmt.Errorf("%s: %w", b.XID, ErrTooManyRows)
 	}
 	tombstone := ""
@@ -93,14 +95,19 @@ func (n planner) plan(before *record, b *storage.Batch, batch string) (*plan, er
 	return p, nil
 }
 
-// expected is what apply.lua compares besides the status.
+// expected holds the values, besides the status, that apply.lua compares with the stored transaction.
 type expected struct {
-	mark      string
-	branches  int
+	// mark is the mark that the transaction must have, and branches is the required length of Seata's list of its
+	// branches.
+	mark     string
+	branches int
+	// tombstone is the score that the Batch writes if it finishes the transaction. By that score the script recognizes
+	// a resent Batch.
 	tombstone string
 }
 
-// start is the head of a plan's words.
+// start returns a new plan with the header words that apply.lua expects first. The caller must add the wanted rows, and
+// then the commands.
 func (n planner) start(before, after *record, x string, e expected) *plan {
 	p := &plan{keys: n.keys, key: n.global(after.Global.ID), next: after, words: newWords(), tombstone: e.tombstone}
 	for _, word := range []string{
@@ -120,7 +127,8 @@ func (p *plan) do(words ...string) {
 	}
 }
 
-// doEach adds a command for many words, or several of them.
+// doEach adds a command with any number of arguments, split into several commands of at most maxWords arguments. key,
+// if not empty, comes first in each command.
 func (p *plan) doEach(command, key string, words []string) {
 	for part := range slices.Chunk(words, maxWords) {
 		if key == "" {
@@ -137,7 +145,7 @@ func (p *plan) doEach(command, key string, words []string) {
 	}
 }
 
-// doSet adds an HSET of what pairs holds, if that is anything.
+// doSet adds an HSET of the field names and values in pairs, unless pairs is empty.
 func (p *plan) doSet(key string, pairs []string) {
 	if len(pairs) == 0 {
 		return
@@ -150,7 +158,7 @@ func (p *plan) doSet(key string, pairs []string) {
 	}
 }
 
-// change adds the commands of a transaction that goes on.
+// change adds the commands for a Batch that does not finish its transaction.
 func (p *plan) change(before, after *record, b *storage.Batch) {
 	switch {
 	case after.lean:
@@ -170,7 +178,7 @@ func (p *plan) change(before, after *record, b *storage.Batch) {
 	}
 }
 
-// changeListed changes a transaction that stands in Seata's keys.
+// changeListed adds the commands that update a transaction stored in Seata's form.
 func (p *plan) changeListed(before, after *record, b *storage.Batch) {
 	now := strconv.FormatInt(b.At, 10)
 	p.changeBranches(before, after, b, now)
@@ -190,8 +198,8 @@ func (p *plan) setDue(after *record) {
 	p.do("ZADD", p.due(), strconv.FormatInt(after.Global.DueAt, 10), member(after.Global.ID))
 }
 
-// globalChanges lists the fields of a transaction's hash that differ. Java wants each
-// of its own to be there.
+// globalChanges returns the names and values of the changed fields of a transaction's hash. If the hash did not exist,
+// it includes all of Seata's fields, because Java requires them.
 func globalChanges(was, is *storage.Global, existed bool) []string {
 	fields := make([]string, 0, 32)
 	text := func(name, old, new string) {
@@ -214,7 +222,7 @@ func globalChanges(was, is *storage.Global, existed bool) []string {
 	if !existed {
 		fields = append(fields, "applicationData", "")
 	}
-	existed = true // ours are there only when they say something
+	existed = true // Qiao's own fields are written only if they have changed, so empty values are left out.
 	number("qiao_due", was.DueAt, is.DueAt)
 	number("qiao_attempts", int64(was.Attempts), int64(is.Attempts))
 	text("qiao_evidence", was.Evidence, is.Evidence)
@@ -222,7 +230,7 @@ func globalChanges(was, is *storage.Global, existed bool) []string {
 	return fields
 }
 
-// changeBranches adds the commands for branches that are new, different or gone.
+// changeBranches adds the commands for added, changed and removed branches.
 func (p *plan) changeBranches(before, after *record, b *storage.Batch, now string) {
 	created := before.created
 	for i := range b.Add {
@@ -244,7 +252,9 @@ func (p *plan) changeBranches(before, after *record, b *storage.Batch, now strin
 			}
 		}
 	}
-	from := "1" // LREM searches from the end of the list at which phase two works
+	// Let LREM search from the end of the list where phase two removes branches: the head for a commit, the tail for a
+	// rollback.
+	from := "1"
 	if shared.Rolls(after.Global.Status) {
 		from = "-1"
 	}
@@ -281,7 +291,8 @@ func branchChanges(was, is *storage.Branch, now string) []string {
 	return fields
 }
 
-// lockedField is for a branch that locks without rows.
+// lockedField returns the value of the field qiao_locked. It stores Locked for a branch with an empty lock key, which
+// has no list of rows to show it.
 func lockedField(b *storage.Branch) string {
 	if b.Locked {
 		return "1"
@@ -289,6 +300,8 @@ func lockedField(b *storage.Branch) string {
 	return ""
 }
 
+// newBranch returns the field names and values for the hash of a new branch. created becomes gmtCreate, which must not
+// decrease from one branch to the next, because Java sorts the branches by it.
 func newBranch(after *record, b *storage.Branch, created int64, now string) []string {
 	fields := []string{
 		"xid", after.XID, "transactionId", strconv.FormatInt(after.Global.ID, 10), "branchId", strconv.FormatInt(b.ID, 10),
@@ -310,7 +323,8 @@ func newBranch(after *record, b *storage.Branch, created int64, now string) []st
 	return fields
 }
 
-// changeLocks adds the commands for rows that are taken, freed or another branch's now.
+// changeLocks adds the commands for rows that are locked, released, or passed to another branch of the transaction.
+// When a rollback begins, it also sets the status of each lock to 1, which means "rolling back" to Seata.
 func (p *plan) changeLocks(before, after *record, b *storage.Batch) {
 	rolling := shared.Rolls(after.Global.Status) && !shared.Rolls(before.Global.Status)
 	if sameHeld(b) && !rolling {
@@ -353,8 +367,8 @@ func (p *plan) take(after *record, row storage.RowKey, branch int64) {
 	p.doSet(p.row(row), fields)
 }
 
-// lists keeps the lists of rows that Java releases locks by, one for each branch. It
-// returns the keys to delete, its own added.
+// lists updates Seata's list of locked rows for each branch, which Java uses to release locks. It returns freed, the
+// keys to delete, and appends the key of these lists when no locks are left.
 func (p *plan) lists(before, after *record, b *storage.Batch, freed []string) []string {
 	for i := range b.Add {
 		if is := after.Branch(b.Add[i].ID); is != nil && listed(is) {
@@ -362,7 +376,7 @@ func (p *plan) lists(before, after *record, b *storage.Batch, freed []string) []
 		}
 	}
 	var gone []string
-	rest := after.Branches // in the same order
+	rest := after.Branches // in the same order as before.Branches
 	for i := range before.Branches {
 		was, stays := &before.Branches[i], false
 		if len(rest) > 0 && rest[0].ID == was.ID {
@@ -382,12 +396,12 @@ func (p *plan) lists(before, after *record, b *storage.Batch, freed []string) []
 	return freed
 }
 
-// listed reports whether a branch has a list of rows.
+// listed reports whether a branch holds row locks, and so has a list of rows in Seata's form.
 func listed(b *storage.Branch) bool { return b.Locked && b.LockKey != "" }
 
-// listOf joins the keys of a branch's rows.
+// listOf returns the Redis keys of a branch's row locks, joined with semicolons.
 func (p *plan) listOf(b *storage.Branch) string {
-	rows, _ := storage.RowKeys(b.ResourceID, b.LockKey) // was checked when the branch was added
+	rows, _ := storage.RowKeys(b.ResourceID, b.LockKey) // validated when the branch was added
 	if len(rows) == 1 {
 		return p.row(rows[0])
 	}
@@ -398,7 +412,7 @@ func (p *plan) listOf(b *storage.Branch) string {
 	return strings.Join(list, ";")
 }
 
-// finish adds the commands that leave nothing of a transaction but its tombstone.
+// finish adds the commands that delete all keys of a transaction and write its tombstone.
 func (p *plan) finish(before, after *record, b *storage.Batch) {
 	x := after.XID
 	if before.Exists() {
@@ -430,8 +444,8 @@ func (p *plan) finish(before, after *record, b *storage.Batch) {
 	p.leave(ids...)
 }
 
-// leave notes the latest id of transactions and branches that will not be there any
-// more: those that are there are found as they are.
+// leave adds the commands that record, for each worker, the latest of the given ids. It is called for transactions and
+// branches that are being deleted, so that LastID still accounts for them. LastID finds the other ids by scanning.
 func (p *plan) leave(ids ...int64) {
 	latest := make(map[int64]int64, 1) // by worker
 	for _, id := range ids {
@@ -447,11 +461,12 @@ func (p *plan) usedID(id int64) {
 	p.do("ZADD", p.ids(), "GT", strconv.FormatInt(sequenceOf(id), 10), strconv.FormatInt(id>>storage.SequenceBits, 10))
 }
 
-// sequenceOf is the part of an id that counts up; as a score Redis compares it exactly.
+// sequenceOf returns the sequence number in an id, without the worker id. Unlike a whole id, it is small enough to be
+// an exact Redis score.
 func sequenceOf(id int64) int64 { return id & (1<<storage.SequenceBits - 1) }
 
-// adopt computes how a transaction that another program has changed, or made, becomes
-// one of ours at its next revision.
+// adopt returns the plan that takes over a transaction which another program has created or changed. The transaction
+// gets a new revision, a mark and a due time, and is added to the live set.
 func (n planner) adopt(r *record, batch string) *plan {
 	after := *r
 	after.Revision++
@@ -477,9 +492,12 @@ func (n planner) adopt(r *record, batch string) *plan {
 	return p
 }
 
-// dueOf is when a transaction that another program left has to be looked at: at its
-// time-out, at once when its phase two has begun, and never when it waits for an operator. One that
-// has ended is there as long as Java has not removed it, which may have died before, or if a branch came late.
+// dueOf returns the due time for a transaction that another program has left:
+//   - An open transaction is due at its timeout.
+//   - A transaction in phase two is due at once.
+//   - A finished transaction is also due at once. It still exists if Java died before removing it, or if a branch was
+//     registered late.
+//   - A transaction that waits for an operator is never due, and dueOf returns 0.
 func dueOf(g *storage.Global) int64 {
 	switch s := g.Status; {
 	case s == protocol.StatusBegin:

@@ -17,15 +17,16 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
-// errReplaced reports a write to a primary that the sentinels have replaced. It accepts writes for some more seconds.
+// errReplaced reports a write to a primary that the sentinels have replaced. The old primary keeps accepting writes for
+// a few seconds.
 var errReplaced = errors.New("the sentinels have promoted another node")
 
-// replication is a primary's answer to INFO replication.
+// replication is a primary's parsed reply to INFO replication.
 type replication struct {
 	// id names the stream of writes to which the offsets refer. It changes with a restart or a promotion.
 	id     string
 	offset int64
-	// acknowledged has the offset that each connected replica has confirmed, by the replica's address.
+	// acknowledged maps the address of each connected replica to the offset that it has confirmed.
 	acknowledged map[string]int64
 }
 
@@ -62,10 +63,10 @@ func (r replication) has(replica string, offset int64) bool {
 	return connected && acknowledged >= offset
 }
 
-// queueWaitForPromotable is awaitReplicas for Config.WaitAllReplicas.
+// queueWaitForPromotable implements awaitReplicas for Config.WaitAllReplicas.
 //
-// WAIT only counts replicas, but a fail-over depends on which of them have a write. So WAIT merely passes the time, and
-// INFO names the replicas that have confirmed the offset of the pipeline's writes.
+// WAIT only counts replicas, but the safety of a failover depends on which replicas have a write. So WAIT is only used
+// to wait, and INFO then shows which replicas have confirmed the offset of the pipeline's writes.
 func (s *Store) queueWaitForPromotable(ctx context.Context, c *goredis.Client, pipe goredis.Pipeliner) (enough func() error) {
 	before := pipe.Info(ctx, "replication")
 	wrote, _ := s.queueWait(ctx, pipe, max(1, s.server.sentinels.last.Load().replicasUp()))
@@ -82,7 +83,8 @@ func (s *Store) queueWaitForPromotable(ctx context.Context, c *goredis.Client, p
 				s.server.relocate(ctx, c)
 				return err
 			}
-			// WAIT ends too early if it has counted a replica that the last survey did not expect.
+			// Poll until the deadline, because WAIT returns too early if it has counted a replica that the last survey
+			// did not expect.
 			if err == nil || time.Now().After(deadline) || sleep.For(ctx, backoff.Delay(attempt, time.Millisecond, 100*time.Millisecond)) != nil {
 				return err
 			}
@@ -93,8 +95,9 @@ func (s *Store) queueWaitForPromotable(ctx context.Context, c *goredis.Client, p
 
 // checkPromotable returns nil if every replica that the sentinels could promote has the writes up to written.
 //
-// If all replicas have them, the age of the survey does not matter. To go on without a replica, the sentinels must report
-// it as down after the write: an older report could be about a replica that has returned and been promoted since.
+// If all replicas have the writes, the last survey of the sentinels is enough, however old it is. To continue without a
+// replica, the sentinels must report it as down after the write. An older report could be about a replica that has
+// since returned and been promoted.
 func (s *Store) checkPromotable(ctx context.Context, c *goredis.Client, written replication, info *goredis.StringCmd) error {
 	now, err := parseReplication(info)
 	if err != nil {

@@ -34,10 +34,12 @@ func (s *Store) Load(ctx context.Context, x string) (storage.State, error) {
 	return storage.State{}, nil
 }
 
-// confirm waits until enough replicas have what was read, if they are to have what is
-// acknowledged. A step that too few of them had may be asked for again, and the answer to
-// that follows from what is read; and who finds a row free reads it. source is the Redis from
-// before the read.
+// confirm waits until enough replicas have the data that was just read. It does nothing unless writes wait for
+// replicas, too. source is the primary as it was before the read, and attempted describes the read for error messages.
+//
+// Without this wait, a caller could act on data that a failover then loses. For example, a client may repeat a request
+// whose write reached too few replicas, and the reply then follows from the read alone. Likewise, a client that finds a
+// row unlocked goes on to read that row.
 func (s *Store) confirm(ctx context.Context, source primary, attempted string) error {
 	if !s.cfg.waitsForReplicas() {
 		return nil
@@ -51,15 +53,18 @@ func (s *Store) confirm(ctx context.Context, source primary, attempted string) e
 	return nil
 }
 
-// maxTakeOver bounds how often another program may be faster.
+// maxTakeOver limits the attempts to adopt a transaction that another program keeps changing.
 const maxTakeOver = 20
 
-// load reads a transaction and remembers it. What another program has made of it
-// becomes a revision of its own first, so that what was decided before is refused.
+// load reads a transaction and caches it. If there is no live transaction, it returns nil, and the score of the
+// tombstone or 0.
+//
+// If another program has changed the transaction, load first adopts that change as a new revision. So Batches computed
+// from the earlier state are refused.
 func (s *Store) load(ctx context.Context, x string) (r *record, tombstone int64, err error) {
 	_, id, err := xid.Parse(x)
 	if err != nil {
-		return nil, 0, nil // no transaction has such an XID
+		return nil, 0, nil // no transaction has a malformed XID
 	}
 	for range maxTakeOver {
 		key := s.keys.global(id)
@@ -90,8 +95,8 @@ func (s *Store) load(ctx context.Context, x string) (r *record, tombstone int64,
 	return nil, 0, fmt.Errorf("take over transaction %s: %w: another program changes it all the time", x, storage.ErrUnavailable)
 }
 
-// adopt makes what another program left a transaction of ours. It may be that one was
-// faster.
+// adopt takes over a transaction that another program has created or changed. It does nothing if the transaction has
+// changed again meanwhile, so the caller must read it again.
 func (s *Store) adopt(ctx context.Context, r *record) error {
 	p := s.planner.adopt(r, s.batchToken())
 	reply, err := s.server.eval(ctx, decideScript, p.key, string(p.words.packed()))
@@ -104,8 +109,8 @@ func (s *Store) adopt(ctx context.Context, r *record) error {
 	return err
 }
 
-// recount counts branches and locks again: a node that crashed took what it had counted
-// last with it, and another program counts nothing.
+// recount scans all transactions and resets the counter of branches and locks. The counter can be wrong because a
+// crashed node loses its last updates, and because Java does not maintain it.
 func (s *Store) recount(ctx context.Context) error {
 	branches, locks := 0, 0
 	err := s.scan(ctx, 0, func(r *record) bool {
@@ -151,7 +156,7 @@ func (s *Store) CheckLocks(ctx context.Context, x string, rows []storage.RowKey)
 	return s.confirm(ctx, source, "check the row locks")
 }
 
-// Due implements storage.Store. With several nodes on Redis each lists its share.
+// Due implements storage.Store. When several nodes share the Redis, each node lists only its share of the transactions.
 func (s *Store) Due(ctx context.Context, now int64, limit int) ([]string, error) {
 	if err := s.open(ctx); err != nil || limit <= 0 {
 		return nil, err
@@ -183,8 +188,8 @@ func (s *Store) Due(ctx context.Context, now int64, limit int) ([]string, error)
 	return due[:min(len(due), limit)], nil
 }
 
-// xids reads the XIDs of live transactions. One that another program has removed is
-// forgotten here too.
+// xids returns the XIDs for members of the live or due set. It skips damaged transactions. If another program has
+// deleted a transaction, xids removes it from both sets.
 func (s *Store) xids(ctx context.Context, members []string) ([]string, error) {
 	if len(members) == 0 {
 		return nil, nil
@@ -202,7 +207,7 @@ func (s *Store) xids(ctx context.Context, members []string) ([]string, error) {
 			xids = append(xids, cmd.Val())
 			continue
 		}
-		records, err := s.readPage(ctx, members[i:i+1]) // it is gone, or damaged
+		records, err := s.readPage(ctx, members[i:i+1]) // the transaction is deleted or damaged
 		if err == nil && records[0] == nil {
 			err = s.forget(ctx, members[i])
 		}
@@ -213,7 +218,7 @@ func (s *Store) xids(ctx context.Context, members []string) ([]string, error) {
 	return xids, nil
 }
 
-// forget removes a transaction that is gone from our lists. Its id never comes again.
+// forget removes a deleted transaction from the live and due sets. That is safe because ids are never reused.
 func (s *Store) forget(ctx context.Context, member string) error {
 	pipe := s.server.client.Load().Pipeline()
 	pipe.ZRem(ctx, s.keys.due(), member)
@@ -233,6 +238,8 @@ func (s *Store) Scan(ctx context.Context, after int64, f func(storage.State) boo
 	return s.scan(ctx, after, func(r *record) bool { return f(r.State) })
 }
 
+// scan calls f for each live transaction with an id above after, in id order. It skips damaged transactions, and
+// returns the error of the first of them at the end.
 func (s *Store) scan(ctx context.Context, after int64, f func(*record) bool) error {
 	var damaged error // the first one
 	for {
@@ -273,7 +280,7 @@ func (s *Store) scan(ctx context.Context, after int64, f func(*record) bool) err
 			return fmt.Errorf("%w: %q in %s", ErrDamaged, members[len(members)-1], s.keys.live())
 		}
 		if len(members) < scanPage {
-			return damaged // others go on beginning transactions, and it would never end
+			return damaged // Stop at a short page. Otherwise a stream of new transactions could keep the scan from ending.
 		}
 		if err := s.open(ctx); err != nil {
 			return err
@@ -281,15 +288,15 @@ func (s *Store) scan(ctx context.Context, after int64, f func(*record) bool) err
 	}
 }
 
-// page lists live transactions with ids after one.
+// page returns up to scanPage members of the live set whose ids are above after.
 func (s *Store) page(ctx context.Context, after int64) ([]string, error) {
 	return s.server.client.Load().ZRangeArgs(ctx, goredis.ZRangeArgs{
 		Key: s.keys.live(), ByLex: true, Start: "(" + member(after), Stop: "+", Count: scanPage,
 	}).Result()
 }
 
-// readPage reads transactions in one pipeline; one that is gone is nil, and one that is
-// damaged has nothing but that.
+// readPage reads the transactions for the given members in one pipeline. The record of a missing transaction is nil. In
+// the record of a damaged transaction, only the field damage is set.
 func (s *Store) readPage(ctx context.Context, members []string) ([]*record, error) {
 	cmds := make([]*goredis.Cmd, len(members))
 	for tries := 1; ; tries++ {
@@ -343,7 +350,7 @@ func (s *Store) ScanLocks(ctx context.Context, f func(storage.RowKey, storage.Lo
 	})
 }
 
-// LastID implements storage.Store. It counts the ids that another program left.
+// LastID implements storage.Store. It includes the ids of transactions that another program has left.
 func (s *Store) LastID(ctx context.Context) (int64, error) {
 	if err := s.open(ctx); err != nil {
 		return 0, err
@@ -361,7 +368,8 @@ func (s *Store) LastID(ctx context.Context) (int64, error) {
 		}
 		last = worker<<storage.SequenceBits | int64(ended[0].Score)
 	}
-	// A damaged one does not tell its ids: the nodes have told the latest of their own.
+	// Damaged transactions can be skipped. Their ids are unreadable, but each node also records its latest id with its
+	// lease.
 	err = s.scan(ctx, 0, func(r *record) bool {
 		last = storage.LaterID(last, r.Global.ID)
 		for i := range r.Branches {
@@ -382,7 +390,7 @@ func (s *Store) Stats() storage.Stats {
 	return stats
 }
 
-// queryCounts counts what Redis holds.
+// queryCounts reads the numbers of transactions, tombstones, branches and locks from Redis.
 func (s *Store) queryCounts(ctx context.Context) (stats storage.Stats, err error) {
 	pipe := s.server.client.Load().Pipeline()
 	globals, tombstones := pipe.ZCard(ctx, s.keys.live()), pipe.ZCard(ctx, s.keys.tombstones())
@@ -391,21 +399,22 @@ func (s *Store) queryCounts(ctx context.Context) (stats storage.Stats, err error
 	execute(ctx, pipe)
 	counted()
 	err = errors.Join(globals.Err(), tombstones.Err())
-	if !errors.Is(counts.Err(), goredis.Nil) { // else nothing was counted yet
+	if !errors.Is(counts.Err(), goredis.Nil) { // Nil only means that nothing has been counted yet.
 		err = errors.Join(err, counts.Err())
 	}
 	if err != nil {
 		return stats, err
 	}
 	stats.Globals, stats.Tombstones = globals.Val(), tombstones.Val()
-	if n, _ := counts.Int64(); stats.Globals > 0 { // else there are none, whatever was counted
+	if n, _ := counts.Int64(); stats.Globals > 0 {
+		// Without transactions there are no branches or locks, whatever the counter says.
 		stats.Branches, stats.Locks = bothCounts(n)
 	}
 	return stats, nil
 }
 
-// bothCounts takes the number in keys.counts apart. Connections that break in the middle of a
-// count make it wrong by a few, in either direction.
+// bothCounts splits the counter keys.counts into its two numbers. They can be slightly too high or too low if a
+// connection broke during an update.
 func bothCounts(n int64) (branches, locks int64) {
 	locks = int64(int32(n))
 	return max(0, (n-locks)>>32), max(0, locks)

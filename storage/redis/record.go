@@ -12,43 +12,48 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
-// record is a transaction as Redis has it.
+// record is a transaction's state together with the details of how it is stored in Redis. A plan needs these details to
+// compute its commands and preconditions.
 type record struct {
 	storage.State
-	// mark is what this program left in the field qiao_mark: the revision, a token of
-	// the Batch, the status and the number of branches. It is another one after every
-	// Batch, and so stands for the whole state. Empty: no mark.
+	// mark is the value of the field qiao_mark, or empty if the field is missing. It consists of the revision, the
+	// token of the last Batch, the status and the number of branches.
+	//
+	// Every Batch writes a different mark, so the mark identifies the whole state. apply.lua compares it to detect
+	// concurrent changes and resent Batches.
 	mark string
-	// created is the highest gmtCreate of a branch: Java orders them by it.
+	// created is the highest gmtCreate of any branch. Java sorts the branches by that field.
 	created int64
-	// held maps the rows that the transaction holds to the first of its branches that
-	// names each. It is never changed.
+	// held maps each row that the transaction has locked to the first of its branches that lists the row. The map is
+	// immutable, so records can share it.
 	held map[storage.RowKey]int64
-	// ghosts are keys in the list of branches that have no hash: Java deletes the two
-	// one after the other.
+	// ghosts lists the keys that are in Seata's list of branches but have no hash. They occur because Java deletes the
+	// hash and the list entry in two steps.
 	ghosts []string
-	// damage says what of it cannot be read, or is nil. With one nothing else here counts.
+	// damage is the reason why the transaction cannot be decoded, or nil. If it is set, the other fields are
+	// meaningless.
 	damage error
-	// lean: it stands in one field, not in Seata's: see lean.go. listed is how many
-	// branches Seata's list has.
-	lean   bool
+	// lean is true if the transaction is stored in one hash field instead of in Seata's form (see lean.go).
+	lean bool
+	// listed is the length of Seata's list of branches.
 	listed int
 }
 
-// newMark is the mark after a Batch.
+// newMark returns the mark for the state s, written by the Batch with the given token.
 func newMark(s *storage.State, token string) string {
 	return strconv.FormatUint(s.Revision, 10) + " " + token + " " +
 		strconv.Itoa(int(s.Global.Status)) + " " + strconv.Itoa(len(s.Branches))
 }
 
-// foreign reports whether another program has changed the transaction since this one left it.
+// foreign reports whether another program, such as a Java coordinator, has created or changed the transaction. Such a
+// program does not update the mark, so the status or the number of branches differs from the mark.
 func (r *record) foreign() bool {
 	_, rest, _ := strings.Cut(r.mark, " ")
 	_, left, _ := strings.Cut(rest, " ")
 	return left != strconv.Itoa(int(r.Global.Status))+" "+strconv.Itoa(len(r.Branches)) || len(r.ghosts) > 0
 }
 
-// fields reads the fields of a hash; the first mistake stays.
+// fields decodes the fields of a Redis hash, and keeps the first error.
 type fields struct {
 	key    string
 	values map[string]string
@@ -57,7 +62,7 @@ type fields struct {
 
 func (f *fields) text(name string) string { return f.values[name] }
 
-// number is 0 where there is none: Java leaves out what it has not.
+// number parses an integer field. A missing field is 0, because Java omits fields that have no value.
 func (f *fields) number(name string, bits int) int64 {
 	text := f.values[name]
 	if text == "" {
@@ -70,7 +75,8 @@ func (f *fields) number(name string, bits int) int64 {
 	return n
 }
 
-// decodeRecord reads a transaction from its hashes, of which the first has the key.
+// decodeRecord decodes a transaction from its own hash (global, stored under key), the hashes of its branches, and the
+// hash with each branch's list of locked rows.
 func decodeRecord(k keys, key string, global map[string]string, branches []map[string]string, locks map[string]string) (*record, error) {
 	f := &fields{key: key, values: global}
 	r := &record{mark: f.text("qiao_mark"), listed: len(branches)}
@@ -113,7 +119,7 @@ func decodeRecord(k keys, key string, global map[string]string, branches []map[s
 			return nil, err
 		}
 		if r.lean && r.Branch(b.ID) != nil {
-			continue // Redis gave up in the middle of expand
+			continue // a duplicate left by an expand that failed halfway
 		}
 		r.Branches = append(r.Branches, b)
 		r.created = max(r.created, created)
@@ -137,7 +143,7 @@ func decodeBranch(k keys, values, locks map[string]string) (b storage.Branch, cr
 		return b, 0, fmt.Errorf("field branchType of %s is %w", f.key, err)
 	}
 	rows, locked := locks[values["branchId"]]
-	if b.LockKey == "" && rows != "" { // Java keeps the rows there only
+	if b.LockKey == "" && rows != "" { // Java stores a branch's rows only in this list.
 		b.LockKey = lockKeyOf(k, b.ResourceID, rows)
 	}
 	b.Locked = locked || b.LockKey == "" && f.text("qiao_locked") != ""
@@ -153,7 +159,8 @@ func branchType(name string) (protocol.BranchType, error) {
 	return 0, fmt.Errorf("%.40q: write AT, TCC, SAGA, XA or SAGA_ANNOTATION there", name)
 }
 
-// lockKeyOf makes a lock key of the keys of rows, which Java joins with semicolons.
+// lockKeyOf rebuilds a lock key, such as "stock:1,2;orders:7", from the Redis keys of a branch's row locks, which Java
+// joins with semicolons.
 func lockKeyOf(k keys, resource, rows string) string {
 	var key strings.Builder
 	last := ""
@@ -172,7 +179,7 @@ func lockKeyOf(k keys, resource, rows string) string {
 	return key.String()
 }
 
-// pairs makes a map of an array of names and values.
+// pairs converts a reply of alternating names and values to a map.
 func pairs(reply any) (map[string]string, error) {
 	list, ok := reply.([]any)
 	if !ok || len(list)%2 != 0 {
@@ -190,8 +197,8 @@ func pairs(reply any) (map[string]string, error) {
 	return values, nil
 }
 
-// decodeLoad reads the answer of load.lua: a transaction, or the tombstone's score if
-// there is one, or neither. A transaction that cannot be read is storage.ErrDamaged.
+// decodeLoad decodes the reply of load.lua. It returns a live transaction, or else the score of its tombstone, or
+// neither. If the transaction cannot be decoded, the error wraps storage.ErrDamaged.
 func decodeLoad(k keys, key string, reply any) (r *record, tombstone int64, err error) {
 	list, ok := reply.([]any)
 	switch {
@@ -226,12 +233,12 @@ func decodeLoad(k keys, key string, reply any) (r *record, tombstone int64, err 
 	return r, 0, nil
 }
 
-// sameHeld reports whether a Batch leaves the held rows as they are.
+// sameHeld reports whether b neither takes nor releases row locks.
 func sameHeld(b *storage.Batch) bool {
 	return len(b.Add)+len(b.Unlock)+len(b.Remove) == 0 && !b.UnlockAll && b.Finish == nil
 }
 
-// successor is the record after a Batch that leads to next.
+// successor returns the record that results from applying b to r. next is the state after b.
 func (r *record) successor(b *storage.Batch, next *storage.State, token string) *record {
 	n := &record{State: *next, created: r.created, held: r.held, lean: (r.lean || !r.Exists()) && len(next.Branches) <= maxLean}
 	if !n.lean {
@@ -250,7 +257,8 @@ func (r *record) successor(b *storage.Batch, next *storage.State, token string) 
 	return n
 }
 
-// heldAfter is held after b. It parses only the lock keys of the branches that b may affect.
+// heldAfter returns the value of held after b. For a transaction with many branches, it parses only the lock keys of
+// the branches that b may affect.
 func (r *record) heldAfter(b *storage.Batch, next *storage.State) map[storage.RowKey]int64 {
 	n := shared.Untouched(&r.State, b)
 	if n <= maxLean || len(r.held) == 0 {

@@ -15,8 +15,9 @@ import (
 // waitsForReplicas reports whether a write counts only once replicas have it.
 func (cfg *Config) waitsForReplicas() bool { return cfg.WaitReplicas > 0 || cfg.WaitAllReplicas }
 
-// awaitReplicas ends a pipeline of c with a wait for replicas, if there is to be one. Call enough after the pipeline was
-// sent. It returns nil if enough replicas have what the pipeline wrote, or an earlier pipeline that it repeats.
+// awaitReplicas appends a wait for replicas to a pipeline of c, if the configuration requires it. Call enough after the
+// pipeline has been sent. It returns nil if enough replicas have the pipeline's writes. For resent Batches, that
+// includes the writes of the earlier attempt.
 func (s *Store) awaitReplicas(ctx context.Context, c *goredis.Client, pipe goredis.Pipeliner) (enough func() error) {
 	if !s.cfg.waitsForReplicas() {
 		return func() error { return nil }
@@ -55,8 +56,8 @@ func (s *Store) queueWait(ctx context.Context, pipe goredis.Pipeliner, replicas 
 // firstProbeWait is how long Open waits for the first test write. Until that succeeds, the store is not ready.
 const firstProbeWait = time.Second
 
-// startProbes makes Ready tell whether replicas confirm writes, also while there is no traffic. The renewals of the lease
-// cannot tell, because they do not wait for replicas.
+// startProbes starts periodic test writes, so that Ready reports whether replicas confirm writes even while there is no
+// traffic. The lease renewals cannot serve this purpose, because they do not wait for replicas.
 func (s *Store) startProbes(life context.Context) {
 	s.unconfirmed.Store(new(errors.New("the replicas of Redis have not confirmed a write yet (store.redis.wait-replicas)")))
 	first := make(chan struct{})
@@ -85,7 +86,8 @@ func (s *Store) probe(life context.Context) {
 	ctx, cancel := context.WithTimeout(life, s.cfg.Timeout+s.cfg.WaitTimeout)
 	defer cancel()
 	if s.cfg.WaitAllReplicas {
-		// A primary that has lost its network gives no error that would make the store look for the next one.
+		// Check for a failover. A primary that has lost its network returns no error that would make the store look for
+		// its successor.
 		s.server.relocate(ctx, s.server.client.Load())
 	}
 	_, err := s.write(ctx, confirmScript, s.keys.confirmed())
@@ -106,7 +108,8 @@ func (s *Store) probe(life context.Context) {
 	s.probeFailed = err != nil
 }
 
-// replicaWarnings says how a fail-over can lose decisions or stop commits, given the number of replicas.
+// replicaWarnings returns warnings if, with this number of replicas, a failover could lose decisions or commits could
+// stall.
 func (cfg *Config) replicaWarnings(replicas int) []string {
 	remedy := "set store.redis.wait-replicas to the number of replicas, and min-replicas-to-write in Redis"
 	if cfg.Mode == Sentinel {

@@ -9,24 +9,27 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// script is a Lua script that Redis knows by its digest.
+// script is a Lua script with the SHA-1 digest by which EVALSHA calls it.
 type script struct{ text, digest string }
 
-// scriptPrelude begins each script. While a cluster moves a slot from one node to another, key by
-// key, a script would fail in its middle at the first key that has gone, or is new. This
-// key never is there: the script fails before it has written anything.
+// scriptPrelude is the first statement of each script. It makes the script fail early during a slot migration in Redis
+// Cluster.
+//
+// A slot is migrated key by key, and a script fails at the first key that is missing on its node, because the key has
+// moved or is new. That could happen halfway through a Batch. The prelude accesses a key that never exists, so the
+// script fails before it has written anything.
 const scriptPrelude = "do local tag = string.match(KEYS[1], '^{.-}') if tag then redis.call('EXISTS', tag .. 'QIAO_NEVER') end end\n"
 
-// newScript gives a script its first line. With flags Redis checks before the script
-// runs what would otherwise stop it in the middle: that this is a primary, that the
-// disk takes writes, that enough replicas are there, and that there is memory.
+// newScript builds a script from a "#!lua" line with the given flags, the prelude, and body. That first line makes
+// Redis check, before the script starts, the conditions that could otherwise abort it halfway: that the server is a
+// primary, that its disk accepts writes, that enough replicas are connected, and that it has memory.
 func newScript(flags, body string) script {
 	first := "#!lua\n"
 	if flags != "" {
 		first = "#!lua flags=" + flags + "\n"
 	}
 	text := first + scriptPrelude + body
-	sum := sha1.Sum([]byte(text)) // what Redis names scripts by
+	sum := sha1.Sum([]byte(text)) // Redis identifies scripts by their SHA-1
 	return script{text, hex.EncodeToString(sum[:])}
 }
 
@@ -59,8 +62,8 @@ var (
 
 var (
 	applyScript = newScript("", applyBody)
-	// decideScript also runs when Redis has no memory left: it is for what brings
-	// transactions to their end.
+	// decideScript is applyScript with permission to run when Redis is out of memory. It is used for Batches that add
+	// nothing, so that open transactions can still finish.
 	decideScript  = newScript("allow-oom", applyBody)
 	loadScript    = newScript("no-writes", loadBody)
 	checkScript   = newScript("no-writes", checkBody)
@@ -73,7 +76,7 @@ var (
 	noteScript     = newScript("allow-oom", noteBody)
 	notesScript    = newScript("no-writes", notesBody)
 	groupsScript   = newScript("no-writes", groupsBody)
-	// confirmScript only writes: a WAIT behind it is about all that was written before.
+	// confirmScript makes a dummy write, so that a WAIT after it covers all earlier writes.
 	confirmScript = newScript("allow-oom", "return redis.call('SET', KEYS[1], '')")
 )
 
@@ -82,7 +85,7 @@ var allScripts = []script{
 	noteScript, notesScript, groupsScript, confirmScript,
 }
 
-// loadScripts makes Redis know the scripts: it forgets them when it is restarted.
+// loadScripts loads all scripts into Redis's script cache, which is empty after a restart.
 func loadScripts(ctx context.Context, c *goredis.Client) error {
 	pipe := c.Pipeline()
 	for _, s := range allScripts {
@@ -92,8 +95,8 @@ func loadScripts(ctx context.Context, c *goredis.Client) error {
 	return err
 }
 
-// call is the command that runs a script. args are pointers, which cost nothing to put
-// into an interface.
+// call returns the command that runs the script. It passes pointers to the arguments, because storing a pointer in an
+// interface does not allocate.
 func (s script) call(ctx context.Context, key string, args []string) *goredis.Cmd {
 	words := make([]any, 0, 4+len(args))
 	words = append(words, "EVALSHA", s.digest, 1, key)
@@ -103,7 +106,8 @@ func (s script) call(ctx context.Context, key string, args []string) *goredis.Cm
 	return goredis.NewCmd(ctx, words...)
 }
 
-// applyCommand is the command that applies Batches of one kind: all add something, or none.
+// applyCommand returns the command that applies the requests in one run of apply.lua. All requests must have the same
+// value of plan.adds.
 func applyCommand(ctx context.Context, requests []*request) *goredis.Cmd {
 	sc := decideScript
 	if requests[0].adds {

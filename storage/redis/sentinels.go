@@ -15,29 +15,31 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// sentinels asks the sentinels for the primary, and for the replicas that they could promote.
+// sentinels queries the Redis Sentinel servers for the primary, and for the replicas that they could promote. It is
+// used only with Config.WaitAllReplicas.
 type sentinels struct {
 	masterName string
 	clients    []*goredis.Client
-	// turn is held during a survey, so that waiting callers share the next one.
+	// turn is a lock that is held during a survey. Callers that wait for it share the result of the next survey.
 	turn chan struct{}
 	last atomic.Pointer[survey]
 }
 
-// survey is what a majority of the sentinels agree on.
+// survey is the result of querying the sentinels: the primary that a majority of them names, and the state of its
+// replicas.
 type survey struct {
 	began   time.Time
 	primary string
-	// up has the address of each replica. It is false if none of the majority can reach that replica.
+	// up maps the address of each replica to whether any sentinel of that majority can reach it.
 	up map[string]bool
 	// mixedPriorities is true if the replicas differ in replica-priority.
 	mixedPriorities bool
 }
 
-// sentinelReport is the answer of one sentinel.
+// sentinelReport is the reply of one sentinel.
 type sentinelReport struct {
 	id, primary string
-	// sentinels counts the sentinels that it knows, including itself.
+	// sentinels is the number of sentinels that this sentinel knows, including itself.
 	sentinels int
 	replicas  []map[string]string
 	err       error
@@ -61,7 +63,7 @@ func (s *sentinels) close() (err error) {
 	return err
 }
 
-// survey returns a survey that began after the call. It does not wait for the sentinels beyond a majority.
+// survey returns a survey that began after the call. It returns as soon as a majority of the sentinels agree.
 func (s *sentinels) survey(ctx context.Context) (*survey, error) {
 	called := time.Now()
 	select {
@@ -164,5 +166,6 @@ func addressIn(fields map[string]string) string {
 	return net.JoinHostPort(fields["ip"], fields["port"])
 }
 
-// isServer is false for a program such as redis-cli --rdb, which is listed as a replica but cannot be promoted.
+// isServer reports whether a listed replica is a Redis server. A program such as redis-cli --rdb is also listed as a
+// replica, but cannot be promoted.
 func isServer(replica map[string]string) bool { return replica["port"] != "0" }

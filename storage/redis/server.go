@@ -19,24 +19,25 @@ import (
 	"github.com/redis/go-redis/v9/maintnotifications"
 )
 
-// server finds the primary, and notices when it becomes another process.
+// server manages the client for the current Redis primary. It finds the primary in each of the three modes, and detects
+// restarts and failovers by a change of the server's run id.
 type server struct {
 	cfg    Config
 	logger *slog.Logger
 	keys   keys
-	// changed is called when Redis has become another process, before anything is sent
-	// to that one.
+	// changed is called after a restart or failover, before any command is sent to the new Redis process.
 	changed func()
 
 	client atomic.Pointer[goredis.Client]
 	// sentinels is nil without Config.WaitAllReplicas.
 	sentinels *sentinels
-	// moving is held while a cluster or the sentinels are asked who has the store.
+	// moving is held while the cluster or the sentinels are asked for the current primary. It also guards old.
 	moving sync.Mutex
-	old    []*goredis.Client
+	// old holds the clients of former primaries, which are closed with the store.
+	old []*goredis.Client
 
 	mu sync.Mutex
-	// run is the id of the process that we were connected to last.
+	// run is the run id of the Redis process that the newest connection reached.
 	run string
 }
 
@@ -47,7 +48,8 @@ func newServer(ctx context.Context, cfg Config, k keys, changed func()) (*server
 	case cfg.Mode == Single:
 		s.client.Store(goredis.NewClient(s.options(cfg.Address)))
 	case cfg.WaitAllReplicas:
-		// The library's client believes a single sentinel, and does not tell which node has taken a write.
+		// The library's failover client is unsuitable here: it trusts a single sentinel, and does not report which node
+		// has accepted a write.
 		s.sentinels = newSentinels(s)
 		address, err := s.locate(ctx)
 		if err != nil {
@@ -68,11 +70,11 @@ func newServer(ctx context.Context, cfg Config, k keys, changed func()) (*server
 	return s, nil
 }
 
-// dialTimeout bounds how long a connection may take to come about.
+// dialTimeout is the timeout for establishing a connection.
 const dialTimeout = 2 * time.Second
 
-// options are for the connections to one Redis. Nothing is tried again by the library:
-// it does not know what may be.
+// options returns the client options for one Redis server. It disables the library's retries, because the library
+// cannot know which commands are safe to repeat.
 func (s *server) options(address string) *goredis.Options {
 	o := &goredis.Options{
 		Addr: address, Dialer: s.cfg.Dial, Username: s.cfg.User, Password: s.cfg.Password, DB: s.cfg.Database,
@@ -90,7 +92,7 @@ func (s *server) options(address string) *goredis.Options {
 	return o
 }
 
-// readers bounds the connections for everything but writing Batches.
+// readers is the number of pooled connections for all work other than writing Batches.
 const readers = 16
 
 func (s *server) failoverOptions() *goredis.FailoverOptions {
@@ -106,18 +108,20 @@ func (s *server) failoverOptions() *goredis.FailoverOptions {
 	}
 }
 
-// onConnect looks at the Redis behind a new connection, before anything else is sent.
+// onConnect inspects the server behind a new connection before any other command is sent. It rejects a server that is
+// not a primary, and records the run id to detect restarts and failovers.
 func (s *server) onConnect(ctx context.Context, conn *goredis.Conn) error {
 	text, err := conn.Info(ctx, "everything").Result()
 	var answer goredis.Error
 	if errors.As(err, &answer) && strings.HasPrefix(answer.Error(), "NOPERM") {
-		return nil // a user without INFO: a change of process is not noticed
+		return nil // without INFO, restarts and failovers go undetected
 	}
 	if err != nil {
 		return err
 	}
 	info := infoFields(text)
-	if info["redis_mode"] == "sentinel" || info["server_mode"] == "sentinel" { // the library asks those the same way; the second is Valkey's
+	if info["redis_mode"] == "sentinel" || info["server_mode"] == "sentinel" {
+		// The library also calls this hook for its connections to sentinels. Valkey names the field server_mode.
 		return nil
 	}
 	if role := info["role"]; role != "" && role != "master" {
@@ -127,7 +131,7 @@ func (s *server) onConnect(ctx context.Context, conn *goredis.Conn) error {
 	return nil
 }
 
-// runID is that of the process that we were connected to last; "" if this user may not know it.
+// runID returns the run id of the Redis process that the newest connection reached, or "" if the user may not run INFO.
 func (s *server) runID() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -142,6 +146,7 @@ type primary struct {
 
 func (s *server) current() primary { return primary{s.client.Load(), s.runID()} }
 
+// noteRun records the run id seen on a new connection. If the id has changed, it logs a warning and calls s.changed.
 func (s *server) noteRun(run string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -159,7 +164,7 @@ func (s *server) noteRun(run string) {
 	}
 }
 
-// infoFields reads the answer to INFO.
+// infoFields parses the reply to INFO into names and values.
 func infoFields(text string) map[string]string {
 	fields := make(map[string]string)
 	for line := range strings.Lines(text) {
@@ -170,7 +175,7 @@ func infoFields(text string) map[string]string {
 	return fields
 }
 
-// locate asks a cluster or the sentinels which primary has the store.
+// locate asks the cluster or the sentinels for the address of the primary that holds the store's keys.
 func (s *server) locate(ctx context.Context) (address string, err error) {
 	if s.sentinels != nil {
 		result, err := s.sentinels.survey(ctx)
@@ -190,9 +195,10 @@ func (s *server) locate(ctx context.Context) (address string, err error) {
 	return "", fmt.Errorf("find the store's primary in the cluster: %w", errors.Join(failures...))
 }
 
+// ask queries one cluster node, seed, for the primary of the slot that holds the store's keys.
 func (s *server) ask(ctx context.Context, seed string) (address string, err error) {
 	o := s.options(seed)
-	o.OnConnect = nil // any node may tell
+	o.OnConnect = nil // a replica can answer this query, too
 	c := goredis.NewClient(o)
 	defer func() { err = errors.Join(err, c.Close()) }()
 	slot, err := c.ClusterKeySlot(ctx, s.keys.live()).Result()
@@ -217,7 +223,8 @@ func (s *server) ask(ctx context.Context, seed string) (address string, err erro
 	return "", fmt.Errorf("no node has slot %d", slot)
 }
 
-// completeAddress completes the address of a node by the one that told it.
+// completeAddress joins the host and port of a cluster node. If the host is unknown, it uses the host of seed, the node
+// that reported it.
 func completeAddress(host string, port int64, seed string) (string, error) {
 	if host == "" || host == "?" {
 		var err error
@@ -228,8 +235,8 @@ func completeAddress(host string, port int64, seed string) (string, error) {
 	return net.JoinHostPort(host, strconv.FormatInt(port, 10)), nil
 }
 
-// relocate looks for the primary after one answered that it is not. Where the library
-// does that nothing has to be done.
+// relocate looks up the current primary after a command on the client failed, and switches to it if it has changed. It
+// does nothing for a single server, or when the library's failover client follows the primary.
 func (s *server) relocate(ctx context.Context, failed *goredis.Client) {
 	if s.cfg.Mode != Cluster && s.sentinels == nil {
 		return
@@ -237,15 +244,15 @@ func (s *server) relocate(ctx context.Context, failed *goredis.Client) {
 	s.moving.Lock()
 	defer s.moving.Unlock()
 	if s.client.Load() != failed {
-		return // another was faster
+		return // another goroutine has already switched
 	}
 	address, err := s.locate(ctx)
 	if err != nil || address == failed.Options().Addr {
-		return // the same question comes with the next failure
+		return // the next failure will try again
 	}
 	s.logger.Warn("another node of Redis has the store now", "address", address, "before", failed.Options().Addr)
 	s.client.Store(goredis.NewClient(s.options(address)))
-	s.old = append(s.old, failed) // others may be using it
+	s.old = append(s.old, failed) // other goroutines may still be using it
 }
 
 func (s *server) close() error {
@@ -261,7 +268,7 @@ func (s *server) close() error {
 	return err
 }
 
-// eval runs a script that may be run again.
+// eval runs an idempotent script, with retries.
 func (s *server) eval(ctx context.Context, sc script, key string, args ...string) (reply any, err error) {
 	err = s.withRetry(ctx, func(c *goredis.Client) error {
 		cmd := sc.call(ctx, key, args)
@@ -275,9 +282,11 @@ func (s *server) eval(ctx context.Context, sc script, key string, args ...string
 	return reply, err
 }
 
-// withRetry has f called until it succeeds, or fails for a reason that stays.
+// withRetry calls f with the current client, and retries after errors that can be cured at once: a broken connection, a
+// script missing from the cache, or a change of primary. f must be idempotent.
 func (s *server) withRetry(ctx context.Context, f func(c *goredis.Client) error) error {
-	left := s.cfg.Connections + readers // of the connections, which may all have been cut at once
+	// Allow one extra retry for each pooled connection, because all of them may have been cut at once.
+	left := s.cfg.Connections + readers
 	for attempt := 1; ; attempt++ {
 		c := s.client.Load()
 		err := f(c)
@@ -296,14 +305,15 @@ func (s *server) withRetry(ctx context.Context, f func(c *goredis.Client) error)
 			s.relocate(ctx, c)
 		case moving:
 			return err
-		case unknownFailure: // a connection that broke while nobody used it
+		case unknownFailure: // Retry, because the connection may have broken while it was idle.
 		default:
 			return err
 		}
 	}
 }
 
-// execute sends a pipeline, after which each command has its own error. The library gives them none if Redis refuses the login.
+// execute sends a pipeline, and makes sure that a failure shows in the errors of its commands. The library does not set
+// these errors if Redis refuses the login.
 func execute(ctx context.Context, pipe goredis.Pipeliner) {
 	cmds, err := pipe.Exec(ctx)
 	if err != nil && !slices.ContainsFunc(cmds, func(c goredis.Cmder) bool { return c.Err() != nil }) {
@@ -313,38 +323,37 @@ func execute(ctx context.Context, pipe goredis.Pipeliner) {
 	}
 }
 
-// wasCut reports whether a connection ended before the answer, and not for want of time.
+// wasCut reports whether a connection was closed before the reply arrived, as opposed to a timeout.
 func wasCut(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
-// maxTries is how often something is sent that was not carried out for a reason that
-// may be over at once.
+// maxTries limits the attempts for a command that fails for a reason that can be cured at once.
 const maxTries = 3
 
-// SilenceLibrary keeps the library for Redis from writing to standard error by itself:
-// what it says is in the errors too. It concerns the whole process.
+// SilenceLibrary stops the go-redis library from logging to standard error. The same information is in the errors that
+// it returns. The setting affects the whole process.
 func SilenceLibrary() { goredis.SetLogger(silence{}) }
 
 type silence struct{}
 
 func (silence) Printf(context.Context, string, ...any) {}
 
-// Durability is what Redis does with what it acknowledges.
+// Durability describes the settings of a Redis server that decide whether it can lose acknowledged writes.
 type Durability struct {
 	Version string
-	// AOF: there is an append-only file; Fsync is always, everysec or no, and empty
-	// when Redis does not tell.
-	AOF   bool
+	// AOF reports whether the append-only file is enabled.
+	AOF bool
+	// Fsync is the appendfsync setting: "always", "everysec" or "no". It is empty if Redis does not reveal it.
 	Fsync string
-	// Replicas are connected now.
+	// Replicas is the number of connected replicas.
 	Replicas int
-	// MaxMemory is in bytes, 0 is no limit; Policy is what Redis does at it.
+	// MaxMemory is the memory limit in bytes, or 0 for no limit. Policy is the eviction policy (maxmemory-policy).
 	MaxMemory int64
 	Policy    string
 }
 
-// durability asks Redis.
+// durability queries the server's version and its settings for persistence, replication and memory.
 func (s *server) durability(ctx context.Context) (d Durability, err error) {
 	c := s.client.Load()
 	text, err := c.Info(ctx, "everything").Result()
@@ -355,14 +364,13 @@ func (s *server) durability(ctx context.Context) (d Durability, err error) {
 	d = Durability{Version: info["redis_version"], AOF: info["aof_enabled"] == "1", Policy: info["maxmemory_policy"]}
 	d.Replicas, _ = strconv.Atoi(info["connected_slaves"])
 	d.MaxMemory, _ = strconv.ParseInt(info["maxmemory"], 10, 64)
-	if values, err := c.ConfigGet(ctx, "appendfsync").Result(); err == nil { // a hosted Redis may not tell
+	if values, err := c.ConfigGet(ctx, "appendfsync").Result(); err == nil { // A hosted Redis may refuse CONFIG GET.
 		d.Fsync = values["appendfsync"]
 	}
 	return d, nil
 }
 
-// check refuses a Redis on which transactions disappear by themselves, or that lacks
-// what the scripts need.
+// check returns an error if Redis is too old for the scripts, or if its eviction policy could delete transactions.
 func (d Durability) check() error {
 	major, _, _ := strings.Cut(d.Version, ".")
 	if n, err := strconv.Atoi(major); err == nil && n < 7 {
@@ -375,10 +383,10 @@ func (d Durability) check() error {
 	return nil
 }
 
-// evictsLeases reports whether Redis, when its memory is full, drops what has a time to live.
+// evictsLeases reports whether Redis evicts keys with a TTL when its memory is full.
 func (d Durability) evictsLeases() bool { return strings.HasPrefix(d.Policy, "volatile-") }
 
-// warnings say what Redis may lose of what it has acknowledged, and what to do.
+// warnings describes the data that Redis can lose with these settings, and how to prevent that.
 func (d Durability) warnings() []string {
 	var list []string
 	switch {

@@ -16,55 +16,57 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
-// Ways to come by a Redis (Seata's store.redis.mode, which does not know cluster).
+// These are the values of Config.Mode. They correspond to Seata's store.redis.mode, except that Seata has no cluster
+// mode.
 const (
 	Single   = "single"
 	Sentinel = "sentinel"
 	Cluster  = "cluster"
 )
 
-// Config says where Redis is.
+// Config says how to connect to Redis, and when a write counts as durable.
 type Config struct {
 	// Mode is Single (the default), Sentinel or Cluster.
 	Mode string
 	// Address is host:port, for Single.
 	Address string
-	// MasterName is what the Sentinels, each host:port, call the primary.
-	MasterName                     string
+	// MasterName is the name under which the sentinels monitor the primary, for Sentinel.
+	MasterName string
+	// Sentinels lists the host:port of each sentinel.
 	Sentinels                      []string
 	SentinelUser, SentinelPassword string
-	// Nodes are some of the cluster's, each host:port. HashTag, default qiao, is part
-	// of every key there and decides which shard has them all.
-	Nodes   []string
+	// Nodes lists the host:port of some nodes of the cluster, for Cluster.
+	Nodes []string
+	// HashTag is part of every key in a cluster, and decides which shard holds all the keys. The default is "qiao".
 	HashTag string
-	// User and Password are Redis's; without a user it is Redis's default one. Database
-	// is its number, 0 in a cluster.
+	// User and Password are the credentials for Redis. An empty User means Redis's default user.
 	User, Password string
-	Database       int
-	// PasswordNow, when not nil, tells the password for each new connection, in place of Password.
+	// Database is the database number. It must be 0 in a cluster.
+	Database int
+	// PasswordNow, if not nil, is called to get the password for each new connection. It overrides Password.
 	PasswordNow func() string
-	// Connections is how many write Batches at once; more are for reading. Default 4.
+	// Connections is the number of connections that write Batches concurrently. Reads use additional connections. The
+	// default is 4.
 	Connections int
-	// WaitReplicas is how many replicas must have a Batch before it counts as durable;
-	// WaitTimeout is how long they may take. A Batch that fewer have in time has an
-	// unknown outcome. Default 0 and 1 s.
+	// WaitReplicas is the number of replicas that must confirm a Batch before it counts as durable. The default is 0.
 	WaitReplicas int
-	WaitTimeout  time.Duration
+	// WaitTimeout is how long to wait for the replicas. If too few of them confirm in time, the Batch's outcome is
+	// unknown. The default is 1 s.
+	WaitTimeout time.Duration
 	// WaitAllReplicas replaces WaitReplicas, for Sentinel. A Batch then waits for every replica except those that a majority
 	// of the sentinels report as down, and for at least one. Sentinels must list all sentinels.
 	WaitAllReplicas bool
-	// Timeout bounds one exchange with Redis, and how long a Batch is sent again whose
-	// connection broke. Default 5 s.
+	// Timeout limits one round trip to Redis. It also limits how long a Batch is resent after its connection broke. The
+	// default is 5 s.
 	Timeout time.Duration
-	// Dial connects to Redis and to its sentinels; nil is over TCP without TLS.
+	// Dial connects to Redis and to its sentinels. If it is nil, TCP without TLS is used.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	// Node tells people and other nodes who this one is: host:port.
+	// Node is this coordinator's host:port, which identifies it to operators and to other nodes.
 	Node string
-	// Lease is how long a node that is not heard of keeps its worker id and its share
-	// of the due work. Default 6 s.
+	// Lease is how long a silent node keeps its worker id and its share of the due transactions. The default is 6 s.
 	Lease time.Duration
-	// Logger is told what Redis may lose, and when it has become another process. nil
-	// is silence.
+	// Logger receives warnings about possible data loss, and about restarts and failovers of Redis. If it is nil,
+	// nothing is logged.
 	Logger *slog.Logger
 }
 
@@ -109,8 +111,11 @@ func setDefault[T ~int | ~int64](field *T, value T) {
 	}
 }
 
-// Store implements storage.Shared on a Redis that other coordinators may use at the
-// same time.
+// Store implements storage.Shared on a Redis that other coordinators may use at the same time.
+//
+// A write starts from the transaction's cached record, from which the planner computes a plan (plan.go). The plan is
+// queued, and a writer goroutine sends it in a pipeline and calls the callback (writer.go). Reads go directly to Redis
+// (reads.go).
 type Store struct {
 	cfg     Config
 	keys    keys
@@ -118,24 +123,27 @@ type Store struct {
 	node    *node
 	planner planner
 	cache   *cache
-	damages *shared.Damages // by their members of keys.live
+	damages *shared.Damages // unreadable transactions, by their member in keys.live
 
-	queue   *shared.Queue[*request]
+	queue *shared.Queue[*request]
+	// writing tracks the writer goroutines, and holding the goroutine that renews the lease.
 	writing sync.WaitGroup
 	holding sync.WaitGroup
 	counted shared.Counts
 	// tokens numbers this process's Batches.
 	tokens atomic.Uint64
+	// purged is the Batch time up to which expired tombstones have been deleted.
 	purged atomic.Int64
-	// pending is what the Batches since the last pipeline add to the counts.
+	// pending is the amount that has yet to be added to the counter keys.counts. The next pipeline sends it.
 	pending atomic.Int64
 
 	probing sync.WaitGroup
-	// unconfirmed is why the last test write failed, or nil. probeFailed belongs to the goroutine that makes these writes.
+	// unconfirmed is the error of the last test write (see probe), or nil. probeFailed is used only by the goroutine
+	// that makes these writes.
 	unconfirmed atomic.Pointer[error]
 	probeFailed bool
 
-	stopping chan struct{} // closed when nothing new is taken
+	stopping chan struct{} // closed when Close begins
 	end      context.CancelFunc
 	closed   atomic.Bool
 	closing  sync.Once
@@ -144,8 +152,8 @@ type Store struct {
 
 var _ storage.Shared = (*Store)(nil)
 
-// Open connects to Redis, tells the logger what that may lose, takes a worker id, and
-// takes up what another program left under Seata's keys. The errors name the setting.
+// Open connects to Redis, logs warnings if its settings can lose data, and takes a worker id. It then adopts the
+// transactions that another coordinator has left under Seata's keys. Its errors name the setting to correct.
 func Open(ctx context.Context, cfg Config) (*Store, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
@@ -173,6 +181,8 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	return s, nil
 }
 
+// prepare does the startup work that needs Redis: it checks the server's settings, takes a worker id, and adopts
+// transactions.
 func (s *Store) prepare(ctx context.Context) error {
 	d, err := s.server.durability(ctx)
 	if err != nil {
@@ -215,7 +225,7 @@ func (s *Store) prepare(ctx context.Context) error {
 	return nil
 }
 
-// open reports why nothing can be asked now, or nil.
+// open returns an error if the store is closed or ctx has ended.
 func (s *Store) open(ctx context.Context) error {
 	if s.closed.Load() {
 		return storage.ErrClosed
@@ -223,7 +233,7 @@ func (s *Store) open(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// batchToken is a text that no other Batch of any node has.
+// batchToken returns a token that is unique among the Batches of all nodes.
 func (s *Store) batchToken() string {
 	return s.node.short + "." + strconv.FormatUint(s.tokens.Add(1), 36)
 }
@@ -242,7 +252,7 @@ func (s *Store) Apply(ctx context.Context, b *storage.Batch) error {
 	})
 }
 
-// checkWritable reports why nothing may be written now, or nil.
+// checkWritable returns an error if the store is closed, or if this node has failed (see Store.Failed).
 func (s *Store) checkWritable() error {
 	if s.closed.Load() {
 		return storage.ErrClosed
@@ -250,8 +260,8 @@ func (s *Store) checkWritable() error {
 	return s.node.Fit()
 }
 
-// Submit implements storage.Store. A Batch whose transaction this node does not
-// know, or not at that revision, is refused with storage.ErrMoved: a Load says more.
+// Submit implements storage.Store. It does not read from Redis. If the cache lacks the transaction at the Batch's
+// revision, Submit returns storage.ErrMoved, and the caller should Load the transaction.
 func (s *Store) Submit(b *storage.Batch, done func(error)) error {
 	if err := s.checkWritable(); err != nil {
 		return err
@@ -269,7 +279,7 @@ func (s *Store) Submit(b *storage.Batch, done func(error)) error {
 // ReadsAtOnce implements storage.Store.
 func (s *Store) ReadsAtOnce() bool { return false }
 
-// enqueue has a Batch written; done gets the answer.
+// enqueue plans b and queues it for the writers. done receives the result.
 func (s *Store) enqueue(before *record, b *storage.Batch, done func(error)) error {
 	p, err := s.planner.plan(before, b, s.batchToken())
 	if err != nil {
@@ -279,7 +289,8 @@ func (s *Store) enqueue(before *record, b *storage.Batch, done func(error)) erro
 	return s.queue.Put(&request{plan: p, at: b.At, done: done})
 }
 
-// baseRecord is the transaction that a Batch was computed from.
+// baseRecord returns the record that b was computed from, and reads it from Redis if it is not cached. It returns
+// storage.ErrMoved if the transaction has changed since.
 func (s *Store) baseRecord(ctx context.Context, b *storage.Batch) (*record, error) {
 	if r, err := s.cachedBase(b); r != nil || err != nil {
 		return r, err
@@ -296,14 +307,15 @@ func (s *Store) baseRecord(ctx context.Context, b *storage.Batch) (*record, erro
 	return r, nil
 }
 
-// cachedBase is baseRecord from the cache, or nil on a miss.
+// cachedBase works like baseRecord, but uses only the cache. It returns nil and no error on a cache miss.
 func (s *Store) cachedBase(b *storage.Batch) (*record, error) {
 	if b.Revision == 0 && b.Global != nil {
-		return &record{}, nil // if there is one, Redis says so
+		return &record{}, nil // apply.lua detects an existing transaction
 	}
 	r, lossy := s.cache.get(b.XID)
 	switch {
-	case r != nil && b.Contradicts(&r.State): // somebody has read it since Redis lost what b was decided on
+	case r != nil && b.Contradicts(&r.State):
+		// Redis has lost the state that b is based on, and the transaction has been read again since.
 		s.cache.drop(b.XID)
 		return nil, storage.ErrMoved
 	case r != nil && r.Revision == b.Revision:
@@ -314,14 +326,15 @@ func (s *Store) cachedBase(b *storage.Batch) (*record, error) {
 	return nil, nil
 }
 
-// closeTimeout bounds each of the last words with Redis.
+// closeTimeout is the timeout for each exchange with Redis during Close.
 const closeTimeout = time.Minute
 
-// Behind is how long the store needs for the Batches beyond those that it takes next.
+// Behind estimates how long the store needs to write its backlog: the queued Batches beyond the ones that it sends
+// next.
 func (s *Store) Behind() time.Duration { return s.queue.Behind() }
 
-// Close implements storage.Store. It may be called again. The last node to go lists the
-// transactions where a Java coordinator looks for them.
+// Close implements storage.Store. It is idempotent. The last node to close converts the transactions to Seata's form,
+// and lists them where a Java coordinator looks for them.
 func (s *Store) Close() error {
 	s.closing.Do(func() {
 		s.closed.Store(true)
@@ -339,12 +352,13 @@ func (s *Store) Close() error {
 			err = errors.Join(err, s.node.leave())
 		}
 		s.err = errors.Join(err, s.server.close())
-		s.probing.Wait() // closing the connections has ended its WAIT
+		s.probing.Wait() // closing the connections has interrupted a pending WAIT
 	})
 	return s.err
 }
 
-// flushCounts tells Redis what has been counted. It is for people only.
+// flushCounts sends the pending change of the branch and lock counter to Redis. It ignores errors, because the counter
+// is only used for statistics.
 func (s *Store) flushCounts() {
 	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.Timeout)
 	defer cancel()
@@ -353,7 +367,8 @@ func (s *Store) flushCounts() {
 	execute(ctx, pipe)
 }
 
-// WorkerID is this node's part of new ids, 0 to 1023. It is nobody else's.
+// WorkerID returns this node's worker id, from 0 to 1023, which is part of each id that it generates. No other node has
+// the same worker id.
 func (s *Store) WorkerID() int { return s.node.WorkerID() }
 
 // Nodes implements storage.Shared.
@@ -362,7 +377,7 @@ func (s *Store) Nodes() []storage.Node { return s.node.Nodes() }
 // AfterRenewal calls done with the nodes that are alive now: see shared.Node.AfterRenewal.
 func (s *Store) AfterRenewal(done func([]storage.Node, error)) { s.node.AfterRenewal(done) }
 
-// Ready reports why Redis takes nothing now, or nil.
+// Ready returns nil if the store can accept writes, and otherwise the reason why it cannot.
 func (s *Store) Ready() error {
 	if err := s.node.Ready(); err != nil {
 		return err
@@ -373,7 +388,7 @@ func (s *Store) Ready() error {
 	return nil
 }
 
-// Failed is closed when this node must not go on: see ErrLeaseLost.
+// Failed returns a channel that is closed when this node must stop. See ErrLeaseLost.
 func (s *Store) Failed() <-chan struct{} { return s.node.Failed() }
 
 // Err reports why the node failed, or nil.

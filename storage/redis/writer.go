@@ -16,41 +16,42 @@ import (
 )
 
 const (
-	// maxPipeline bounds the Batches of one pipeline, and maxPipelineBytes their size.
+	// maxPipeline limits the number of Batches in one pipeline, and maxPipelineBytes their total size.
 	maxPipeline      = 128
 	maxPipelineBytes = 4 << 20
-	// maxRun bounds the Batches of one run of the script: Redis does nothing else
-	// meanwhile.
+	// maxRun limits the Batches in one run of the script, because Redis serves no other client meanwhile.
 	maxRun = 32
-	// purgeEvery is how often tombstones that have expired are deleted, in milliseconds
-	// by the clock of the Batches; purgeMany is how many at once.
+	// purgeEvery is the interval between deletions of expired tombstones, in milliseconds of Batch time (Batch.At).
+	// purgeMany is the most tombstones that are deleted at once.
 	purgeEvery = 1000
 	purgeMany  = 1000
 )
 
-// request is one caller's Batch.
+// request is a planned Batch that waits for its result. Writer goroutines take requests from Store.queue, and send many
+// of them in one pipeline.
 type request struct {
 	*plan
+	// at is the Batch's time (Batch.At).
 	at int64
-	// done gets the answer, on the goroutine that writes.
+	// done receives the result. It is called on the writer's goroutine.
 	done func(error)
-	// began is when it was sent first.
+	// began is the time of the first attempt.
 	began time.Time
-	// uncertain: it was sent and not answered. The mark that it leaves lets it be sent
-	// again: it is applied once.
+	// uncertain is true if an attempt got no reply, so that the Batch may have been applied. Resending it is safe:
+	// apply.lua recognizes the Batch by its mark, and applies it only once.
 	uncertain bool
 }
 
-// minParallelPipeline is how many requests are worth a pipeline beside one that is under way: small
-// pipelines cost both sides a third more.
+// minParallelPipeline is the number of waiting requests that justifies starting a pipeline while another is in flight.
+// Small pipelines cost both Redis and this process a third more.
 const minParallelPipeline = 16
 
-// limits are those of one pipeline.
+// limits tells the queue how many requests to put into one pipeline.
 var limits = shared.Limits[*request]{
 	Requests: maxPipeline, Size: maxPipelineBytes, Of: func(r *request) int { return len(r.words.buf) }, Beside: minParallelPipeline,
 }
 
-// writeAll sends the requests until each is answered.
+// writeAll sends the requests, and retries with backoff until each has its result.
 func (s *Store) writeAll(requests []*request) {
 	for tries := 1; ; tries++ {
 		client := s.server.client.Load()
@@ -61,7 +62,7 @@ func (s *Store) writeAll(requests []*request) {
 		ctx, cancel := context.WithTimeout(context.Background(), s.cfg.Timeout)
 		switch why {
 		case forgotten:
-			_ = loadScripts(ctx, client) // what keeps it from that is told to the next try
+			_ = loadScripts(ctx, client) // if this fails, the next attempt reports the error
 		case moved:
 			s.server.relocate(ctx, client)
 		}
@@ -81,8 +82,8 @@ func (s *Store) pause(d time.Duration) {
 	}
 }
 
-// send sends one pipeline, and answers the requests whose outcome it tells. The others
-// are to be sent again, for the reason that it names.
+// send sends the requests in one pipeline, and calls done for each request that has a final result. It returns the
+// requests that must be resent, and the reason.
 func (s *Store) send(client *goredis.Client, requests []*request, tries int) (again []*request, why failure) {
 	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.Timeout+s.cfg.WaitTimeout)
 	defer cancel()
@@ -112,7 +113,7 @@ func (s *Store) send(client *goredis.Client, requests []*request, tries int) (ag
 				again, why = append(again, r), f
 				continue
 			}
-			if err == nil { // counted before its caller knows
+			if err == nil { // Update the statistics before the caller learns the result.
 				s.counted.Batches.Add(1)
 				if !applied {
 					s.counted.Entries.Add(1)
@@ -131,14 +132,14 @@ func (s *Store) send(client *goredis.Client, requests []*request, tries int) (ag
 	return again, why
 }
 
-// run is one run of the script for several requests.
+// run is one execution of apply.lua for several requests.
 type run struct {
 	requests []*request
 	cmd      *goredis.Cmd
 }
 
-// runs divides requests: first those that free rows and memory, then those that Redis may
-// refuse when it has no memory left.
+// runs groups the requests into runs of the script. Requests that add nothing come first, because they free rows and
+// memory. They are followed by the requests that Redis refuses when it is out of memory.
 func runs(ctx context.Context, requests []*request) (all []run) {
 	for _, adds := range []bool{false, true} {
 		var some []*request
@@ -154,7 +155,7 @@ func runs(ctx context.Context, requests []*request) (all []run) {
 	return all
 }
 
-// answer is the script's answer to the request with the number.
+// answer returns the script's result for r.requests[i].
 func (r *run) answer(i int) (any, error) {
 	reply, err := r.cmd.Result()
 	if err != nil {
@@ -163,7 +164,8 @@ func (r *run) answer(i int) (any, error) {
 	return answerTo(reply, i)
 }
 
-// outcome says how a request ended, or that it has to be sent again.
+// outcome interprets the reply or error for one request, and updates the cache. It returns either the request's final
+// result, or again as true with the reason to resend it.
 func (s *Store) outcome(r *request, reply any, err error, tries int) (f failure, again bool, _ error) {
 	if err != nil {
 		f = classifyError(err)
@@ -179,7 +181,7 @@ func (s *Store) outcome(r *request, reply any, err error, tries int) (f failure,
 		return 0, false, nil
 	case int64(answerMoved):
 		s.cache.drop(r.next.XID)
-		return 0, false, storage.ErrMoved // if need be by the try that was not answered
+		return 0, false, storage.ErrMoved // possibly changed by this request's unanswered attempt
 	case int64(answerFenced):
 		if err = s.fenced(); tries < fencedTries && s.node.Fit() == nil {
 			return absent, true, nil
@@ -190,20 +192,22 @@ func (s *Store) outcome(r *request, reply any, err error, tries int) (f failure,
 		}
 		held, bad := lockHeld(reply, r.wanted)
 		if bad == nil {
-			return 0, false, held // rows are looked at only if no earlier try was carried out
+			// This result is certain, because apply.lua checks the rows only if no earlier attempt was applied.
+			return 0, false, held
 		}
 		err = bad
 	}
-	if r.uncertain { // the try that was not answered may have been carried out after all
+	if r.uncertain { // The earlier attempt without a reply may have been applied after all.
 		s.cache.drop(r.next.XID)
-		// The refusal is text alone: by itself it says that nothing was written.
+		// Use %v, not %w: a wrapped refusal would tell the caller that nothing was written.
 		err = fmt.Errorf("%w: the step was sent again, and refused: %v", storage.ErrUnknown, err)
 	}
 	return 0, false, err
 }
 
-// failed says what follows from an error: the same again while that may help, and for a
-// request that may have been carried out as long as there is time.
+// failed decides whether to resend a request after an error, and otherwise returns its final error. A missing script or
+// a changed primary allows maxTries attempts. A request that hit a slot migration, or that may already have been
+// applied, is resent until Config.Timeout has passed.
 func (s *Store) failed(r *request, err error, f failure, tries int) (failure, bool, error) {
 	switch {
 	case f == unknownFailure:
@@ -221,19 +225,21 @@ func (s *Store) failed(r *request, err error, f failure, tries int) (failure, bo
 	return f, false, f.storeError(err)
 }
 
-// fencedTries is how often a request is sent that Redis refuses for the lack of a lease:
-// after Redis was away that is renewed in a moment.
+// fencedTries limits the attempts for a request that Redis refuses because this node has no lease. Retrying is
+// worthwhile, because the lease is renewed quickly after an outage of Redis.
 const fencedTries = 8
 
-// fenced is the answer to what Redis refused for the lack of a lease.
+// fenced triggers a renewal of the lease, and returns the error for a write that Redis refused because the lease was
+// missing.
 func (s *Store) fenced() error {
 	s.node.Hurry()
 	return fmt.Errorf("%w: Redis has lost this node's lease, which the node is renewing; ask again", storage.ErrUnavailable)
 }
 
-// purge adds the deletion of tombstones to a pipeline, when it is time for that.
+// purge adds the deletion of expired tombstones to a pipeline if purgeEvery has passed. It returns the command, or nil.
 func (s *Store) purge(ctx context.Context, pipe goredis.Pipeliner, clock int64) *goredis.Cmd {
-	if since := clock - s.purged.Load(); -purgeEvery < since && since < purgeEvery { // it may have been put back
+	if since := clock - s.purged.Load(); -purgeEvery < since && since < purgeEvery {
+		// Compare in both directions, because the clock may have been set back.
 		return nil
 	}
 	cmd := purgeScript.call(ctx, s.keys.tombstones(), []string{strconv.FormatInt((clock+1)<<tombstoneBits, 10), strconv.Itoa(purgeMany), strconv.Itoa(1 << tombstoneBits)})
@@ -241,8 +247,8 @@ func (s *Store) purge(ctx context.Context, pipe goredis.Pipeliner, clock int64) 
 	return cmd
 }
 
-// counts adds what has been counted to a pipeline. It returns what is to be called when
-// that was sent: a number that Redis did not take is sent again.
+// counts adds the pending change of the counter keys.counts to a pipeline. Call sent after the pipeline has been sent.
+// If the command failed, sent keeps the change for the next pipeline.
 func (s *Store) counts(ctx context.Context, pipe goredis.Pipeliner) (sent func()) {
 	n := s.pending.Swap(0)
 	if n == 0 {
@@ -256,8 +262,8 @@ func (s *Store) counts(ctx context.Context, pipe goredis.Pipeliner) (sent func()
 	}
 }
 
-// purgedUpTo remembers the clock up to which everything expired is deleted. What could
-// not be deleted is tried again with the next pipeline.
+// purgedUpTo records that all tombstones that expired by clock are deleted, if the purge command has completed that.
+// Otherwise the next pipeline purges again.
 func (s *Store) purgedUpTo(cmd *goredis.Cmd, clock int64) {
 	if cmd == nil {
 		return

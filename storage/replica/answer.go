@@ -6,12 +6,14 @@ import (
 	"sync"
 )
 
-// callbacksPerWorker is how many callbacks make another goroutine worth its start.
+// callbacksPerWorker is the number of callbacks that justifies starting another goroutine.
 const callbacksPerWorker = 32
 
 var workerSeed = maphash.MakeSeed()
 
-// answer passes results on, while the loop goes on. Half of the processors are left to the loop and to new requests.
+// answer runs the callbacks of completed proposals until s.answers is closed. It has its own goroutine, so that the
+// Raft loop can write the next entry meanwhile. It uses at most half of the CPUs, and leaves the rest to the loop and
+// to new requests.
 func (s *Store) answer() {
 	most := runtime.GOMAXPROCS(0) / 2
 	for f := range s.answers {
@@ -22,8 +24,11 @@ func (s *Store) answer() {
 // Answer completes the proposal: it calls each request's callback with its result.
 func (f *Flight) Answer() { f.answerOn(1) }
 
-// answerOn is Answer on a number of goroutines. The callbacks of a transaction stay in order: the coordinator must
-// learn the fate of a begin that it did not wait for before that of the next Batch.
+// answerOn implements Answer, spreading the callbacks over the given number of goroutines. It returns when all
+// callbacks have run.
+//
+// The callbacks of one transaction run in order. The coordinator does not wait for a begin to be written, and it must
+// learn the outcome of that begin before the outcome of the transaction's next Batch.
 func (f *Flight) answerOn(workers int) {
 	at, written := 0, uint64(0)
 	for _, r := range f.requests {
@@ -50,6 +55,7 @@ func (f *Flight) answerOn(workers int) {
 	f.machine.took.Store(f.machine.now.Load() - int64(f.began))
 }
 
+// complete recycles each request and calls its callback with its result.
 func complete(requests []*Request) {
 	for _, r := range requests {
 		done, result := r.done, r.result
@@ -58,7 +64,8 @@ func complete(requests []*Request) {
 	}
 }
 
-// byTransaction divides requests into n shares, with those of one transaction in the same.
+// byTransaction divides requests into n shares. All requests of one transaction go into the same share, in their
+// original order.
 func byTransaction(requests []*Request, n int) [][]*Request {
 	shares := make([][]*Request, n)
 	for i := range shares {

@@ -7,16 +7,17 @@ import (
 	"github.com/qiao-tx/qiao/storage/links"
 )
 
-// maxCallers is more nodes than a cluster has.
+// maxCallers limits the number of remembered callers. It exceeds the size of any real cluster.
 const maxCallers = 32
 
-// callers remembers the nodes that have connected to this one. That is how a node with an empty or outdated log finds
-// the members that were added after its configuration was written.
+// callers remembers the nodes that have connected to this node. A node with an empty or outdated log uses it to find
+// members that were added after its configuration was written.
 type callers struct {
 	mu     sync.Mutex
-	hellos []links.Hello // the latest of each node, oldest first
+	hellos []links.Hello // the latest handshake of each node, oldest first
 }
 
+// add records a node's handshake, replacing its previous handshake. If the list is full, the oldest entry is dropped.
 func (c *callers) add(theirs *links.Hello) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -30,8 +31,10 @@ func (c *callers) list() []links.Hello {
 	return slices.Clone(c.hellos)
 }
 
-// contacts returns the nodes to keep links to: the members, and those that this node must answer before its log names
-// them. These are the leader, and after a recovery the voters that need this node to elect one.
+// contacts returns the nodes to which this node should keep connections. These are the members of the cluster, plus two
+// kinds of callers that this node must respond to before its log lists them:
+//   - the leader
+//   - after a recovery (see recover.go), the voters that need this node's vote to elect a leader
 func (s *Store) contacts(v *View) []Member {
 	s.status.mu.Lock()
 	leader := s.status.now.Leader

@@ -6,9 +6,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// clock goes on while the machine sleeps, as the clocks of the other nodes do.
+// clock returns the monotonic time on which leases and election timeouts are based. It uses CLOCK_BOOTTIME, which keeps
+// running while the machine is suspended, because the other nodes' clocks keep running too.
 func clock() time.Duration {
 	var t unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &t) // Linux has this clock
+	_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &t) // cannot fail: Linux supports this clock
 	return time.Duration(t.Nano())
 }

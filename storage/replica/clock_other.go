@@ -6,5 +6,6 @@ import "time"
 
 var started = time.Now()
 
-// clock is the time since the process started, and an hour, as 0 means never.
+// clock returns the monotonic time on which leases and election timeouts are based: the time since the process started,
+// plus an hour. The offset keeps the result away from 0, which means "never".
 func clock() time.Duration { return time.Hour + time.Since(started) }

@@ -18,30 +18,35 @@ import (
 	"github.com/qiao-tx/qiao/storage/quorum"
 )
 
-// Cluster makes a Store one of several nodes that keep one log.
+// Cluster configures a Store as one of several nodes that replicate the same log.
 type Cluster struct {
-	// Name is the cluster's. Nodes refuse those of another.
+	// Name is the name of the cluster. A node refuses connections from nodes with a different cluster name.
 	Name string
 	// Self is this node's name among Members.
 	Self string
-	// Members are all nodes of a cluster that begins. Afterwards the log knows them: see Store.WishMember.
+	// Members lists all nodes of a new cluster. Once the cluster has started, the log records the members, and they are
+	// changed with Store.WishMember.
 	Members []links.Member
-	// ElectionTimeout is how long a node follows a leader that it does not hear; the same on all nodes. The default is 1 s.
+	// ElectionTimeout is how long a follower waits for a silent leader before it starts an election. It must be the
+	// same on all nodes. The default is 1 s.
 	ElectionTimeout time.Duration
-	// Duty is Serve unless the store is to be copied.
+	// Duty is the node's mode. It is Serve, except while the store is being copied.
 	Duty Duty
-	// Dial connects to another node; nil is over TCP without TLS.
+	// Dial connects to another node. If it is nil, plain TCP without TLS is used.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	// Recover is for a node whose disk is lost when so many are that the rest is no majority: it votes in the place of
-	// its lost directory, and never begins a new cluster. What no node has that still has its log is lost.
+	// Recover enables disaster recovery on a node that has lost its disk. Use it when so many disks are lost that the
+	// remaining nodes are not a majority. The node then votes in place of its lost directory, and never bootstraps a
+	// new cluster. Entries that are in none of the surviving logs are lost.
 	Recover bool
 }
 
+// defaultTimeout is the default election timeout.
 const defaultTimeout = time.Second
 
-// name is what clusters and nodes may be called.
+// name matches valid names of clusters and nodes.
 var name = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)
 
+// withDefaults returns a copy of c with defaults filled in, and with Members sorted by name.
 func (c *Cluster) withDefaults() *Cluster {
 	d := *c
 	d.ElectionTimeout = cmp.Or(d.ElectionTimeout, defaultTimeout)
@@ -52,6 +57,7 @@ func (c *Cluster) withDefaults() *Cluster {
 	return &d
 }
 
+// check validates the names and addresses in the configuration.
 func (c *Cluster) check() error {
 	if !name.MatchString(c.Name) {
 		return fmt.Errorf("the cluster's name %q: want 1 to 64 letters, digits, dots, hyphens or underscores", c.Name)
@@ -74,6 +80,7 @@ func (c *Cluster) check() error {
 	return nil
 }
 
+// self returns this node's entry in Members. The address is empty if the node is not listed.
 func (c *Cluster) self() links.Member {
 	for _, m := range c.Members {
 		if m.Name == c.Self {
@@ -83,9 +90,12 @@ func (c *Cluster) self() links.Member {
 	return links.Member{Name: c.Self}
 }
 
-// begin makes a new log ready for its node. In a cluster one node alone begins it, that with the first name, and only
-// when all others have answered that they have none: a majority with empty directories may have lost a log that the rest
-// still has. The others get it from there, as any new node does.
+// begin bootstraps the log if it is empty and this node is responsible for creating it. A standalone node always is.
+// With Cluster.Recover, begin runs the recovery instead.
+//
+// In a cluster, only the node whose name sorts first creates the log, and only after all other nodes have reported that
+// they have no log. A majority is not enough: nodes with empty directories may have lost a log that the remaining nodes
+// still have. The other nodes receive the log from the first node, as any new node does.
 func (s *Store) begin() error {
 	if s.log.Last() > 0 {
 		return nil
@@ -104,8 +114,8 @@ func (s *Store) begin() error {
 		for _, p := range s.links.Peers() {
 			switch {
 			case p.Log != "":
-				return nil // there is a log, and this node will get it
-			case p.Away == nil && p.Calls > 0: // it can answer to messages
+				return nil // a log exists, and will be replicated to this node
+			case p.Away == nil && p.Calls > 0: // connected in both directions, so the peer can reply to messages
 				others = append(others, p.ID)
 			default:
 				missing = append(missing, p.Name)
@@ -126,13 +136,13 @@ func (s *Store) begin() error {
 	return nil
 }
 
-// bootstrap writes the first entry of a log, which says who its members are.
+// bootstrap writes the first entry of a new log. The entry lists the voters: this node and others.
 func (s *Store) bootstrap(others []uint64) error {
 	first := journal.Base{Index: quorum.Beginning, Term: 1, Members: raftpb.ConfState{Voters: append([]uint64{s.dir.id.number()}, others...)}}
 	return s.log.Reset(raftpb.HardState{Term: 1}, first)
 }
 
-// peer shows a Store to its links.
+// peer adapts a Store to links.Node, the interface through which the connections to other nodes call the store.
 type peer Store
 
 var _ links.Node = (*peer)(nil)
@@ -164,16 +174,17 @@ func (p *peer) Arrive(m *raftpb.Snapshot, content io.Reader) error {
 	return (*Store)(p).receiveSnapshot(baseOf(m), content)
 }
 
+// baseOf returns the index, term and members of the last entry that a snapshot covers.
 func baseOf(m *raftpb.Snapshot) journal.Base {
 	return journal.Base{Index: m.Metadata.Index, Term: m.Metadata.Term, Members: m.Metadata.ConfState}
 }
 
-// Serve takes a connection that begins with links.Opening. The error says why it was refused, once a minute
-// for the same reason.
+// Serve handles a connection from another node, which begins with links.Opening. If the connection is refused, the
+// error gives the reason. In a cluster, the same reason is returned at most once a minute.
 func (s *Store) Serve(nc net.Conn) error {
 	if s.links == nil {
 		_, _ = fmt.Fprintf(nc, `{"refused":"this server is no node of a cluster"}`+"\n")
-		_ = nc.Close() // whatever becomes of it
+		_ = nc.Close() // the connection is refused anyway
 		return fmt.Errorf("a node of a cluster calls, and this server is none: start it with the cluster's configuration")
 	}
 	return s.links.Serve(nc)

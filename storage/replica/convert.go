@@ -24,20 +24,26 @@ import (
 	"github.com/qiao-tx/qiao/storage/journal"
 )
 
-// convertingText is what the file "format" says while a directory of format 1 is made into one of this format. No other
-// version of the program opens such a directory.
+// convertingText is the content of the file "format" while a directory is being converted from format 1 to format 2. No
+// other version of the program opens a directory in this state.
 const convertingText = "qiao data directory 2, being made from 1\n"
 
-// conversion makes a directory of format 1 into one of this format. The old files stay as they are until the new ones are
-// whole beside them: so a crash loses nothing, and the next start goes on. See DESIGN.md, "Directories of format 1".
+// conversion converts a data directory from format 1, which earlier releases wrote, to the current format 2. It runs
+// when Open first finds a format 1 directory.
+//
+// The old files stay unchanged until the new files are complete beside them. A crash therefore loses nothing, and the
+// next start resumes the conversion. See storage/format1/DESIGN.md, "Directories of format 1".
 type conversion struct {
 	dir          string
 	log          journal.Disk
 	segmentBytes int64
 	logger       *slog.Logger
-	free         func(dir string) (int64, error)
-	// may is asked before each change of the directory that is not the log's. Tests end the process there.
-	may  func(operation, name string) error
+	// free returns the free space of the disk, in bytes.
+	free func(dir string) (int64, error)
+	// may is a test hook that is called before each change to the directory, except for writes to the log. Tests use it
+	// to simulate a crash at that point.
+	may func(operation, name string) error
+	// told is when progress was last logged.
 	told time.Time
 }
 
@@ -48,11 +54,11 @@ func newConversion(config *Config) *conversion {
 	}
 }
 
-// run converts the directory, whose file "format" says text.
+// run converts the directory, or resumes an interrupted conversion. text is the current content of the file "format".
 func (c *conversion) run(text string, cluster *Cluster) error {
 	began := time.Now()
 	if _, err := readIdentity(c.path(identityFile)); text == convertingText && err == nil {
-		return c.replace(formatFile, formatText) // the new identity was the last of the new files
+		return c.replace(formatFile, formatText) // the new identity is written last, so all other new files are complete
 	}
 	old, err := format1.Open(c.dir, func(done, total int64) { c.tell("checked", done, total) })
 	if err != nil {
@@ -91,6 +97,7 @@ func (c *conversion) run(text string, cluster *Cluster) error {
 
 func (c *conversion) path(name string) string { return filepath.Join(c.dir, name) }
 
+// replace atomically replaces the content of a file in the data directory.
 func (c *conversion) replace(name, text string) error {
 	if err := c.may("write", name); err != nil {
 		return err
@@ -98,9 +105,10 @@ func (c *conversion) replace(name, text string) error {
 	return disk.Replace(c.path(name), []byte(text))
 }
 
-// progressInterval is how often the log hears of a long conversion.
+// progressInterval is how often a long conversion logs its progress.
 const progressInterval = 5 * time.Second
 
+// tell logs the progress of the named phase, at most once per progressInterval.
 func (c *conversion) tell(what string, done, total int64) {
 	if time.Since(c.told) >= progressInterval && total > 0 {
 		c.told = time.Now()
@@ -108,12 +116,13 @@ func (c *conversion) tell(what string, done, total int64) {
 	}
 }
 
-// entryOverhead is more than the log adds to an entry.
+// entryOverhead is an upper bound on the bytes that the log adds to each entry.
 const entryOverhead = 64
 
-// checkSpace refuses a conversion for which the disk is too small, before anything is changed.
+// checkSpace returns an error if the disk has too little free space for the conversion. It is called before anything is
+// changed.
 func (c *conversion) checkSpace(old *format1.Node) error {
-	// The last part of a segment may stay empty, as what is written at once goes into one.
+	// Allow extra space for the log: a single write never spans two segments, so the end of a segment may stay empty.
 	needs := old.SnapshotBytes + (old.LogBytes+int64(old.Entries)*entryOverhead)*4/3 + c.segmentBytes
 	free, err := c.free(c.dir)
 	if err != nil {
@@ -126,7 +135,7 @@ func (c *conversion) checkSpace(old *format1.Node) error {
 	return nil
 }
 
-// identityFrom is who a node is after the conversion.
+// identityFrom returns the identity that the node has after the conversion.
 func identityFrom(old *format1.Node) Identity {
 	next := newIdentity()
 	next.WorkerID, next.Epoch, next.Cluster, next.Node = old.WorkerID, old.Epoch, old.Cluster, old.Node
@@ -136,6 +145,7 @@ func identityFrom(old *format1.Node) Identity {
 	return next
 }
 
+// raftIDOf returns the node's Raft id in format 1: its name in a cluster, or its NodeID if it is standalone.
 func raftIDOf(old *format1.Node) string {
 	if old.Node != "" {
 		return old.Node
@@ -143,13 +153,14 @@ func raftIDOf(old *format1.Node) string {
 	return old.NodeID
 }
 
-// numberOf is the number of a member in a converted log. All nodes of a cluster compute the same ones.
+// numberOf derives a member's numeric Raft id in a converted log from its name. All nodes of a cluster compute the same
+// ids. The result is always odd.
 func numberOf(cluster, member string) uint64 {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q", cluster, member))
 	return binary.LittleEndian.Uint64(sum[:])>>1 | 1
 }
 
-// logFrom names the converted log. All nodes of a cluster compute the same name.
+// logFrom derives the name of the converted log. All nodes of a cluster compute the same name.
 func logFrom(old *format1.Node) string {
 	members := make([]string, len(old.Members))
 	for i, m := range old.Members {
@@ -160,10 +171,12 @@ func logFrom(old *format1.Node) string {
 	return hex.EncodeToString(sum[:13])
 }
 
-// noMember gets the vote of a node that has voted for a member which is not known. No node has this number, which is even.
+// noMember is recorded as the vote of a node that has voted for an unknown member. It is even, and all real node ids
+// are odd.
 const noMember = 2
 
-// copy copies the newest snapshot and the entries after it. What an interrupted attempt has copied stays.
+// copy copies the newest snapshot and the entries after it into the new format. It keeps the data that an interrupted
+// attempt has already copied.
 func (c *conversion) copy(old *format1.Node) error {
 	for _, dir := range []string{logDir, snapshotsDir} {
 		if err := os.MkdirAll(c.path(dir), 0o700); err != nil {
@@ -172,7 +185,7 @@ func (c *conversion) copy(old *format1.Node) error {
 	}
 	base := journal.Base{Index: old.Snapshot.Index, Term: old.Snapshot.Term}
 	if base.Index == 0 {
-		base.Index, base.Term = 1, 1 // the first entry, which names the members
+		base.Index, base.Term = 1, 1 // the first entry, which lists the members
 	}
 	state := raftpb.HardState{Term: old.Term, Commit: base.Index}
 	for _, m := range old.Members {
@@ -196,7 +209,7 @@ func (c *conversion) copy(old *format1.Node) error {
 func (c *conversion) copySnapshot(old *format1.Node, base journal.Base) error {
 	dir := c.path(snapshotsDir)
 	if _, err := os.Stat(filepath.Join(dir, snapshotName(base))); err == nil {
-		return nil // it has its name when it is whole
+		return nil // already copied: a snapshot gets its final name only when it is complete
 	}
 	if err := c.may("write", snapshotsDir); err != nil {
 		return err
@@ -212,11 +225,11 @@ func (c *conversion) copySnapshot(old *format1.Node, base journal.Base) error {
 	})
 }
 
-// copyBytes is how much of the log is written at once.
+// copyBytes is the amount of entry data that copyLog collects for one write.
 const copyBytes = 16 << 20
 
-// openLog opens the new log. A write that has failed in part may have damaged that of an earlier attempt; then it begins
-// anew, as the old files still have everything.
+// openLog opens the new log. A partially failed write may have damaged the log of an earlier attempt. In that case
+// openLog deletes the log and starts over, which is safe because the old files still have all the data.
 func (c *conversion) openLog() (*journal.Journal, error) {
 	o := journal.Options{SegmentBytes: c.segmentBytes, Logger: c.logger}
 	log, err := journal.Open(c.log, o)
@@ -269,9 +282,9 @@ func (c *conversion) copyLog(old *format1.Node, state raftpb.HardState, base jou
 	return errors.Join(err, write())
 }
 
-// dropFormat1 removes the files of format 1 from a directory that was converted.
+// dropFormat1 removes the format 1 files from a directory that has been converted.
 func dropFormat1(dir string, remover *disk.Remover) error {
-	logs, _ := filepath.Glob(filepath.Join(dir, format1.LogDir, "*.wal")) // the patterns are good
+	logs, _ := filepath.Glob(filepath.Join(dir, format1.LogDir, "*.wal")) // Glob fails only on a malformed pattern
 	states, _ := filepath.Glob(filepath.Join(dir, snapshotsDir, "*", "state.bin"))
 	var err error
 	for _, path := range append(logs, states...) {
@@ -286,7 +299,7 @@ func dropFormat1(dir string, remover *disk.Remover) error {
 	return errors.Join(err, os.RemoveAll(filepath.Join(dir, format1.LogDir)))
 }
 
-// readFormat1 is Read for a directory of format 1.
+// readFormat1 implements Read for a format 1 directory.
 func readFormat1(ctx context.Context, dir string, progress func(done, total int64)) (*Found, error) {
 	old, err := format1.Read(ctx, dir, progress)
 	id := &old.Identity

@@ -16,55 +16,58 @@ import (
 	"github.com/qiao-tx/qiao/storage/journal"
 )
 
-// Errors of Open and Fill about the directory.
+// Errors that Open and Fill return for a data directory that cannot be used.
 var (
-	// ErrInUse: another process has the directory open. Stop it, or choose another directory.
+	// ErrInUse reports that another process has the directory open. Stop that process, or choose another directory.
 	ErrInUse = errors.New("the data directory is in use")
-	// ErrForeign: the directory is not empty, and no data directory of ours.
+	// ErrForeign reports that the directory is not empty, and is not a data directory that this program can open.
 	ErrForeign = errors.New("not a data directory")
-	// ErrOtherNode: the directory belongs to another node of a cluster, or to one where a node alone is wanted.
-	// Choose the right directory.
+	// ErrOtherNode reports that the directory belongs to a different node of a cluster, or that a standalone server was
+	// given the directory of a cluster node. Choose the right directory.
 	ErrOtherNode = errors.New("the data directory is another node's")
-	// ErrDamaged reports that the log or a snapshot is not what was written. The message names the place. Retrying does
-	// not help: restore the directory from a backup, or give a node of a cluster an empty one.
+	// ErrDamaged reports that the log or a snapshot is corrupt. The message says where. Retrying does not help: restore
+	// the directory from a backup or, in a cluster, give the node an empty directory.
 	ErrDamaged = journal.ErrDamaged
-	// ErrNotEmpty: there is something in the directory that is to be filled.
+	// ErrNotEmpty reports that the directory passed to Fill is not empty.
 	ErrNotEmpty = errors.New("the directory is not empty")
 )
 
 const (
 	formatFile = "format"
 	formatText = "qiao data directory 2\n"
-	// fillingText is there while a store is being filled. No version of the program opens such a directory.
+	// fillingText is the content of formatFile while Fill is running. No version of the program opens a directory in
+	// this state.
 	fillingText = "qiao data directory 2, being filled\n"
 	lockFile    = "lock"
 	logDir      = "journal"
 	removedDir  = "removed"
 )
 
-// directory is the data directory, locked for this process:
+// directory represents the data directory, locked by this process. Its layout is:
 //
-//	format          says whose directory this is, and of which form
-//	identity.json   who the node is, and how often it has started
-//	lock            held by the process that has it open, which writes its pid
+//	format          marks the directory as Qiao's, and gives the format version
+//	identity.json   the node's identity, and how often it has started
+//	lock            locked by the process that has the directory open; holds its pid
 //	journal/        the log
-//	snapshots/      the newest two
-//	removed/        files that nobody reads any more
-//	spare           space for the log when the disk is full
+//	snapshots/      the two newest snapshots
+//	removed/        obsolete files that are waiting to be deleted
+//	spare           space reserved for the log in case the disk fills up
 type directory struct {
 	path string
 	lock *os.File
 
 	mu sync.Mutex
-	id Identity // durable before anybody hears of it
+	id Identity // guarded by mu; changes only after it is durable
 }
 
-// Exists reports whether dir is, or may be, the data directory of a store: opening one that cannot be read says why.
+// Exists reports whether dir is, or may be, the data directory of a store. It also returns true if dir cannot be read,
+// so that the caller tries to open it and gets the reason.
 func Exists(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, formatFile))
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
+// openDirectory creates the data directory if necessary, checks it, locks it, and prepares it for use.
 func openDirectory(config *Config) (*directory, error) {
 	path := config.Dir
 	if path == "" {
@@ -80,7 +83,7 @@ func openDirectory(config *Config) (*directory, error) {
 	if config.fills {
 		check = checkEmpty
 	}
-	if err := check(path); err != nil { // first, as a directory of somebody else gets no lock file
+	if err := check(path); err != nil { // check before locking, so that no lock file is created in an unrelated directory
 		return nil, err
 	}
 	lock, err := takeLock(path)
@@ -96,8 +99,8 @@ func openDirectory(config *Config) (*directory, error) {
 
 func (d *directory) logPath() string { return filepath.Join(d.path, logDir) }
 
-// close gives the lock back by itself, before the file: a child that another goroutine is just starting has a copy of
-// the file until it runs its program.
+// close releases the lock on the directory. It unlocks the file explicitly, because closing it is not always enough: a
+// child process that another goroutine is starting holds a copy of the descriptor until it calls exec.
 func (d *directory) close() error {
 	if d.lock == nil {
 		return nil
@@ -105,8 +108,10 @@ func (d *directory) close() error {
 	return wrap("release the data directory", errors.Join(disk.Unlock(d.lock), d.lock.Close()))
 }
 
-// checkPermissions refuses a directory in which anyone can replace files, unless root has provided it like that to a
-// user who cannot change it. The volumes of k3s, kind and minikube are such directories, and only their pod mounts them.
+// checkPermissions refuses a world-writable directory, because anyone could replace its files.
+//
+// If root owns the directory and the process runs as another user, who cannot change the mode, it only logs a warning.
+// The volumes of k3s, kind and minikube are set up like that, and only their own pod mounts them.
 func checkPermissions(config *Config, user int) error {
 	info, err := os.Stat(config.Dir)
 	if err != nil {
@@ -124,7 +129,8 @@ func checkPermissions(config *Config, user int) error {
 	return nil
 }
 
-// takeLock takes the lock file of a directory that is ours. The kernel releases it when the process ends in whatever way.
+// takeLock locks the lock file of a data directory, and writes the pid into it. The kernel releases the lock when the
+// process ends, even after a crash.
 func takeLock(path string) (*os.File, error) {
 	file, err := os.OpenFile(filepath.Join(path, lockFile), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -135,17 +141,19 @@ func takeLock(path string) (*os.File, error) {
 		return nil, inUse(path, file, err)
 	}
 	pid := fmt.Appendln(nil, os.Getpid())
-	if _, err = file.WriteAt(pid, 0); err == nil { // first, as a full disk has room for what is there
+	if _, err = file.WriteAt(pid, 0); err == nil { // write before truncating: overwriting works even on a full disk
 		err = file.Truncate(int64(len(pid)))
 	}
-	if err != nil && !disk.IsFull(err) { // the pid is only for people
+	if err != nil && !disk.IsFull(err) { // the pid is only informational
 		return nil, errors.Join(wrap("write the pid into the lock file", err), file.Close())
 	}
 	return file, nil
 }
 
-// inUse is the error of a lock file that cannot be locked. Only servers write their process id into it. While a command reads the
-// directory, the id is that of the last server, and may belong to another program by now.
+// inUse builds the error for a lock file that cannot be locked.
+//
+// The message treats the pid as uncertain, because only servers write their pid into the file. While a read-only
+// command holds the lock, the pid is left over from the last server, and may have been reused by another program.
 func inUse(path string, file *os.File, err error) error {
 	if !errors.Is(err, disk.ErrLocked) {
 		return fmt.Errorf("lock the data directory %s: %w; its file system must support locks of files", path, err)
@@ -155,7 +163,7 @@ func inUse(path string, file *os.File, err error) error {
 		"stop the server (process %s, if that is one), wait for the command, or choose another directory", ErrInUse, path, bytes.TrimSpace(owner))
 }
 
-// unusable is the error of a directory that cannot be opened, by what its file "format" says.
+// unusable builds the error for a directory that cannot be opened because its file "format" contains text.
 func unusable(path string, text []byte) error {
 	switch string(text) {
 	case fillingText:
@@ -166,7 +174,7 @@ func unusable(path string, text []byte) error {
 	return fmt.Errorf("%w: the file %q of %s says %.40q, this program knows %q; use the version of the program that wrote it", ErrForeign, formatFile, path, text, formatText)
 }
 
-// checkForeign refuses a directory that has something in it but not our format.
+// checkForeign refuses a directory that contains unrelated files and has no file "format".
 func checkForeign(path string) error {
 	entries, err := disk.ReadDir(path)
 	if err != nil {
@@ -177,7 +185,8 @@ func checkForeign(path string) error {
 		switch entry.Name() {
 		case formatFile:
 			return nil
-		case lockFile, formatFile + ".new", "first-account-token", "configuration-centre.json": // the last two are the server's
+		case lockFile, formatFile + ".new", "first-account-token", "configuration-centre.json":
+			// the server writes the last two files
 		default:
 			other = entry.Name()
 		}
@@ -188,8 +197,9 @@ func checkForeign(path string) error {
 	return nil
 }
 
-// prepare makes a new directory ready, or checks the form of an old one, and starts the next epoch. A crash on the way
-// leaves what prepare can go on from.
+// prepare initializes a new directory, or checks the format of an existing directory and converts it if necessary. It
+// then starts the next epoch (see Identity.Epoch). If the process crashes at any point, prepare can resume from the
+// state that is left.
 func (d *directory) prepare(config *Config) error {
 	if config.fills {
 		if err := d.clear(); err != nil {
@@ -230,26 +240,29 @@ func (d *directory) prepare(config *Config) error {
 		}
 	}
 	if len(log) > 0 {
-		return nil // they were durable before the log had a file; and a busy disk may take seconds for a sync
+		// Skip the sync, which may take seconds on a busy disk. The subdirectories were made durable before the log got
+		// its first file.
+		return nil
 	}
 	return wrap("make the log's directory durable", disk.SyncNames(d.path))
 }
 
-// Fill makes a store in an empty directory, with what fill puts into it. After an error or a crash the directory has no
-// store, and Fill may be called again.
+// Fill creates a store in an empty directory, and calls fill to populate it, for example from a backup. The directory
+// becomes usable only after fill has succeeded. After an error or a crash it contains no usable store, and Fill may be
+// called again.
 func Fill(config Config, fill func(*Store) error) error {
 	config.fills = true
 	s, err := Open(config)
 	if err != nil {
 		return err
 	}
-	if err = fill(s); err == nil { // all of it is durable, as it was acknowledged
+	if err = fill(s); err == nil { // all writes of fill were acknowledged, so they are durable
 		err = disk.Replace(filepath.Join(config.Dir, formatFile), []byte(formatText))
 	}
 	return errors.Join(err, s.Close())
 }
 
-// checkEmpty refuses a directory with anything but what an interrupted Fill has left.
+// checkEmpty refuses a directory unless it is empty, or contains only the leftovers of an interrupted Fill.
 func checkEmpty(dir string) error {
 	text, err := bounded.Text.ReadFile(filepath.Join(dir, formatFile))
 	switch {
@@ -257,7 +270,7 @@ func checkEmpty(dir string) error {
 		return nil
 	case err == nil:
 		return fmt.Errorf("%w: %s has a store; choose a new directory", ErrNotEmpty, dir)
-	case !errors.Is(err, fs.ErrNotExist): // it may be that of a store
+	case !errors.Is(err, fs.ErrNotExist): // the unreadable file may belong to a store
 		return fmt.Errorf("%w: %w; choose a new directory", ErrNotEmpty, err)
 	}
 	if err := checkForeign(dir); err != nil {
@@ -266,9 +279,9 @@ func checkEmpty(dir string) error {
 	return nil
 }
 
-// clear makes the directory one that is being filled.
+// clear removes the leftovers of an earlier Fill, and marks the directory as being filled.
 func (d *directory) clear() error {
-	if err := checkEmpty(d.path); err != nil { // again, as a server may have been quicker
+	if err := checkEmpty(d.path); err != nil { // check again under the lock: a server may have used the directory meanwhile
 		return err
 	}
 	for _, part := range []string{identityFile, logDir, snapshotsDir} {
@@ -279,7 +292,7 @@ func (d *directory) clear() error {
 	return wrap("write the form of the data directory", disk.Replace(filepath.Join(d.path, formatFile), []byte(fillingText)))
 }
 
-// wrap says what was attempted when err is not nil.
+// wrap prefixes err with the operation that was attempted. It returns nil if err is nil.
 func wrap(attempted string, err error) error {
 	if err == nil {
 		return nil

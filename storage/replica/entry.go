@@ -10,25 +10,28 @@ import (
 	"github.com/qiao-tx/qiao/storage/quorum"
 )
 
-// An entry of the log is a version byte and batches, each after its length.
+// A log entry consists of a version byte and a sequence of encoded batches. Each batch is preceded by its length, as a
+// uvarint.
 const (
 	entryVersion = 1
-	// fencedVersion begins entries of directories of format 1 that name the term in which they were made. In a later
-	// term their batches count for nothing.
+	// fencedVersion marks entries that were converted from format 1 and record the term in which they were created. If
+	// such an entry was appended in a later term, its batches are ignored.
 	fencedVersion = 2
-	// maxEntryBytes ends an entry. One request alone may be larger.
+	// maxEntryBytes is the size at which no more requests are added to an entry. A single request may be larger.
 	maxEntryBytes = 1 << 20
-	// maxBatchBytes caps the texts of a request.
+	// maxBatchBytes limits the total size of the strings in one batch: see textBytes.
 	maxBatchBytes = 32 << 20
-	// usualRequestBytes is enough for most encoded requests.
+	// usualRequestBytes is the initial size of a request's buffer. Most encoded requests fit into it.
 	usualRequestBytes = 256
 )
 
 var errBadEntry = errors.New("bad log entry")
 
-// newRequest makes the request for a batch.
+// newRequest takes a Request from the pool and encodes b into it. It refuses a batch that exceeds maxBatchBytes.
 func newRequest(leads *Leadership, b *storage.Batch, done func(error)) (*Request, error) {
-	// A transaction that comes whole, as from a backup, may have many branches of that size. To other nodes it could not be sent.
+	// A standalone node waives the limit for a transaction that is imported whole, for example from a backup, because
+	// each of its many branches may be close to the limit. In a cluster, such an entry could not be sent to the other
+	// nodes.
 	if size := textBytes(b); size > maxBatchBytes && (b.Resume == 0 || !leads.machine.standalone) {
 		return nil, fmt.Errorf("%w: %s: its texts take %d bytes, at most %d are allowed", storage.ErrInvalidBatch, b.XID, size, maxBatchBytes)
 	}
@@ -42,7 +45,8 @@ func newRequest(leads *Leadership, b *storage.Batch, done func(error)) (*Request
 	return r, nil
 }
 
-// textBytes is nearly all that a large batch takes.
+// textBytes returns the total length of the strings in b that can be long. For a large batch, this is close to the
+// encoded size.
 func textBytes(b *storage.Batch) (size int) {
 	if g := b.Global; g != nil {
 		size += len(g.Name) + len(g.Labels) + len(g.Evidence)
@@ -61,7 +65,8 @@ func textBytes(b *storage.Batch) (size int) {
 	return size
 }
 
-// encode runs on the caller's goroutine, so that the loop, which all transactions pass, only copies.
+// encode serializes the request's batches into r.encoded. It runs on the caller's goroutine, so that the Raft loop,
+// through which all transactions pass, only has to copy bytes.
 func (r *Request) encode() {
 	r.encoded = slices.Grow(r.encoded[:0], usualRequestBytes)
 	for _, part := range r.parts {
@@ -72,7 +77,7 @@ func (r *Request) encode() {
 	}
 }
 
-// recycle returns an answered request to the pool, with its buffer unless that is unusually large.
+// recycle returns a completed request to the pool. The buffer is kept for reuse unless it is unusually large.
 func (r *Request) recycle() {
 	if cap(r.encoded) > 16*usualRequestBytes {
 		r.encoded = nil
@@ -81,7 +86,8 @@ func (r *Request) recycle() {
 	requests.Put(r)
 }
 
-// nextEntry makes an entry of the first n requests, which are of one leadership.
+// nextEntry builds a log entry from a prefix of requests, and returns the number n of requests that it used. It stops
+// when the entry reaches maxEntryBytes, or at a request that was submitted under a different leadership.
 func nextEntry(requests []*Request) (entry []byte, n int) {
 	size := 1
 	for ; n < len(requests) && size < maxEntryBytes && requests[n].leads == requests[0].leads; n++ {
@@ -94,7 +100,7 @@ func nextEntry(requests []*Request) (entry []byte, n int) {
 	return entry, n
 }
 
-// Batches are those of an entry. texts may be nil.
+// Batches decodes the batches of a log entry. texts may be nil.
 func Batches(e *quorum.Committed, texts *storage.Texts) (all []*storage.Batch, err error) {
 	data := e.Data
 	switch {

@@ -13,9 +13,15 @@ import (
 	"github.com/qiao-tx/qiao/storage/quorum"
 )
 
-// maybeTransferLeadership transfers the leadership if there is a reason, and reports whether it did. A node that cannot
-// lead now, such as one that has failed since an operator named it, must not keep the members from being changed, nor
-// another one from leading.
+// maybeTransferLeadership transfers leadership to another node if there is a reason to, and reports whether it did. The
+// reasons are, in order of priority:
+//   - this node only lends its log to a node that copies the store
+//   - an operator has named another leader
+//   - this node has been removed from the cluster
+//   - this node's disk is nearly full
+//
+// A successor that cannot lead now is ignored, for example a node that has failed since an operator named it. It must
+// not block membership changes, or a transfer to a different node.
 func (s *Store) maybeTransferLeadership(ctx context.Context, leads *Leadership, v *View) bool {
 	full := s.shouldStepDown()
 	term, named, _ := strings.Cut(s.state.Note(noteLeader, ""), " ")
@@ -45,8 +51,9 @@ func (s *Store) maybeTransferLeadership(ctx context.Context, leads *Leadership, 
 	return passed
 }
 
-// stepDownCooldown is how long a node whose disk is nearly full leads on, once it has looked for another one. Where all disks are full
-// the lead goes round once.
+// stepDownCooldown is how long a node with a nearly full disk waits, after it has looked for a successor, before it
+// tries to step down again. If all disks are full, leadership therefore rotates through the nodes once, instead of
+// moving constantly.
 const stepDownCooldown = time.Minute
 
 // shouldStepDown reports whether this node's disk is so full that another node should lead.
@@ -68,25 +75,31 @@ func (s *Store) checkSpace(b *storage.Batch) error {
 	return fmt.Errorf("%w: less than %d MiB are free in %s: make room or lower the reserve", storage.ErrFull, s.disk.Bytes()>>20, s.dir.path)
 }
 
-// Resign ends this node's leadership, if it leads and another one can, and has that one lead; it returns when it has heard
-// from it. It is for a store that is going to be closed: this one does not lead again in the same term.
+// Resign transfers leadership to another node, and returns when it has heard from the new leader. It does nothing if
+// this node is not the leader, or if no other node can lead.
+//
+// Call it before closing the store. After the transfer has started, this node does not act as leader again in the same
+// term.
 func (s *Store) Resign(ctx context.Context) error {
 	if s.links == nil || s.leads.Load() == nil {
 		return nil
 	}
-	if v, err := s.leaderView(ctx); err == nil && v.Heir() != 0 { // else it has lost the lead, or nobody can take it
+	if v, err := s.leaderView(ctx); err == nil && v.Heir() != 0 {
+		// otherwise leadership is already lost, or there is no successor
 		return s.transferLeadership(ctx, v.Heir())
 	}
 	return nil
 }
 
-// transferLeadership makes another node the leader, and returns when this node has heard from it.
+// transferLeadership asks Raft to make the node with the given id the leader. It returns when this node has heard from
+// a new leader.
 func (s *Store) transferLeadership(ctx context.Context, to uint64) error {
 	s.inbox.parting.Add(1)
 	defer s.inbox.parting.Add(-1)
 	transfer := func(n *quorum.Node) error { return n.Transfer(to) }
 	err := s.callInLoop(ctx, transfer)
-	for errors.Is(err, quorum.ErrChanging) && s.pause(s.config.Cluster.ElectionTimeout/100) { // which ends soon if enough nodes answer
+	for errors.Is(err, quorum.ErrChanging) && s.pause(s.config.Cluster.ElectionTimeout/100) {
+		// a membership change finishes soon if enough nodes respond
 		err = s.callInLoop(ctx, transfer)
 	}
 	if err != nil {

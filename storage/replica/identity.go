@@ -16,39 +16,43 @@ import (
 	"github.com/qiao-tx/qiao/storage/disk"
 )
 
-// Identity tells one node, and one start of it, from all others.
+// Identity distinguishes a node, and each start of that node, from all others. It is stored in identity.json in the
+// data directory.
 type Identity struct {
-	// NodeID is random, made with the directory. A node that has lost its disk gets another one, so that it cannot
-	// vote for what it has forgotten.
+	// NodeID is the node's Raft id, in hexadecimal. It is chosen at random when the directory is created. A node that
+	// has lost its disk gets a new id, so that it cannot vote as the node whose log and votes it has forgotten.
 	NodeID string `json:"nodeId"`
 	// WorkerID, from 0 to 1023, is part of the ids that the node gives to transactions. It is random.
 	WorkerID int `json:"workerId"`
 	// Epoch counts the starts on this directory, from 1.
 	Epoch uint64 `json:"epoch"`
-	// Cluster and Node are the names of a node of a cluster.
+	// Cluster and Node are the names of the cluster and of this node. Both are empty for a standalone node.
 	Cluster string `json:"cluster,omitempty"`
 	Node    string `json:"node,omitempty"`
-	// Log names the log that the node has a part of. It is empty until it has one.
+	// Log is the unique name of the replicated log to which this directory belongs. It is empty until the node has
+	// created or joined a log.
 	Log string `json:"log,omitempty"`
 }
 
-// identityRecord is how identity.json has it.
+// identityRecord is the JSON structure of identity.json.
 type identityRecord struct {
 	Identity
 	Checksum string `json:"checksum"`
 }
 
-// number is how the others call the node in the log; 0 is none.
+// number returns NodeID as the integer that Raft uses, or 0 if there is no valid id.
 func (id Identity) number() uint64 {
 	n, _ := strconv.ParseUint(id.NodeID, 16, 64)
 	return n
 }
 
-// lostLog tells of a node alone whether its log had something, and has nothing. One of a cluster may know the name before it has an entry.
+// lostLog reports whether the log of a standalone node once had entries and is now empty. last is the log's last index.
+// The check does not apply to a cluster node, which may learn the log's name before it receives an entry.
 func (id Identity) lostLog(last uint64) bool { return id.Node == "" && id.Log != "" && last == 0 }
 
 var errLostLog = fmt.Errorf("%w: the files of the log are empty, and were not", ErrDamaged)
 
+// idText formats a Raft id like Identity.NodeID.
 func idText(id uint64) string { return strconv.FormatUint(id, 16) }
 
 const (
@@ -60,8 +64,9 @@ func newIdentity() Identity {
 	return Identity{NodeID: idText(random.Uint64()>>1 | 1), WorkerID: random.IntN(workerIDs)}
 }
 
-// check refuses the directory of anybody but this node; c is nil for a node alone. The directory of a node alone may
-// become that of a node of a cluster.
+// check returns ErrOtherNode unless the directory belongs to the node that c configures. c is nil for a standalone
+// node. The directory of a standalone node is always accepted, so it can be turned into the directory of a cluster
+// node.
 func (id Identity) check(c *Cluster) error {
 	switch {
 	case id.Node == "" || c != nil && id.Node == c.Self && id.Cluster == c.Name:
@@ -74,6 +79,7 @@ func (id Identity) check(c *Cluster) error {
 	}
 }
 
+// readIdentity reads identity.json. A missing file or a wrong checksum is reported as ErrDamaged.
 func readIdentity(path string) (Identity, error) {
 	text, err := bounded.Text.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -89,15 +95,17 @@ func readIdentity(path string) (Identity, error) {
 	return record.Identity, nil
 }
 
-// text is what identity.json has.
+// text returns the content of identity.json for id, including the checksum.
 func (id Identity) text() []byte {
 	content := fmt.Appendf(nil, "%q %d %d %q %q %q", id.NodeID, id.WorkerID, id.Epoch, id.Cluster, id.Node, id.Log)
 	checksum := crc32.Checksum(content, crc32.MakeTable(crc32.Castagnoli))
-	text, _ := json.MarshalIndent(identityRecord{id, fmt.Sprintf("%08x", checksum)}, "", "  ") // which has only texts and numbers
+	// cannot fail: only strings and numbers
+	text, _ := json.MarshalIndent(identityRecord{id, fmt.Sprintf("%08x", checksum)}, "", "  ")
 	return text
 }
 
-// identify reads the directory's identity, or makes one when the directory is new, and begins the next epoch.
+// identify reads the directory's identity, or creates an identity if the directory is new. It then increments the epoch
+// and stores the result.
 func (d *directory) identify(isNew bool, c *Cluster) error {
 	now, err := readIdentity(filepath.Join(d.path, identityFile))
 	if errors.Is(err, fs.ErrNotExist) && isNew {
@@ -122,7 +130,8 @@ func (d *directory) identity() Identity {
 	return d.id
 }
 
-// set is for who holds mu, or is alone.
+// set durably writes a new identity, and then makes it current. If the disk is too full for a new file, it overwrites
+// the old file in place. The caller must hold d.mu, or be the only user of d.
 func (d *directory) set(now Identity) error {
 	path, text := filepath.Join(d.path, identityFile), append(now.text(), '\n')
 	err := disk.Replace(path, text)
@@ -136,7 +145,7 @@ func (d *directory) set(now Identity) error {
 	return nil
 }
 
-// change makes durable what f makes of the identity.
+// change calls f on a copy of the identity, and durably stores the result if f succeeds and has changed it.
 func (d *directory) change(f func(*Identity) error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -147,7 +156,7 @@ func (d *directory) change(f func(*Identity) error) error {
 	return d.set(now)
 }
 
-// join has the node take part in a log. A part of another one is an error.
+// join records that this node belongs to the named log. It fails if the node already belongs to a different log.
 func (d *directory) join(log string) error {
 	return d.change(func(id *Identity) error {
 		if id.Log != "" && id.Log != log {
@@ -158,7 +167,8 @@ func (d *directory) join(log string) error {
 	})
 }
 
-// bootstrap begins a log with do, unless the node has a part of one already.
+// bootstrap calls do to create a log, and then records a new random name for that log. It does nothing if the node
+// already belongs to a log.
 func (d *directory) bootstrap(do func() error) error {
 	return d.change(func(id *Identity) error {
 		if id.Log != "" {

@@ -9,28 +9,33 @@ import (
 	"github.com/qiao-tx/qiao/storage/quorum"
 )
 
-// inbox has what has happened since the loop looked last. Nobody waits for company: while the loop
-// writes, the next entry fills by itself.
+// inbox collects the input for the next round of the Raft loop: write requests, messages from other nodes, and
+// functions to call. Any goroutine may add to it.
+//
+// There is no timer for batching. While the loop writes one entry, the requests for the next entry accumulate here.
 type inbox struct {
 	mu sync.Mutex
 	batch
 	closed bool
-	wake   chan struct{} // of capacity 1
-	// parting counts the attempts to give the lead away. What nobody waits for is proposed before, or not taken.
+	wake   chan struct{} // wakes the loop; capacity 1
+	// parting counts the leadership transfers in progress. While it is positive, queue refuses requests. A Batch from
+	// Enqueue is thus either proposed before the transfer, or not accepted at all.
 	parting atomic.Int32
 }
 
-// batch is the content of an inbox.
+// batch holds the contents of an inbox, which the loop processes in one round. It is unrelated to storage.Batch.
 type batch struct {
 	requests []*Request
 	messages []quorum.Message
 	calls    []func(*quorum.Node)
-	closing  bool // no more requests; those that are under way need the messages
+	// closing means that new requests are refused. Messages are still accepted, because pending requests need them to
+	// commit.
+	closing bool
 }
 
 func newInbox() *inbox { return &inbox{wake: make(chan struct{}, 1)} }
 
-// put changes the inbox, unless it is closed, and wakes the loop.
+// put calls change under the lock, and wakes the loop. If the inbox is closed, it does neither and returns false.
 func (b *inbox) put(change func()) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -45,6 +50,7 @@ func (b *inbox) put(change func()) bool {
 	return true
 }
 
+// submit adds a request and wakes the loop. It returns false if the inbox is closing or closed.
 func (b *inbox) submit(r *Request) (taken bool) {
 	b.put(func() {
 		if taken = !b.closing; taken {
@@ -54,25 +60,29 @@ func (b *inbox) submit(r *Request) (taken bool) {
 	return taken
 }
 
-// maxQueued is more than comes between two rounds of a log that keeps up. Where that many wait the disk stalls, and who
-// asks for more is to wait, too.
+// maxQueued is the number of waiting requests at which queue refuses more. A healthy log receives fewer between two
+// rounds. If this many are waiting, the disk has stalled, and callers must be slowed down by waiting for their writes.
 const maxQueued = 4096
 
-// queue has the loop take a request along with what comes next, or when it wakes by itself.
+// queue adds a request without waking the loop, and reports whether it was accepted. The loop picks the request up
+// together with the next input, or at its next tick.
 func (b *inbox) queue(r *Request) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.closing || len(b.requests) >= maxQueued || b.parting.Load() > 0 {
 		return false
 	}
-	if !r.leads.term.Holds(0) { // the lead was given away since the request was made; to be asked after parting, which ends later
+	if !r.leads.term.Holds(0) {
+		// Refuse the request if its leadership has ended since it was created. This check must follow the check of
+		// parting, because a transfer ends the leadership before it decrements parting.
 		return false
 	}
 	b.requests = append(b.requests, r)
 	return true
 }
 
-// call has the loop call f between two rounds.
+// call schedules f to run on the loop's goroutine, between two calls of Node.Turn. It returns false if the inbox is
+// closed.
 func (b *inbox) call(f func(*quorum.Node)) bool {
 	return b.put(func() { b.calls = append(b.calls, f) })
 }
@@ -81,8 +91,8 @@ func (b *inbox) receive(m quorum.Message) bool {
 	return b.put(func() { b.messages = append(b.messages, m) })
 }
 
-// take waits until something is there or the time has come, and moves the content to where that of the last time is, whose memory the
-// inbox goes on with.
+// take waits until the loop is woken or the timer fires, and then moves the inbox's contents to into. into must hold
+// the contents of the previous round; the inbox reuses its slices.
 func (b *inbox) take(into *batch, until *time.Timer) {
 	company := len(into.requests) > 1
 	clear(into.requests)
@@ -93,7 +103,8 @@ func (b *inbox) take(into *batch, until *time.Timer) {
 	case <-until.C:
 	}
 	if company {
-		// Goroutines that are about to submit get to do so: fewer and larger entries.
+		// The previous round had several requests, so more are likely to follow. Yield to goroutines that are about to
+		// submit, which gives fewer and larger entries.
 		runtime.Gosched()
 	}
 	b.mu.Lock()
@@ -101,10 +112,10 @@ func (b *inbox) take(into *batch, until *time.Timer) {
 	*into, b.batch = b.batch, batch{into.requests[:0], into.messages[:0], into.calls[:0], b.closing}
 }
 
-// end lets the loop end when it has done what is there.
+// end refuses further requests, and asks the loop to exit once it has finished the pending requests.
 func (b *inbox) end() { b.put(func() { b.closing = true }) }
 
-// close refuses everything, and returns the requests that the loop has not taken.
+// close refuses all further input, and returns the requests that the loop has not taken.
 func (b *inbox) close() (left []*Request) {
 	b.put(func() { b.closing, b.closed, left = true, true, b.requests })
 	return left

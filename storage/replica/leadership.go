@@ -11,11 +11,13 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
-// Leadership is the store while this node leads, in one term. It refuses everything with
-// storage.ErrUnavailable once that is over, and answers from memory only as long as no other node can
-// lead. Its Close does nothing: the Store outlives it.
+// Leadership is the storage.Store that this node offers during one term as the leader. Store.Lead returns it.
+//
+// It serves reads from memory only while the leader's lease is valid, that is, while no other node can have been
+// elected. Once the term is over, it refuses every request with storage.ErrUnavailable. Its Close does nothing, because
+// the Store outlives it.
 type Leadership struct {
-	shared.Reads // of what the node has applied, while it leads
+	shared.Reads // serves reads from the applied state while the lease is valid
 	machine      *Machine
 	term         *quorum.Leadership
 	ended        chan struct{}
@@ -29,15 +31,18 @@ func newLeadership(m *Machine, term *quorum.Leadership) *Leadership {
 	return l
 }
 
-// Term is the number of this leadership.
+// Term returns the Raft term of this leadership.
 func (l *Leadership) Term() uint64 { return l.term.Term }
 
-// Ended is closed when the leadership is over, which may be a while after another node was elected:
-// Check tells at once.
+// Ended returns a channel that is closed when the leadership is over. That may happen some time after another node was
+// elected; use Check to find out immediately.
 func (l *Leadership) Ended() <-chan struct{} { return l.ended }
 
-// Check answers nil if no other node can lead now: what the store remembers is authoritative. It is to be asked before
-// anything leaves that does not follow from a Batch applied since.
+// Check returns nil if the lease is valid. No other node can then be the leader, so the state in memory is
+// authoritative.
+//
+// Call it before sending any response or request that is based on the state in memory, unless it follows from a Batch
+// that has been applied since that state was read.
 func (l *Leadership) Check() error {
 	if l.term.Holds(l.machine.host.Clock()) {
 		return nil
@@ -62,14 +67,17 @@ func (l *Leadership) Submit(b *storage.Batch, done func(error)) error {
 	return err
 }
 
-// errSlow has callers wait for what they write.
+// errSlow is returned by Enqueue while the log is slow. The caller then uses Submit and waits for its write.
 var errSlow = errors.New("the log is behind")
 
-// Enqueue implements storage.Queue. It refuses while another node may lead, as b would be lost. It refuses while the log is slow, too:
-// those who ask then wait like all others, and nobody takes on more than the log can do.
+// Enqueue implements storage.Queue. It refuses b without a valid lease, because another node may be the leader and b
+// would be lost. It also refuses b while the log is slow. Callers then have to wait for their writes, so they cannot
+// accept more work than the log can handle.
 func (l *Leadership) Enqueue(b *storage.Batch, done func(error)) error {
 	switch m := l.machine; {
-	case !l.term.Holds(time.Duration(m.now.Load())): // a moment ago, which is enough: what follows b is refused if b is lost
+	case !l.term.Holds(time.Duration(m.now.Load())):
+		// The start time of the last round is recent enough for this check: if b is lost, the Batches that follow it
+		// are refused.
 		return m.host.Refusal()
 	case m.took.Load() > int64(slowAfter):
 		return errSlow
@@ -81,14 +89,16 @@ func (l *Leadership) Enqueue(b *storage.Batch, done func(error)) error {
 	return err
 }
 
-// request is a batch on its way to the loop, unless it is refused already.
+// request checks b against free space and the applied state, and wraps it in a Request for the Raft loop. It returns an
+// error if b can be refused without a log entry.
 func (l *Leadership) request(b *storage.Batch, done func(error)) (*Request, error) {
 	if b.Revision == 0 && len(b.Notes) == 0 || len(b.Add) > 0 {
 		if err := l.machine.checkSpace(b); err != nil {
 			return nil, err
 		}
 	}
-	// A lock conflict is common and needs no entry. It is checked again when the entry is applied.
+	// Lock conflicts are common, so detect them here without writing an entry. The check is repeated when the entry is
+	// applied.
 	if len(b.Add) > 0 || len(b.Notes) > 0 && b.XID != "" {
 		if err := l.machine.state.Check(b); err != nil {
 			if stale := l.Check(); stale != nil {
@@ -106,7 +116,7 @@ func (l *Leadership) Stats() storage.Stats { return l.machine.Stats() }
 // Close implements storage.Store; it does nothing.
 func (l *Leadership) Close() error { return nil }
 
-// notLeading is the error of a store that cannot answer now.
+// notLeading returns an error that explains why this node cannot serve requests now.
 func (s *Store) notLeading() error {
 	if err := s.Err(); err != nil {
 		return fmt.Errorf("%w: %w", storage.ErrUnavailable, err)

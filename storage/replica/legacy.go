@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/storage/links"
 )
 
-// Earlier lists the other nodes that run a release whose log has format 1.
+// Earlier returns the other nodes that still run an earlier release, whose log has format 1.
 func (s *Store) Earlier() (all []Member) {
 	peers := s.links.Peers()
 	for _, p := range peers {
@@ -27,8 +27,9 @@ func (s *Store) Earlier() (all []Member) {
 	return all
 }
 
-// sendLegacyHeartbeats announces this node, while it leads, to a node with a log of format 1, so that that node
-// forwards its clients' requests. It sends empty heartbeats in that node's protocol, and ignores the responses.
+// sendLegacyHeartbeats supports a rolling upgrade from format 1. While this node is the leader and the node to runs an
+// earlier release, it sends empty heartbeats in that release's protocol, and ignores the responses. The old node thus
+// learns who the leader is, and can forward its clients' requests. The function runs until the store closes.
 func (s *Store) sendLegacyHeartbeats(to Member) {
 	timeout := s.config.Cluster.ElectionTimeout
 	for s.pause(timeout / 5) {
@@ -37,9 +38,9 @@ func (s *Store) sendLegacyHeartbeats(to Member) {
 		}
 		nc, err := s.dialLegacy(to)
 		if err != nil {
-			continue // at the next tick
+			continue // retry at the next tick
 		}
-		s.running.Go(func() { _, _ = io.Copy(io.Discard, nc) }) // until it is closed
+		s.running.Go(func() { _, _ = io.Copy(io.Discard, nc) }) // ends when nc is closed
 		for leads := s.leads.Load(); leads != nil && err == nil; leads = s.leads.Load() {
 			if err = nc.SetWriteDeadline(time.Now().Add(timeout)); err == nil {
 				_, err = nc.Write(legacyHeartbeat(leads.Term(), s.config.Cluster.self()))
@@ -48,7 +49,7 @@ func (s *Store) sendLegacyHeartbeats(to Member) {
 				break
 			}
 		}
-		_ = nc.Close() // nobody reads from it
+		_ = nc.Close() // the error does not matter: responses are ignored
 	}
 }
 
@@ -86,8 +87,8 @@ func (s *Store) dialLegacy(to Member) (net.Conn, error) {
 	return nc, nil
 }
 
-// legacyHeartbeat is what hashicorp/raft sends to a follower that it has no entries for: the kind of the message, and in
-// MessagePack a map with the fields of AppendEntriesRequest that are not zero.
+// legacyHeartbeat encodes the heartbeat of hashicorp/raft, which is an AppendEntriesRequest without entries. It
+// consists of a byte for the message type, and a MessagePack map of the request's non-zero fields.
 func legacyHeartbeat(term uint64, from Member) []byte {
 	const appendEntries, protocol = 0, 3
 	text := func(b []byte, s string) []byte {

@@ -6,12 +6,16 @@ import (
 	"github.com/qiao-tx/qiao/storage/quorum"
 )
 
-// loop drives the node: it takes what has happened, and has all of it done in one round. It ends when the inbox is
-// closed, or with the first error, after which nothing more is written.
+// loop is the Raft loop, the only goroutine that uses node. In each round it takes everything from the inbox, passes it
+// to the node, and calls Turn, which writes and syncs the log once.
+//
+// It returns when the store is closing and the pending proposals have finished or timed out. It also returns at the
+// first error, after which nothing more is written.
 func (s *Store) loop(node *quorum.Node) error {
 	s.ApplyInBackground(pipelineFrom, onGoroutine)
 	defer s.awaitApplied()
 	var todo batch
+	// closeBy is the deadline for pending proposals once a cluster node is closing, or 0.
 	var closeBy time.Duration
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -31,11 +35,11 @@ func (s *Store) loop(node *quorum.Node) error {
 		if err := node.Turn(now); err != nil {
 			return err
 		}
-		if err := s.Err(); err != nil { // of a snapshot, or of an entry that could not be applied
+		if err := s.Err(); err != nil { // a snapshot failed, or an entry could not be applied
 			return err
 		}
 		if s.allApplied() {
-			s.applied.Store(node.Applied().Index) // which may be an entry without batches
+			s.applied.Store(node.Applied().Index) // also covers entries without batches, which Commit does not see
 			s.observer.Applied(node.Applied().Index)
 		}
 		s.last.Store(s.log.Last())
@@ -44,12 +48,13 @@ func (s *Store) loop(node *quorum.Node) error {
 			s.snapshot(node.Applied())
 		}
 		if todo.closing && closeBy == 0 && s.links != nil {
-			// Followers may answer heartbeats and still take no entries, whose outcome is then reported as unknown.
+			// Limit the wait for pending proposals, because followers may respond to heartbeats and still accept no
+			// entries. After the deadline, the outcome of these proposals is reported as unknown.
 			closeBy = clock() + s.config.Cluster.ElectionTimeout
 		}
 		if todo.closing && (len(s.pending) == 0 || closeBy != 0 && now >= closeBy) {
 			if s.links == nil {
-				return nil // it needs nobody to find out what was decided
+				return nil // a standalone node can work out its commit index alone after a restart
 			}
 			return node.Stop()
 		}

@@ -14,8 +14,11 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
-// Machine is a Store without a loop, files, connections and clock: it makes entries of Batches, applies them to the
-// state in memory, and answers who waits. server/sim drives it on simulated nodes.
+// Machine is the replicated state machine of a Store. It packs Batches into log entries, applies committed entries to
+// the state in memory, and reports the results to the waiting callers.
+//
+// It has no loop, files, connections or clock; a Host provides these. server/sim can therefore run the same code on
+// simulated nodes.
 type Machine struct {
 	host     Host
 	state    *memory.Store
@@ -23,48 +26,53 @@ type Machine struct {
 	observer Observer
 	// checkSpace refuses a batch that begins a transaction or adds a branch while space is low.
 	checkSpace func(*storage.Batch) error
-	// standalone: no other node gets the entries.
+	// standalone is true if there is no cluster, so entries are never sent to other nodes.
 	standalone bool
 	// backgroundFrom and spawn are set by ApplyInBackground.
 	backgroundFrom int
 	spawn          func(func())
-	// exclusiveOnly: another node might not read shared locks. ungrouped: the same for named lock groups.
+	// exclusiveOnly is true if some node may be too old to decode shared locks. ungrouped is true if some node may be
+	// too old to decode named lock groups. See sharedlocks.go.
 	exclusiveOnly, ungrouped atomic.Bool
-	// readsUntracked: another node might lead without checking writes against reads.
+	// readsUntracked is true if some node may be too old to check writes against reads when it becomes the leader.
 	readsUntracked atomic.Bool
 
+	// batches counts the requests that were written successfully, and entries counts the applied entries. applied is
+	// the index of the last applied entry.
 	batches, entries, applied atomic.Uint64
-	leads                     atomic.Pointer[Leadership]
-	// now is when the last round began, on the Host's clock, and took how long before that the entry had been
-	// proposed that was answered last.
+	// leads is the current leadership, or nil if this node is not the leader.
+	leads atomic.Pointer[Leadership]
+	// now is the start time of the latest round, on the Host's clock. took is the latency of the most recently
+	// completed proposal, measured from the round that proposed it to the latest round. Both are time.Durations.
 	now, took atomic.Int64
 
-	// Of the loop.
-	pending            []*Flight        // in the order of the log
-	applying           *backgroundEntry // the last one
+	// The remaining fields are used only by the Raft loop.
+	pending            []*Flight        // uncommitted proposals, in log order
+	applying           *backgroundEntry // the latest entry applied in the background
 	texts              storage.Texts
 	bytesSinceSnapshot int64 // bytes of the log since the last snapshot
 }
 
-// Host is what drives a Machine.
+// Host is the environment that drives a Machine: a Store in a server, or a simulated node in server/sim. A round is one
+// iteration of the Host's Raft loop.
 type Host interface {
-	// Clock is the one whose time the quorum.Node gets.
+	// Clock returns the current time, on the same clock that the quorum.Node is given.
 	Clock() time.Duration
 	// Take queues the request for Propose in the next round. It returns false if no round will follow.
 	Take(*Request) bool
-	// Queue is Take for what can wait until there is a round for another reason.
+	// Queue is like Take, but does not start a round. The request waits until a round starts for another reason.
 	Queue(*Request) bool
 	// Land completes a proposal: it schedules Flight.Answer outside the round.
 	Land(*Flight)
-	// Fail ends the store, as it cannot read an entry.
+	// Fail stops the store because an entry cannot be decoded.
 	Fail(error)
-	// Err is the first error with which the store has failed, or nil.
+	// Err returns the first error with which the store has failed, or nil.
 	Err() error
-	// Refusal says why this node cannot answer now.
+	// Refusal returns an error that explains why this node cannot serve requests now.
 	Refusal() error
 }
 
-// NewMachine returns one without any state.
+// NewMachine returns a Machine with an empty state.
 func NewMachine(host Host) *Machine {
 	return &Machine{
 		host: host, state: memory.New(), swaps: shared.NewSwaps(), observer: noObserver{},
@@ -72,37 +80,41 @@ func NewMachine(host Host) *Machine {
 	}
 }
 
-// Request is one caller's batch.
+// Request holds one submitted Batch and its callback, from Submit or Enqueue until the result is reported.
 type Request struct {
-	leads *Leadership // whose batch it is
+	leads *Leadership // the leadership under which the Batch was submitted
+	// parts holds the Batch in the form that the log stores: see storage.Batch.Parts.
 	parts []*storage.Batch
-	one   [1]*storage.Batch // the only part, as most have one
+	one   [1]*storage.Batch // the submitted Batch; backs parts in the usual case of one part
 	done  func(error)
-	// encoded has the parts as they are in an entry.
+	// encoded holds the parts in the encoding of a log entry.
 	encoded []byte
 	result  error
 }
 
-// requests are those that were answered, for use again.
+// requests is a pool of completed Requests, for reuse.
 var requests = sync.Pool{New: func() any { return new(Request) }}
 
 // Flight is a pending proposal: an entry that this node has proposed, with the requests that wait for it.
 type Flight struct {
-	machine  *Machine
+	machine *Machine
+	// began is the start time of the round that proposed the entry.
 	began    time.Duration
 	requests []*Request
-	batches  []*storage.Batch // of the requests
-	results  []error
-	err      error // of all
+	batches  []*storage.Batch // the parts of all requests, in order
+	// results has one result for each element of batches.
+	results []error
+	err     error // if not nil, the result of every request
 }
 
-// Propose makes entries of requests, in a round that began at a time on the Host's clock.
+// Propose packs requests into one or more entries, and proposes them to node. now is the start time of the round, on
+// the Host's clock.
 func (m *Machine) Propose(node *quorum.Node, now time.Duration, requests []*Request) {
 	m.now.Store(int64(now))
 	for len(requests) > 0 {
 		entry, n := nextEntry(requests)
 		f := &Flight{machine: m, began: now, requests: slices.Clone(requests[:n]), batches: make([]*storage.Batch, 0, n)}
-		for _, r := range f.requests { // now, while they are in the processor's cache
+		for _, r := range f.requests { // collect the parts now, while the requests are in the CPU cache
 			f.batches = append(f.batches, r.parts...)
 		}
 		if err := node.Propose(requests[0].leads.term, entry); err != nil {
@@ -115,11 +127,12 @@ func (m *Machine) Propose(node *quorum.Node, now time.Duration, requests []*Requ
 	}
 }
 
-// slowAfter is how long an entry may take in a log that keeps up. It is below what an overloaded server has its callers wait.
+// slowAfter is the latency of an entry above which the log counts as slow, and Enqueue refuses Batches. It is less than
+// the time for which an overloaded server makes its callers wait.
 const slowAfter = 20 * time.Millisecond
 
-// Commit applies committed entries, and answers those who wait for them. After an entry that it cannot read it applies
-// none: the state would lack that one for ever.
+// Commit applies committed entries, and schedules the callbacks of the requests that wait for them. Once an entry could
+// not be decoded, no later entry is applied, because the state would lack that entry forever.
 func (m *Machine) Commit(entries []quorum.Committed) {
 	if m.host.Err() != nil {
 		return
@@ -132,14 +145,16 @@ func (m *Machine) Commit(entries []quorum.Committed) {
 		m.decodeAndApply(entries)
 		return
 	}
-	for i := range entries { // all of them are this node's, which leads: see quorum.Node.Propose
+	for i := range entries {
+		// This node is the leader, so the entries are exactly its pending proposals, in order: see quorum.Node.Propose.
 		f := m.pending[0]
 		m.pending = slices.Delete(m.pending, 0, 1)
 		m.applyFlight(entries[i].Index, f)
 	}
 }
 
-// decodeAndApply applies entries that have to be decoded. Another processor does that ahead of them where there are many, as at a start.
+// decodeAndApply decodes and applies entries for which this node has no pending proposal, as on a follower or at
+// startup. If there are several entries, another goroutine decodes ahead of the applying goroutine.
 func (m *Machine) decodeAndApply(entries []quorum.Committed) {
 	type decoded struct {
 		batches []*storage.Batch
@@ -158,7 +173,7 @@ func (m *Machine) decodeAndApply(entries []quorum.Committed) {
 		decode()
 	}
 	for i := range entries {
-		d := <-ahead // also after an error: the entries are the caller's again when this returns
+		d := <-ahead // Receive even after an error: the decoder must be done with entries before the caller gets them back.
 		switch {
 		case m.host.Err() != nil:
 		case d.err != nil:
@@ -169,6 +184,7 @@ func (m *Machine) decodeAndApply(entries []quorum.Committed) {
 	}
 }
 
+// apply applies the batches of the entry at index to the state, and returns one result for each batch.
 func (m *Machine) apply(index uint64, batches []*storage.Batch) (results []error) {
 	results = make([]error, len(batches))
 	m.state.ApplyAll(batches, results)
@@ -178,7 +194,8 @@ func (m *Machine) apply(index uint64, batches []*storage.Batch) (results []error
 	return results
 }
 
-// Follow begins or ends a leadership when the node's Raft status changes.
+// Follow begins or ends a leadership when the node's Raft status changes. When a leadership ends, its pending proposals
+// fail with storage.ErrUnknown, because the next leader may still commit them.
 func (m *Machine) Follow(now quorum.Standing) {
 	m.awaitApplied()
 	if leads := m.leads.Load(); leads != nil && leads.term != now.Leads {
@@ -199,17 +216,17 @@ func (m *Machine) Follow(now quorum.Standing) {
 	}
 }
 
-// Leads is the leadership that is under way, or nil.
+// Leads returns the current leadership, or nil if this node is not the leader.
 func (m *Machine) Leads() *Leadership { return m.leads.Load() }
 
-// Content returns a snapshot of the applied state. One at a time may be open.
+// Content returns a snapshot of the applied state. Only one snapshot may be open at a time.
 func (m *Machine) Content() (*memory.Snapshot, error) {
 	m.awaitApplied()
 	m.bytesSinceSnapshot = 0
 	return m.state.Snapshot()
 }
 
-// Restore replaces the state by what a Content has written.
+// Restore replaces the state with a snapshot that was obtained from Content and written out.
 func (m *Machine) Restore(r io.Reader) error { return m.state.Restore(r) }
 
 // Stats implements storage.Store.

@@ -14,14 +14,16 @@ import (
 	"github.com/qiao-tx/qiao/storage/quorum"
 )
 
-// Kinds of notes in the log, by which operators and leaders say what the cluster is to be. Any node can have them written, and
-// each leader follows them.
+// The desired configuration of the cluster is stored in notes, which are small key-value records in the log
+// (storage.Note). These are their kinds. Operators can write them through any node, and leaders write them too. Every
+// leader acts on them: see Store.reconcile.
 const (
-	// noteMember is the address of a node that operators want, under its name.
+	// noteMember maps the name of a node that operators want in the cluster to its address.
 	noteMember = "cluster member"
-	// noteDirectory is the name of a node, under the id of a directory with which it takes part, or did.
+	// noteDirectory maps the Raft id of a data directory to the name of the node that uses or used the directory.
 	noteDirectory = "cluster directory"
-	// noteLeader is who is to lead instead of the leader of a term, which is in the note.
+	// noteLeader requests a leadership transfer. Its value is a term and a node's name: "7 b" asks the leader of term 7
+	// to transfer leadership to node b.
 	noteLeader = "cluster leader"
 )
 
@@ -39,7 +41,8 @@ func (s *Store) watchMembers() {
 	}
 }
 
-// reconcile does for the cluster what its leader has to do next.
+// reconcile takes the leader's next step toward the desired configuration of the cluster. It records missing notes and
+// changed addresses in the log, and then either transfers leadership or proposes a membership change, if one is needed.
 func (s *Store) reconcile(leads *Leadership) error {
 	ctx, cancel := context.WithTimeout(context.Background(), s.config.Cluster.ElectionTimeout)
 	defer cancel()
@@ -56,13 +59,13 @@ func (s *Store) reconcile(leads *Leadership) error {
 		if err := leads.Apply(ctx, &storage.Batch{Notes: notes}); err != nil {
 			return err
 		}
-		s.currentView() // for who waits in Lead
+		s.currentView() // wakes goroutines that wait in Lead
 	}
 	if err := v.noteMoves(ctx, leads); err != nil {
 		return err
 	}
 	if s.maybeTransferLeadership(ctx, leads, &v) {
-		return nil // the next leader goes on
+		return nil // the next leader continues
 	}
 	changes := v.Step()
 	if len(changes) == 0 {
@@ -75,8 +78,8 @@ func (s *Store) reconcile(leads *Leadership) error {
 	return nil
 }
 
-// noteMoves writes down where nodes are that have moved. An operator may have removed one since the look, or given it another address:
-// that stands, and the error is storage.ErrMoved.
+// noteMoves records the new addresses of nodes that have moved. An operator may have removed such a node, or given it
+// another address, since the view was taken. The operator's change then wins, and noteMoves returns storage.ErrMoved.
 func (v *View) noteMoves(ctx context.Context, leads *Leadership) error {
 	for _, m := range v.Wanted {
 		if now := v.found(m); v.named && now != m {
@@ -88,13 +91,16 @@ func (v *View) noteMoves(ctx context.Context, leads *Leadership) error {
 	return nil
 }
 
-// checkBootstrapConflict reports why the log must not name the members yet, or ever: this node may have a server's
-// directory, and another node a log, too.
+// checkBootstrapConflict returns an error if the members must not be recorded in the log yet, or ever.
+//
+// A node that starts with the directory of a standalone server becomes the leader immediately, although another node
+// may have a log too. So the leader waits until it has tried to reach every node. If a node has a different log, or a
+// copy of this directory, the store fails.
 func (s *Store) checkBootstrapConflict(v *View) (err error) {
 	for _, p := range v.peers {
 		switch {
 		case errors.Is(p.Away, links.ErrUnheard):
-			return p.Away // within seconds it has answered, or not
+			return p.Away // the first attempt to connect succeeds or fails within seconds
 		case errors.Is(p.Away, links.ErrOtherLog):
 			err = fmt.Errorf("%w: its log is another one than that of node %s; give one of the two the right directory, or an empty one", ErrOtherNode, p.Name)
 		case errors.Is(p.Away, links.ErrCopy):
@@ -107,7 +113,7 @@ func (s *Store) checkBootstrapConflict(v *View) (err error) {
 	return err
 }
 
-// describe says what changes, for people.
+// describe formats membership changes for a log message.
 func (v *View) describe(changes []raftpb.ConfChangeSingle) string {
 	does := map[raftpb.ConfChangeType]string{
 		raftpb.ConfChangeAddNode: "votes", raftpb.ConfChangeAddLearnerNode: "gets the log, and has no vote", raftpb.ConfChangeRemoveNode: "leaves",
@@ -119,13 +125,15 @@ func (v *View) describe(changes []raftpb.ConfChangeSingle) string {
 	return strings.Join(text, ", ")
 }
 
-// WishMember returns the note by which a node takes part in the cluster, under an address, or with an empty one leaves it;
-// and the value that it replaces, as this node knows it.
+// WishMember builds the note that adds a node to the cluster at the given address, or removes the node if address is
+// empty. It also returns the note's current value as this node knows it. It writes nothing; pass both results to
+// SwapNote.
 func (s *Store) WishMember(name, address string) (wish storage.Note, before string) {
 	return storage.Note{Kind: noteMember, Key: name, Value: address}, s.state.Note(noteMember, name)
 }
 
-// WishLeader returns the note by which another node leads. It counts for nothing once the present leader's term is over.
+// WishLeader builds the note that asks the current leader to transfer leadership to the named node. It also returns the
+// note's current value, like WishMember. The note has no effect after the current term.
 func (s *Store) WishLeader(name string) (wish storage.Note, before string) {
 	return storage.Note{Kind: noteLeader, Value: strconv.FormatUint(s.Role().Term, 10) + " " + name}, s.state.Note(noteLeader, "")
 }

@@ -12,26 +12,27 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
-// Opening is how a connection between the stores of two nodes begins; what accepts connections gives those that begin so
-// to Store.Serve.
+// Opening is the first bytes of a connection between the stores of two nodes. The server's listener must pass
+// connections that begin with it to Store.Serve.
 const Opening = links.Opening
 
-// Duty is a node's mode: Serve for a server, Copy for the node that copies the store, and Lend for one that only
-// replicates the log meanwhile.
+// Duty is a node's mode. A server runs in Serve mode. While the store is being copied, the copying node runs in Copy
+// mode, and the other nodes run in Lend mode, in which they only replicate the log and vote.
 type Duty = links.Duty
 
-// The duties of nodes: see package links.
+// The modes of a node: see Duty and package links.
 const (
 	Serve = links.Serve
 	Lend  = links.Lend
 	Copy  = links.Copy
 )
 
-// inCopyMode reports whether this node copies the cluster's store. The others then only replicate the log, so nobody
-// else writes: once this node has led, its applied state stays current.
+// inCopyMode reports whether this node copies the cluster's store. The other nodes then only replicate the log, and
+// write nothing. Once this node has been the leader, its applied state therefore stays current.
 func (s *Store) inCopyMode() bool { return s.config.Cluster != nil && s.config.Cluster.Duty == Copy }
 
-// reads directs reads to the state that is current.
+// reads returns the Reads through which the Store serves queries. They use the current leadership, or in Copy mode the
+// applied state directly.
 func (s *Store) reads() shared.Reads {
 	if s.inCopyMode() {
 		return func() (storage.Store, error) { return s.state, nil }
@@ -42,24 +43,25 @@ func (s *Store) reads() shared.Reads {
 // applyWithRetry applies a Batch on a node in Copy mode. If the node loses the leadership, it retries once it leads
 // again.
 func (s *Store) applyWithRetry(ctx context.Context, b *storage.Batch) error {
+	// doubted is true once an attempt has ended with an unknown outcome.
 	for doubted := false; ; {
 		err := shared.Apply(ctx, b, s.Submit)
 		lost := errors.Is(err, storage.ErrLeadLost)
 		switch {
 		case doubted && errors.Is(err, storage.ErrMoved):
-			return nil // by an earlier attempt
+			return nil // an earlier attempt has applied b
 		case !lost && !errors.Is(err, storage.ErrUnavailable) || s.Err() != nil || ctx.Err() != nil:
 			return err
 		}
 		doubted = doubted || lost
-		s.pause(20 * time.Millisecond) // the lead may be lost before that is known
+		s.pause(20 * time.Millisecond) // s.leads may still show the leadership that was just lost
 		if _, e := s.Lead(ctx); e != nil {
 			return errors.Join(err, e)
 		}
 	}
 }
 
-// Away reports why other nodes of the cluster were not reached the last time, by their names.
+// Away returns, for each node that this node could not reach at the last attempt, the reason. The keys are node names.
 func (s *Store) Away() map[string]error {
 	away := map[string]error{}
 	for _, p := range s.links.Peers() {
@@ -70,11 +72,12 @@ func (s *Store) Away() map[string]error {
 	return away
 }
 
-// Returned is closed when the node that copies has said that it is done: a node that lends its log may end then.
+// Returned returns a channel that is closed when the copying node has announced that the copy is done. A node in Lend
+// mode may then exit.
 func (s *Store) Returned() <-chan struct{} { return s.done }
 
-// Return tells the nodes that lend their logs that the copy is done. The error names those that have not heard it, which
-// have to be ended by hand, as does one that has not yet told this node that it lends.
+// Return notifies the nodes in Lend mode that the copy is done. The error lists the nodes that could not be notified.
+// These must be stopped by hand, and so must a node that has not yet announced its Lend mode to this node.
 func (s *Store) Return() (err error) {
 	for _, p := range s.links.Peers() {
 		if p.Duty != Lend {
@@ -87,7 +90,8 @@ func (s *Store) Return() (err error) {
 	return err
 }
 
-// notifyCopyDone tells one node, and tries again for a while: a busy machine may have ended the connection before it was read.
+// notifyCopyDone notifies one node that the copy is done. It retries for up to 10 seconds, because on a busy machine
+// the connection may be closed before the message is read.
 func (s *Store) notifyCopyDone(m Member) error {
 	const patience = 10 * time.Second
 	for began := time.Now(); ; {
@@ -98,9 +102,11 @@ func (s *Store) notifyCopyDone(m Member) error {
 	}
 }
 
-// detectDuplicateNode calls the address at which the others look for this node, until this very process answers. Another one that
-// answers under its name is what the others take for it: then two processes would vote, and lead, as one node. This one
-// ends.
+// detectDuplicateNode checks that this node's address leads to this process. It dials that address repeatedly until
+// this process responds.
+//
+// If a different process responds under this node's name, the other nodes treat that process as the node. Two processes
+// would then vote and lead as one node, so detectDuplicateNode fails this store.
 func (s *Store) detectDuplicateNode() {
 	const patience, longestPause = 10 * time.Second, 5 * time.Second
 	self, began, told := s.config.Cluster.self(), time.Now(), false

@@ -14,13 +14,14 @@ func (l *Leadership) Notes(ctx context.Context, kind string) ([]storage.Note, er
 	return l.machine.state.Notes(ctx, kind)
 }
 
-// SwapNote is storage.Movable's.
+// SwapNote writes n if the note's current value is old. It has the semantics of SwapNote in storage.Movable.
 func (l *Leadership) SwapNote(ctx context.Context, old string, n storage.Note) error {
 	now := func() (string, error) { return l.machine.state.Note(n.Kind, n.Key), l.Check() }
 	return l.machine.swaps.Swap(ctx, old, n, now, l.Submit)
 }
 
-// localReads is the part of a Store that any node answers, from what it has applied: see memory.Store.
+// localReads lists the methods of Store that any node serves from its applied state, even if it is not the leader.
+// memory.Store implements them.
 type localReads interface {
 	Note(kind, key string) string
 	Notes(ctx context.Context, kind string) ([]storage.Note, error)
@@ -28,7 +29,8 @@ type localReads interface {
 	Others(ctx context.Context) ([]storage.Node, error)
 }
 
-// ScanApplied is Scan at any node. At a follower it lacks the transactions whose entries the node has not applied yet.
+// ScanApplied is like Scan, but works on any node. On a follower, the result lacks changes whose entries the node has
+// not applied yet.
 func (s *Store) ScanApplied(ctx context.Context, after int64, f func(storage.State) bool) error {
 	return s.state.Scan(ctx, after, f)
 }

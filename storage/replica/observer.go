@@ -2,17 +2,18 @@ package replica
 
 import "github.com/qiao-tx/qiao/storage"
 
-// Observer follows the log as a node applies it, whether the node leads or not. After a restart it sees the entries
-// since the last snapshot again. Only Open and Close may block.
+// Observer is notified as a node applies the log, on the leader and on followers alike. After a restart it sees the
+// entries since the last snapshot again. Only Open and Close may block.
 type Observer interface {
-	// Open and Close are called first and last, while the data directory is locked.
+	// Open is called before all other methods, and Close after them. The data directory is locked during both calls.
 	Open()
 	Close()
-	// Finished reports that b has ended the transaction that was in state before. It must not keep b.
+	// Finished reports that b has ended a transaction; before is the transaction's previous state. It must not retain
+	// b.
 	Finished(before *storage.State, b *storage.Batch)
 	// Applied reports that the entries up to index have been applied.
 	Applied(index uint64)
-	// Restored reports that a snapshot has taken the place of the entries up to index.
+	// Restored reports that a snapshot has replaced the entries up to index.
 	Restored(index uint64)
 }
 

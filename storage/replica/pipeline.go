@@ -2,18 +2,19 @@ package replica
 
 import "sync/atomic"
 
-// pipelineFrom is how many batches make an entry worth a goroutine.
+// pipelineFrom is the number of batches from which an entry is worth applying on another goroutine.
 const pipelineFrom = 64
 
-// ApplyInBackground has the leader apply entries of at least from batches while the loop writes the next. spawn gets
-// that work, and may run it at any time and in any order.
+// ApplyInBackground enables pipelining on the leader: an entry with at least from batches is applied in the background,
+// while the loop writes the next entry. The work is passed to spawn, which may run it at any time and in any order.
 func (m *Machine) ApplyInBackground(from int, spawn func(func())) {
 	m.backgroundFrom, m.spawn = from, spawn
 }
 
 func onGoroutine(f func()) { go f() }
 
-// applyFlight applies a committed proposal, and has it answered. The order stays that of the log.
+// applyFlight applies a committed proposal, and schedules its callbacks. Entries are always applied in log order, so a
+// small entry also goes to the background if an earlier entry is still being applied there.
 func (m *Machine) applyFlight(index uint64, f *Flight) {
 	if m.spawn == nil || len(f.batches) < m.backgroundFrom && m.allApplied() {
 		m.applyAndLand(index, f)
@@ -28,7 +29,8 @@ func (m *Machine) applyAndLand(index uint64, f *Flight) {
 	m.host.Land(f)
 }
 
-// backgroundEntry is applied by whoever needs it first, so that nobody waits for work that has not started.
+// backgroundEntry is a committed entry that is scheduled to be applied in the background. The first goroutine that
+// calls finish applies it, so no goroutine waits for work that has not started.
 type backgroundEntry struct {
 	previous *backgroundEntry
 	apply    func()
@@ -36,21 +38,22 @@ type backgroundEntry struct {
 	done     chan struct{}
 }
 
-// finish returns when the entry, which may be nil, and all before it are applied.
+// finish applies the entry unless another goroutine has started to, and returns when it and all earlier entries are
+// applied. e may be nil.
 func (e *backgroundEntry) finish() {
 	if e == nil {
 		return
 	}
 	if !e.started.Swap(true) {
 		e.previous.finish()
-		e.previous = nil // or a busy leader would keep all its entries
+		e.previous = nil // otherwise a busy leader would retain the whole chain of entries
 		e.apply()
 		close(e.done)
 	}
 	<-e.done
 }
 
-// allApplied reports whether the state has every entry that Commit was given.
+// allApplied reports whether every entry that was passed to Commit has been applied to the state.
 func (m *Machine) allApplied() bool {
 	if m.applying != nil {
 		select {
@@ -62,5 +65,6 @@ func (m *Machine) allApplied() bool {
 	return m.applying == nil
 }
 
-// awaitApplied waits for that. The loop calls it before whatever takes the state for that of Raft's applied index.
+// awaitApplied waits until every entry that was passed to Commit has been applied. The loop calls it before any
+// operation that assumes that the state matches Raft's applied index.
 func (m *Machine) awaitApplied() { m.applying.finish() }

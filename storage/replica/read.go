@@ -20,31 +20,33 @@ import (
 	"github.com/qiao-tx/qiao/storage/quorum"
 )
 
-// Found is what Read has found in a data directory.
+// Found holds the contents of a data directory, as returned by Read.
 type Found struct {
-	// Format is the form of the directory.
+	// Format is the directory's format, as its file "format" gives it.
 	Format string
-	// Identity is the node's; zero if it could not be read.
+	// Identity is the node's identity, or zero if it could not be read.
 	Identity Identity
-	// State has the transactions as of entry Last of the log, and LastAt is when the last step was taken.
-	// After damage that is the last entry before it.
+	// State holds the transactions as of the log entry with index Last. LastAt is the time of the latest change in
+	// State. If the log is damaged, Last is the last entry before the damage.
 	State  *memory.Store
 	Last   uint64
 	LastAt time.Time
-	// Torn counts the bytes of an append that a crash interrupted. Nobody got an answer to it.
+	// Torn is the size in bytes of a final append that a crash interrupted. That append was never acknowledged.
 	Torn int64
-	// Complete: all of the log was read. Damage is then that of the identity alone.
+	// Complete reports whether the whole log was read. If so, any damage is limited to the identity, or to a newest
+	// snapshot that the log makes up for.
 	Complete bool
-	// LostTo is the last whole entry that was found beyond damage, of the time LostAt. It is of no use without those
-	// before it. 0: there was none.
+	// LostTo is the index of the last intact entry after the damage, or 0 if there is none. LostAt is the time of that
+	// entry. They show how much is lost, because the entry is useless without the entries before it.
 	LostTo uint64
 	LostAt time.Time
 }
 
-// Read reads a data directory that no process has open, all of it, and changes nothing. It takes as much memory as a
-// server that has the same transactions. progress, when not nil, is told how many bytes of how many in the log are read.
+// Read loads a whole data directory without changing it. No server may have the directory open. Read needs as much
+// memory as a server with the same transactions. If progress is not nil, it is called with the number of log bytes read
+// so far, and their total.
 //
-// A damaged directory is an error that wraps ErrDamaged, and Found has what could be read.
+// If the directory is damaged, the error wraps ErrDamaged, and Found holds the data that could be read.
 func Read(ctx context.Context, dir string, progress func(done, total int64)) (*Found, error) {
 	format, err := bounded.Text.ReadFile(filepath.Join(dir, formatFile))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -60,7 +62,7 @@ func Read(ctx context.Context, dir string, progress func(done, total int64)) (*F
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = lock.close() }() // it was only read
+	defer func() { _ = lock.close() }() // nothing was written
 	if string(format) == format1.Text {
 		return readFormat1(ctx, dir, progress)
 	}
@@ -71,8 +73,8 @@ func Read(ctx context.Context, dir string, progress func(done, total int64)) (*F
 	return found, found.read(ctx, dir, progress)
 }
 
-// lockForReading keeps servers out of the directory, and lets others read it. The lock file stays as it is. A copy of a
-// directory need not have one.
+// lockForReading takes a shared lock on the directory, which keeps servers out but admits other readers. It does not
+// change the lock file. A missing lock file is not an error, because a copy of a directory may lack it.
 func lockForReading(dir string) (*directory, error) {
 	file, err := os.Open(filepath.Join(dir, lockFile))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -88,11 +90,12 @@ func lockForReading(dir string) (*directory, error) {
 	return &directory{path: dir, lock: file}, nil
 }
 
+// read fills f from the identity, the snapshots and the log of a format 2 directory.
 func (f *Found) read(ctx context.Context, dir string, progress func(done, total int64)) error {
 	var identityErr error
 	f.Identity, identityErr = readIdentity(filepath.Join(dir, identityFile))
 	base, at, damage := readNewest(filepath.Join(dir, snapshotsDir), 0, f.State.Restore)
-	if damage != nil { // the log may have all since the one before it
+	if damage != nil { // fall back to the previous snapshot: the log may have all entries since then
 		var err error
 		f.State = memory.New()
 		if base, at, err = readNewest(filepath.Join(dir, snapshotsDir), 1, f.State.Restore); err != nil {
@@ -102,7 +105,7 @@ func (f *Found) read(ctx context.Context, dir string, progress func(done, total 
 	}
 	f.Last, f.LastAt = base.Index, at
 	log, err := journal.Look(filepath.Join(dir, logDir))
-	defer func() { _ = log.Close() }() // it was only read
+	defer func() { _ = log.Close() }() // nothing was written
 	if err != nil && !errors.Is(err, ErrDamaged) {
 		return err
 	}
@@ -121,7 +124,7 @@ func (f *Found) read(ctx context.Context, dir string, progress func(done, total 
 	if err != nil {
 		if last := log.Beyond(); last.Index > 0 {
 			f.LostTo = last.Index
-			batches, _ := batchesOf(&last) // else the time is not known
+			batches, _ := batchesOf(&last) // if decoding fails, LostAt stays unknown
 			f.LostAt = latestOf(batches, time.Time{})
 		}
 		return err
@@ -130,10 +133,10 @@ func (f *Found) read(ctx context.Context, dir string, progress func(done, total 
 	return errors.Join(damage, identityErr)
 }
 
-// apply has the entries after the snapshot take effect, as a server does at its start.
+// apply applies the entries after the snapshot base to f.State, as a server does at startup.
 func (f *Found) apply(ctx context.Context, log *journal.Looked, base journal.Base, progress func(done, total int64)) error {
 	if term, err := log.Term(base.Index); base.Index > 0 && (err != nil || term != base.Term) {
-		return nil // the snapshot is a leader's, in whose place the log was to begin anew
+		return nil // The snapshot came from a leader and supersedes this log, which was about to be reset.
 	}
 	first, last := max(log.First(), base.Index+1), log.Last()
 	total := log.Bytes()
@@ -161,12 +164,12 @@ func (f *Found) apply(ctx context.Context, log *journal.Looked, base journal.Bas
 
 func batchesOf(e *raftpb.Entry) ([]*storage.Batch, error) {
 	if e.Type != raftpb.EntryNormal || len(e.Data) == 0 {
-		return nil, nil // of the nodes among themselves
+		return nil, nil // an internal Raft entry, such as a membership change
 	}
 	return Batches(e, nil)
 }
 
-// latestOf is the time of the latest of some batches, or t if that is later.
+// latestOf returns the latest timestamp among batches, or t if t is later.
 func latestOf(batches []*storage.Batch, t time.Time) time.Time {
 	for _, b := range batches {
 		if at := time.UnixMilli(b.At); b.At > 0 && at.After(t) {
@@ -176,24 +179,26 @@ func latestOf(batches []*storage.Batch, t time.Time) time.Time {
 	return t
 }
 
-// Unconverted is the store in the directory of a single server of format 1, in memory. Unlike Open, it leaves the directory as it is, so
-// that the earlier release still opens it. No server starts on the directory until Close.
+// Unconverted is an in-memory store that was loaded from the format 1 directory of a standalone server. Unlike Open,
+// loading it does not convert the directory, so the earlier release can still open it. No server can start on the
+// directory until Close is called.
 type Unconverted struct {
 	*memory.Store
 	lock *directory
 }
 
-// OpenUnconverted reads such a directory. For any other, it returns nil and no error.
+// OpenUnconverted loads the format 1 directory of a standalone server. For any other directory, it returns nil and no
+// error.
 func OpenUnconverted(ctx context.Context, dir string) (*Unconverted, error) {
 	if format, err := bounded.Text.ReadFile(filepath.Join(dir, formatFile)); err != nil || string(format) != format1.Text {
-		return nil, nil // Open says what is wrong with it, if anything
+		return nil, nil // Open will report the problem, if there is one
 	}
 	lock, err := lockForReading(dir)
 	if err != nil {
 		return nil, err
 	}
 	found, err := readFormat1(ctx, dir, nil)
-	if err != nil || found.Identity.Node != "" { // what a node of a cluster has by itself may be too little, or not committed
+	if err != nil || found.Identity.Node != "" { // the log of one cluster node may be incomplete, or have uncommitted entries
 		return nil, errors.Join(err, lock.close())
 	}
 	return &Unconverted{found.State, lock}, nil

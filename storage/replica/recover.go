@@ -10,7 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/storage/links"
 )
 
-// errRecovers has the others wait until this node knows as whom it takes part.
+// errRecovers refuses connections from other nodes until this recovering node knows which Raft id it will use.
 var errRecovers = errors.New("this node asks as whom it is to vote, as its disk was lost")
 
 // Voters implements links.Node.
@@ -24,17 +24,22 @@ func (p *peer) Voters() map[string]uint64 {
 	return voters
 }
 
-// recover has the node vote in the place of its lost directory, as soon as another one tells which that was. So a node
-// that still has its log can lead, although most others have lost theirs. Where a majority has its logs, this node is a new one like
-// any other that has lost its disk: it must not vote for what it has forgotten. Nor do more nodes so than a majority lacks: those that have
-// nothing yet could elect one of them, without the node that still has its log.
+// recover performs disaster recovery (Cluster.Recover) on a node that has lost its disk. It asks the other nodes for
+// the Raft id of its lost directory, and adopts that id and its vote. A node that still has its log can then be
+// elected, although a majority has lost their logs.
+//
+// Voting under an id whose log is forgotten is unsafe, so two rules restrict it:
+//   - If a majority still has its logs, this node joins as a new node, like any node that has lost its disk.
+//   - Only as many nodes adopt a lost vote as are needed to complete a majority. Otherwise the nodes with empty logs
+//     could elect a leader among themselves, without the node that still has its log.
 func (s *Store) recover() error {
 	began, self := time.Now(), s.config.Cluster.Self
-	leaderless := began // when no node knew of a leader
+	leaderless := began // the last time at which no node reported a leader
 	for told := false; ; {
 		survivors, before, all := s.survivors()
 		theirs, lacks := majority(survivors)
-		// A leader proves a majority, even one that this node cannot reach, once it has outlasted the lost directories.
+		// A leader proves that a majority exists, even if this node cannot reach that majority. But the leader must
+		// last long enough that it cannot still be relying on the lost directories.
 		led := slices.ContainsFunc(survivors, func(h links.Hello) bool { return h.HasLeader })
 		if !led {
 			leaderless = time.Now()
@@ -48,7 +53,7 @@ func (s *Store) recover() error {
 				id = 0
 			}
 			if id == 0 {
-				return s.dir.join(theirs.Log) // as a new node
+				return s.dir.join(theirs.Log) // join as a new node
 			}
 			return s.replace(id, &theirs)
 		}
@@ -66,7 +71,8 @@ func (s *Store) recover() error {
 // Recovering reports whether this node is still finding out whether it must vote in the place of its lost directory.
 func (s *Store) Recovering() bool { return s.recovering.Load() }
 
-// leaderProofTimeouts is more election time-outs than a leader lasts without a majority.
+// leaderProofTimeouts is the number of election timeouts for which a leader must be reported to prove that it has a
+// majority. A leader without a majority steps down sooner.
 const leaderProofTimeouts = 8
 
 // hearsLeader reports whether this node leads, or has just heard from a leader.
@@ -75,18 +81,24 @@ func (s *Store) hearsLeader() bool {
 	return s.leads.Load() != nil || heard > 0 && clock()-heard < s.config.Cluster.ElectionTimeout
 }
 
-// recoveryTimeout is how long a node that recovers waits for those that do not answer: they may have their logs, and only be restarting.
+// recoveryTimeout is how long a recovering node waits for nodes that do not respond. They may still have their logs,
+// and only be restarting.
 const recoveryTimeout = 2 * time.Minute
 
-// itsTurn reports whether a node that recovers takes a vote now: as long as votes lack, those do that are first by
-// their names. Silent nodes may have their logs, and so are waited for, but not for ever.
+// itsTurn reports whether a recovering node should adopt its lost vote now. lacks is the number of votes missing for a
+// majority; before and all are the results of survivors.
+//
+// The recovering nodes whose names sort first supply the missing votes. For example, if one vote is missing and nodes a
+// and b are recovering, only a adopts its vote. Unless all nodes have responded, the node first waits for
+// recoveryTimeout, because a silent node may still have its log.
 func itsTurn(lacks, before int, all bool, waited time.Duration) bool {
 	return before < lacks && (all || waited > recoveryTimeout)
 }
 
-// survivors asks the configured nodes and those that have called, and returns the answers of those with the log, the
-// most up-to-date first. before counts the nodes that recover, too, and precede this one by name. all reports whether
-// every node has answered, including each voter that an answer names.
+// survivors queries the configured nodes and the nodes that have connected to this node. Its results are:
+//   - with: the responses of the nodes that still have the log, the most up-to-date first
+//   - before: the number of other recovering nodes whose names sort before this node's name
+//   - all: whether every node has responded, including each voter that a response lists
 func (s *Store) survivors() (with []links.Hello, before int, all bool) {
 	var nodes []Member
 	for _, p := range s.links.Peers() {
@@ -100,7 +112,7 @@ func (s *Store) survivors() (with []links.Hello, before int, all bool) {
 	answered := map[string]bool{s.config.Cluster.Self: true}
 	for _, m := range nodes {
 		if answered[m.Name] {
-			continue // at another address
+			continue // the node has already responded at another address
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), s.config.Cluster.ElectionTimeout)
 		theirs, err := s.links.Ask(ctx, m, s.config.Cluster.Duty)
@@ -124,9 +136,11 @@ func (s *Store) survivors() (with []links.Hello, before int, all bool) {
 	return with, before, all
 }
 
-// majority reports how many votes nodes lack to be more than half of those that vote, as the first of them says that
-// can. That one is returned, or nothing while none can: a node has the log sooner than the notes in it that name whose
-// directories vote.
+// majority computes how many votes the given surviving nodes lack to form a majority. It uses the first response that
+// lists the voters, and returns that response as says.
+//
+// If no response lists the voters, says is zero and lacks is 1. That can happen because a node joins the log before it
+// receives the notes that map the voters' ids to names.
 func majority(nodes []links.Hello) (says links.Hello, lacks int) {
 	i := slices.IndexFunc(nodes, func(n links.Hello) bool { return len(n.Voters) > 0 })
 	if i < 0 {
@@ -142,14 +156,16 @@ func majority(nodes []links.Hello) (says links.Hello, lacks int) {
 	return says, lacks
 }
 
-// replace has this node vote as its lost directory did.
+// replace makes this node adopt id, the Raft id of its lost directory, and join the survivor's log.
 func (s *Store) replace(id uint64, survivor *links.Hello) error {
 	s.config.Logger.Warn("this node votes in the place of its lost directory; entries that were only on lost disks are lost", "node", s.config.Cluster.Self, "of", survivor.Name)
 	if err := s.dir.change(func(mine *Identity) error { mine.NodeID, mine.Log = idText(id), survivor.Log; return nil }); err != nil {
 		return err
 	}
-	s.pause(s.config.Cluster.ElectionTimeout) // its lost directory may have promised a leader to vote for nobody else meanwhile
-	s.links.Follow(nil, nil)                  // they know this node by its other id
+	// Wait before voting: the lost directory may have promised a leader not to vote for another node for this long.
+	s.pause(s.config.Cluster.ElectionTimeout)
+	// Reconnect, because the other nodes know the existing connections under this node's previous id.
+	s.links.Follow(nil, nil)
 	s.links.Follow(s.currentView().Wanted, nil)
 	s.recoveredVoters.Store(&survivor.Voters)
 	return nil

@@ -24,28 +24,31 @@ import (
 	"github.com/qiao-tx/qiao/storage/quorum"
 )
 
-// Saved is a snapshot that is read, once: what a store held at one moment, in the form that memory.Store restores. It must be closed, as
-// until then its file stays.
+// Saved is an open snapshot file, which can be read once. It contains the store's state at one moment, in the format
+// that memory.Store restores. The caller must close it, because the store does not delete the file until then.
 type Saved struct {
-	At     time.Time // the moment
-	base   journal.Base
-	file   *os.File
-	in     *bufio.Reader // the state
-	sum    hash.Hash64   // of all that was read
+	At time.Time // the time of the state in the snapshot
+	// base describes the last log entry that the snapshot covers.
+	base journal.Base
+	file *os.File
+	in   *bufio.Reader // positioned at the state, after the header
+	sum  hash.Hash64   // checksum of all bytes read so far
+	// closed is called by Close, and allows the store to delete the file.
 	closed func()
 }
 
-// Save writes down what the store holds, as it does by itself from time to time, while Batches go on. A node that does not
-// lead has what it has applied.
+// Save returns a snapshot of the store's current state, for a backup. Unless the newest snapshot is already current, it
+// writes a new snapshot, just as the store does periodically. Batches continue to be applied meanwhile. On a follower,
+// the snapshot contains the entries that the node has applied.
 func (s *Store) Save() (*Saved, error) {
 	if s.disk.Low() {
 		return nil, fmt.Errorf("%w: it has no room for the snapshot that a backup is made from; make room, or ask another node", storage.ErrFull)
 	}
 	nothing := fmt.Errorf("%w: this node has nothing yet", storage.ErrUnavailable)
-	if s.Identity().Log == "" { // nor a loop that could be asked
+	if s.Identity().Log == "" { // without a log, the Raft loop may not be running to handle the call
 		return nil, nothing
 	}
-	for want := uint64(0); ; { // the entry that was the last when this was asked for
+	for want := uint64(0); ; { // want is the applied index at the time of the call
 		var newest journal.Base
 		var w *pendingSnapshot
 		err := s.callInLoop(context.Background(), func(n *quorum.Node) error {
@@ -75,7 +78,7 @@ func (s *Store) Save() (*Saved, error) {
 	}
 }
 
-// openSnapshot opens a snapshot, which is not removed until it is closed.
+// openSnapshot opens the snapshot that ends at base, and protects its file from deletion until it is closed.
 func (s *Store) openSnapshot(base journal.Base) (*Saved, error) {
 	name := snapshotName(base)
 	s.readers.add(name, 1)
@@ -91,10 +94,11 @@ func (p *peer) Content(m *raftpb.Snapshot) (io.ReadCloser, error) {
 	return struct {
 		io.Reader
 		io.Closer
-	}{io.NewSectionReader(f.file, 0, math.MaxInt64), f}, nil // all of it is sent
+	}{io.NewSectionReader(f.file, 0, math.MaxInt64), f}, nil // send the whole file, including header and checksum
 }
 
-// openSnapshot opens a snapshot and reads its head. closed is called when nobody reads any more.
+// openSnapshot opens a snapshot file and reads its header. closed is called when the result is closed, or if opening
+// fails.
 func openSnapshot(path string, closed func()) (*Saved, error) {
 	file, err := os.Open(path)
 	if err != nil {
@@ -112,6 +116,7 @@ func (f *Saved) damaged(why error) error {
 	return fmt.Errorf("%w: snapshot %s: %w", ErrDamaged, filepath.Base(f.file.Name()), why)
 }
 
+// head reads the header of the file, and leaves f.in positioned at the state.
 func (f *Saved) head() error {
 	info, err := f.file.Stat()
 	if err != nil {
@@ -142,7 +147,7 @@ func (f *Saved) head() error {
 	return err
 }
 
-// check reads what is left, and compares the checksum of all that was read.
+// check reads the rest of the file, and verifies its checksum.
 func (f *Saved) check() error {
 	if _, err := io.Copy(io.Discard, f.in); err != nil {
 		return f.damaged(err)
@@ -157,22 +162,24 @@ func (f *Saved) check() error {
 	return nil
 }
 
-// WriteTo implements io.WriterTo, once. Damage on the disk is an error at the end.
+// WriteTo implements io.WriterTo, and may be called only once. The checksum is verified last, so damage is reported
+// after the data has been written to w.
 func (f *Saved) WriteTo(w io.Writer) (int64, error) {
-	n, err := io.Copy(w, struct{ io.Reader }{f.in}) // whose other methods would hand on larger pieces
+	n, err := io.Copy(w, struct{ io.Reader }{f.in}) // hide the reader's WriteTo, which would write larger pieces
 	if err != nil {
 		return n, err
 	}
 	return n, f.check()
 }
 
-// Close lets the store remove the snapshot.
+// Close closes the file, and allows the store to delete the snapshot.
 func (f *Saved) Close() error {
 	f.closed()
 	return f.file.Close()
 }
 
-// readSnapshot has restore read the state in a snapshot of a time, and checks all of it.
+// readSnapshot passes the state in a snapshot file to restore, and verifies the checksum of the whole file. It returns
+// the snapshot's last entry and its time.
 func readSnapshot(path string, restore func(io.Reader) error) (base journal.Base, at time.Time, err error) {
 	f, err := openSnapshot(path, func() {})
 	if err != nil {
@@ -180,13 +187,14 @@ func readSnapshot(path string, restore func(io.Reader) error) (base journal.Base
 	}
 	defer f.Close()
 	restored := restore(f.in)
-	if err = f.check(); err == nil && restored != nil { // what is damaged says more than what that led to
+	if err = f.check(); err == nil && restored != nil { // prefer a checksum error: it explains why restore failed
 		err = f.damaged(restored)
 	}
 	return f.base, f.At, err
 }
 
-// readNewest reads the newest snapshot in a directory but for some, if there is one.
+// readNewest calls readSnapshot on the newest snapshot in dir, after skipping the given number (but) of newer
+// snapshots. If there is no such snapshot, it returns zero values and no error.
 func readNewest(dir string, but int, restore func(io.Reader) error) (base journal.Base, at time.Time, err error) {
 	names, err := listSnapshots(dir)
 	names = names[min(but, len(names)):]

@@ -6,14 +6,15 @@ import (
 	"github.com/qiao-tx/qiao/storage/links"
 )
 
-// noteSharedLocks records that every node has said that it reads shared locks. It is in the log so that sharing goes
-// on under a leader that has never heard from a node that is down.
+// noteSharedLocks is the kind of the note which records that every node has announced support for shared locks. During
+// a rolling upgrade, the feature stays off until this note exists. The fact is stored in the log so that the feature
+// stays on under a new leader that has never heard from a node that is down.
 const noteSharedLocks = "cluster shared locks"
 
-// noteLockGroups records the same for named lock groups.
+// noteLockGroups is like noteSharedLocks, but records support for named lock groups.
 const noteLockGroups = "cluster lock groups"
 
-// noteTracksReads records that every node checks writes against reads.
+// noteTracksReads is like noteSharedLocks, but records that every node checks writes against reads.
 const noteTracksReads = "cluster tracks reads"
 
 // SharesLocks implements storage.LockSharer.
@@ -38,7 +39,8 @@ func tracksReads(p links.Peer) bool      { return p.TracksReads }
 func readsSharedLocks(p links.Peer) bool { return p.SharedLocks }
 func readsLockGroups(p links.Peer) bool  { return p.LockGroups }
 
-// allMembers reports whether every member has said that it reads a format.
+// allMembers reports whether every member has announced support for a feature. The predicate reads tests one node for
+// that feature.
 func (v *View) allMembers(reads func(links.Peer) bool) bool {
 	for _, m := range v.members() {
 		if !slices.ContainsFunc(v.peers, func(p links.Peer) bool { return p.Name == m.Name && reads(p) }) {
@@ -48,7 +50,8 @@ func (v *View) allMembers(reads func(links.Peer) bool) bool {
 	return len(v.Wanted) > 0
 }
 
-// downgraded reports whether a node is known not to read a format. It would stop at the first such entry.
+// downgraded reports whether some node is known to lack a feature, according to the predicate reads. That node would
+// stop at the first entry in a format that it cannot decode.
 func (v *View) downgraded(reads func(links.Peer) bool) bool {
 	return slices.ContainsFunc(v.peers, func(p links.Peer) bool { return p.ID != 0 && !reads(p) })
 }

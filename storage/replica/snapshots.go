@@ -22,14 +22,21 @@ import (
 	"github.com/qiao-tx/qiao/storage/quorum"
 )
 
-// A snapshot is a file with the mark below, the time in milliseconds, the length of what describes its last entry, that
-// description, the state as storage/memory writes it, and a checksum of all that. It has its name when it is whole.
+// A snapshot file contains, in this order:
+//   - snapshotMark
+//   - the time of the state in Unix milliseconds, as a uvarint
+//   - the length of the next item, as a uvarint
+//   - a journal.Base, which describes the last log entry that the snapshot covers
+//   - the state, as storage/memory writes it
+//   - a CRC-64 of all the above
+//
+// The file has the suffix ".unfinished" while it is written, and gets its final name when it is complete.
 const (
 	snapshotsDir   = "snapshots"
 	snapshotMark   = "qiao snapshot 2\n"
 	snapshotSuffix = ".snapshot"
 	unfinished     = ".unfinished"
-	kept           = 2 // the one before the newest, too, for a human to go back to
+	kept           = 2 // the previous snapshot is kept as a fallback for operators
 )
 
 func (s *Store) snapshotDir() string { return filepath.Join(s.config.Dir, snapshotsDir) }
@@ -45,19 +52,20 @@ func snapshotName(b journal.Base) string {
 // pendingSnapshot is a snapshot that is being written.
 type pendingSnapshot struct {
 	done chan struct{}
-	err  error // when done is closed
+	err  error // valid once done is closed
 }
 
 // snapshotRetryDelay is how long the store waits before it tries again to write a snapshot for which there was no
 // space.
 const snapshotRetryDelay = time.Minute
 
-// snapshot begins one, of this moment, which is written in the background. It is the loop's, and only while no other one is written.
+// snapshot captures the current state, which ends at the entry base, and writes it to a file in the background. When
+// the file is complete, the log is compacted. It must be called on the Raft loop, and only while s.writing is nil.
 func (s *Store) snapshot(base journal.Base) {
 	grown, at := s.bytesSinceSnapshot, time.Now()
-	content, _ := s.Content() // which has only one at a time
+	content, _ := s.Content() // cannot fail, because no other snapshot is open
 	if latest := content.Latest(); s.leads.Load() == nil && latest > 0 {
-		at = time.UnixMilli(latest) // the others may have gone on without this node
+		at = time.UnixMilli(latest) // a follower's state may be old: the cluster may have moved on without it
 	}
 	w := &pendingSnapshot{done: make(chan struct{})}
 	s.writing = w
@@ -65,14 +73,14 @@ func (s *Store) snapshot(base journal.Base) {
 		w.err = writeSnapshot(s.snapshotDir(), base, at, func(to io.Writer) error {
 			return content.Write(&throttledWriter{to: to, rest: func() { s.pause(snapshotRest) }, dir: s.dir.path, keeps: 2 * s.config.SegmentBytes})
 		})
-		content.Release() // first, as the loop may want the next one at once
+		content.Release() // release first, because the loop may start the next snapshot immediately
 		if w.err == nil {
 			s.dropOld()
 		}
 		s.inbox.call(func(n *quorum.Node) {
 			s.writing = nil
 			switch {
-			case disk.IsFull(w.err): // the next one covers what this one should have
+			case disk.IsFull(w.err): // try again later; the next snapshot covers these entries too
 				s.bytesSinceSnapshot, s.postponed = s.bytesSinceSnapshot+grown, clock()+snapshotRetryDelay
 				s.config.Logger.Warn("the disk has no room for a snapshot, and the log grows until it has: make room",
 					"dir", s.dir.path, "tries again in", snapshotRetryDelay, "cause", w.err)
@@ -88,26 +96,31 @@ func (s *Store) snapshot(base journal.Base) {
 	})
 }
 
-// snapshotRest leaves the processor and the disk to the log after each 64 KiB of a snapshot, which take about 1 ms.
+// snapshotRest is the pause after each 64 KiB of a snapshot, which take about 1 ms to write. It leaves CPU time and
+// disk bandwidth to the log.
 const snapshotRest = 2 * time.Millisecond
 
 // throttledWriter writes a snapshot slowly, and aborts it before it uses up the disk space that the log needs.
 type throttledWriter struct {
-	to        io.Writer
-	rest      func()
-	dir       string
-	keeps     int64
+	to io.Writer
+	// rest pauses after each write.
+	rest func()
+	dir  string
+	// keeps is the number of bytes that must stay free on the disk.
+	keeps int64
+	// unchecked counts the bytes written since free space was last checked.
 	unchecked int
 }
 
-// spaceCheckBytes is how many bytes are written between two looks at the disk. A snapshot that is smaller gives back more than
-// it takes.
+// spaceCheckBytes is the number of bytes written between two checks of the free disk space. A smaller snapshot is never
+// checked, because it frees more space than it takes.
 const spaceCheckBytes = 16 << 20
 
 func (w *throttledWriter) Write(b []byte) (int, error) {
 	if w.unchecked += len(b); w.unchecked >= spaceCheckBytes {
 		w.unchecked = 0
-		if free, err := disk.FreeBytes(w.dir); err == nil && free < w.keeps { // else the next write finds out
+		if free, err := disk.FreeBytes(w.dir); err == nil && free < w.keeps {
+			// if the check itself fails, the next write reveals a full disk
 			return 0, syscall.ENOSPC
 		}
 	}
@@ -115,7 +128,8 @@ func (w *throttledWriter) Write(b []byte) (int, error) {
 	return w.to.Write(b)
 }
 
-// writeSnapshot writes a snapshot whose last entry is base. Its content is the state at a moment.
+// writeSnapshot durably writes a snapshot file whose last entry is base. content writes the state, and at is the time
+// of that state.
 func writeSnapshot(dir string, base journal.Base, at time.Time, content func(io.Writer) error) error {
 	path := filepath.Join(dir, snapshotName(base))
 	file, err := os.Create(path + unfinished)
@@ -132,7 +146,7 @@ func writeSnapshot(dir string, base journal.Base, at time.Time, content func(io.
 		_, err = file.Write(sum.Sum(nil))
 	}
 	if err = errors.Join(err, file.Sync(), file.Close()); err != nil {
-		return errors.Join(err, os.Remove(path+unfinished)) // the log may need the room
+		return errors.Join(err, os.Remove(path+unfinished)) // the log may need the space
 	}
 	if err := os.Rename(path+unfinished, path); err != nil {
 		return err
@@ -146,9 +160,9 @@ func snapshotHead(base journal.Base, at time.Time) []byte {
 	return append(binary.AppendUvarint(head, uint64(len(described))), described...)
 }
 
-// listSnapshots returns the names of the whole snapshots, the newest first.
+// listSnapshots returns the file names of the complete snapshots in dir, newest first.
 func listSnapshots(dir string) ([]string, error) {
-	entries, err := disk.ReadDir(dir) // in the order of their names
+	entries, err := disk.ReadDir(dir) // sorted by name, and therefore by index
 	var names []string
 	for _, e := range entries {
 		if strings.HasSuffix(e.Name(), snapshotSuffix) {
@@ -159,15 +173,16 @@ func listSnapshots(dir string) ([]string, error) {
 	return names, err
 }
 
-// dropOld removes all but the newest snapshots. The loop may do so while a snapshot is written in the background, which does the same.
-// What cannot be removed now, such as a file that is being sent on Windows, goes with the next.
+// dropOld deletes all but the newest snapshots. The Raft loop and the goroutine that writes a snapshot may call it
+// concurrently. A file that cannot be deleted now, such as a file that is being sent on Windows, is deleted by a later
+// call.
 func (s *Store) dropOld() {
 	names, err := listSnapshots(s.snapshotDir())
 	s.readers.mu.Lock()
 	defer s.readers.mu.Unlock()
 	for _, name := range names[min(kept, len(names)):] {
 		if s.readers.of[name] > 0 {
-			continue // it goes with the next
+			continue // still being read; a later call deletes it
 		}
 		if gone := s.remover.Remove(filepath.Join(s.snapshotDir(), name)); !errors.Is(gone, fs.ErrNotExist) {
 			err = errors.Join(err, gone)
@@ -178,7 +193,8 @@ func (s *Store) dropOld() {
 	}
 }
 
-// readers counts those of each snapshot, by its name. A backup may take hours, and the others must not fill the disk meanwhile.
+// readers counts the open readers of each snapshot, by file name. The count is per file because a backup may take
+// hours, and the other old snapshots must not fill the disk meanwhile.
 type readers struct {
 	mu sync.Mutex
 	of map[string]int
@@ -195,12 +211,12 @@ func (r *readers) add(name string, change int) {
 	}
 }
 
-// restore reads the newest snapshot into the state, if there is one.
+// restore deletes unfinished snapshot files, and loads the newest snapshot into the state, if there is a snapshot.
 func (s *Store) restore() error {
 	entries, err := disk.ReadDir(s.snapshotDir())
 	for _, e := range entries {
-		switch filepath.Ext(e.Name()) { // what people have renamed stays
-		case unfinished, ".arrived": // as an earlier release calls some
+		switch filepath.Ext(e.Name()) { // files that an operator has renamed are left alone
+		case unfinished, ".arrived": // an earlier release used ".arrived" for received snapshots
 			err = errors.Join(err, os.Remove(filepath.Join(s.snapshotDir(), e.Name())))
 		}
 	}
@@ -211,25 +227,29 @@ func (s *Store) restore() error {
 		return err
 	}
 	s.observer.Restored(s.restored.Index)
-	return s.config.syncNames(s.snapshotDir()) // the process may have ended before that, and the log may be going to begin after this one
+	// The previous process may have ended before the snapshot's name was durable. Sync it now, because the log may be
+	// about to drop the entries that this snapshot covers.
+	return s.config.syncNames(s.snapshotDir())
 }
 
-// receivedSnapshot is a snapshot of another node that waits to be installed, and the state in it. That is read beside the loop, which would
-// stand still for seconds with a million transactions.
+// receivedSnapshot is a snapshot from another node that waits to be installed, together with its decoded state. The
+// state is decoded outside the Raft loop, because a million transactions would block the loop for seconds.
 type receivedSnapshot struct {
 	base  journal.Base
 	path  string
 	state *memory.Store
 }
 
-// receiveSnapshot takes the content of another node's snapshot. The message about it comes to the loop afterwards.
+// receiveSnapshot stores the content of another node's snapshot in a temporary file, and decodes it. The Raft message
+// that announces the snapshot reaches the loop afterwards, and leads to install.
 func (s *Store) receiveSnapshot(base journal.Base, content io.Reader) error {
-	file, err := os.CreateTemp(s.snapshotDir(), "*"+unfinished) // the same one may arrive twice at once
+	file, err := os.CreateTemp(s.snapshotDir(), "*"+unfinished) // the same snapshot may arrive twice concurrently
 	if err != nil {
 		return err
 	}
 	a := receivedSnapshot{base, file.Name(), memory.New()}
-	_, err = io.Copy(disk.Paced(file), content) // to the last byte, as the old snapshots and the log give back more
+	// No space is reserved here, because the old snapshots and the log free more space than the new snapshot takes.
+	_, err = io.Copy(disk.Paced(file), content)
 	if err = errors.Join(err, file.Sync(), file.Close()); err == nil {
 		err = s.check(&a)
 	}
@@ -240,12 +260,15 @@ func (s *Store) receiveSnapshot(base journal.Base, content io.Reader) error {
 	return nil
 }
 
-// check reads a snapshot, one at a time, and reports whether it is whole and has the end that was announced.
+// check decodes a received snapshot into a.state. It returns an error if the file is damaged, or does not end with the
+// announced entry. Only one snapshot is decoded at a time.
 func (s *Store) check(a *receivedSnapshot) error {
 	s.arriving.Lock()
 	defer s.arriving.Unlock()
 	base, _, err := readSnapshot(a.path, a.state.Restore)
-	if errors.Is(err, memory.ErrBadSnapshot) { // it is whole, and of a later version of the program: it would be sent again and again
+	if errors.Is(err, memory.ErrBadSnapshot) {
+		// The file is intact, but comes from a later version of the program. Fail, or the leader would send it again
+		// and again.
 		s.fail(err)
 	}
 	if err == nil && !bytes.Equal(base.Append(nil), a.base.Append(nil)) {
@@ -255,7 +278,8 @@ func (s *Store) check(a *receivedSnapshot) error {
 	return err
 }
 
-// install replaces the state by a snapshot that has arrived, which becomes the one to start from.
+// install replaces the state with the received snapshot that ends at base. It also gives the file its final name, so
+// that the next start begins from this snapshot.
 func (s *Store) install(base journal.Base) error {
 	i := slices.IndexFunc(s.arrived, func(a receivedSnapshot) bool { return a.base.Index == base.Index && a.base.Term == base.Term })
 	if i < 0 {
@@ -274,13 +298,14 @@ func (s *Store) install(base journal.Base) error {
 	return nil
 }
 
-// dropStaleSnapshots drops the snapshots of other nodes that end before an entry that is applied. They were installed, or not wanted.
+// dropStaleSnapshots discards the received snapshots that end at or before the applied index. They have either been
+// installed, or are no longer needed.
 func (s *Store) dropStaleSnapshots(applied uint64) {
 	s.arrived = slices.DeleteFunc(s.arrived, func(a receivedSnapshot) bool {
 		if a.base.Index > applied {
 			return false
 		}
-		_ = s.remover.Remove(a.path) // if it is still there
+		_ = s.remover.Remove(a.path) // the file is gone if the snapshot was installed
 		return true
 	})
 }

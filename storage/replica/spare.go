@@ -13,11 +13,15 @@ import (
 	"github.com/qiao-tx/qiao/storage/journal"
 )
 
-// spareFile has the space of one file of the log, and becomes that when the disk has none left. So decisions go on, and
-// a server starts, where others have filled the disk. Room that was merely given back might be theirs a moment later.
+// spareFile is the name of a preallocated file with the size of one log segment. When the disk is full, it is renamed
+// to become the next segment. Decisions can then still be written, and a server can start, even if other programs have
+// filled the disk.
+//
+// The file is renamed rather than deleted, because other programs might take the freed space a moment later.
 const spareFile = "spare"
 
-// logFiles are the files of the log. Those that it removes go slowly.
+// logFiles is the journal.Disk on which a Store keeps its log. It deletes files gradually, through disk.Remover, and
+// falls back to the spare file when the disk is full.
 type logFiles struct {
 	journal.Directory
 	store *Store
@@ -40,6 +44,7 @@ func (f logFiles) Create(name string, size int64) (journal.File, error) {
 	return nil, err
 }
 
+// useSpare turns the spare file into the log segment with the given name, and opens it.
 func (f logFiles) useSpare(name string, size int64) (journal.File, error) {
 	data := f.store.dir.path
 	spare := filepath.Join(data, spareFile)
@@ -60,11 +65,11 @@ func (f logFiles) useSpare(name string, size int64) (journal.File, error) {
 	return f.Open(name)
 }
 
-// spareCheckInterval is how often a store looks whether it has its spare file: a start need not wait for one more sync, and the file may have been
-// used.
+// spareCheckInterval is how often a store checks that its spare file exists. The file is created in the background so
+// that startup does not wait for another sync, and it must be created again after it has been used.
 const spareCheckInterval = 20 * time.Second
 
-// maintainSpare keeps the space for the log until the store closes.
+// maintainSpare calls keepSpare periodically until the store closes.
 func (s *Store) maintainSpare() {
 	for s.pause(spareCheckInterval) {
 		if err := s.keepSpare(); err != nil {
@@ -73,7 +78,7 @@ func (s *Store) maintainSpare() {
 	}
 }
 
-// keepSpare makes the spare file if there is none, and space for it beyond the reserve.
+// keepSpare creates the spare file if it is missing, provided that Config.ReserveBytes remain free afterwards.
 func (s *Store) keepSpare() error {
 	dir, size := s.dir.path, s.config.SegmentBytes
 	spare := filepath.Join(dir, spareFile)
@@ -91,18 +96,18 @@ func (s *Store) keepSpare() error {
 		err = os.Rename(spare+unfinished, spare)
 	}
 	if disk.IsFull(err) {
-		return nil // others have been quicker
+		return nil // other programs have taken the space meanwhile
 	}
 	return wrap("make the file "+spare, err)
 }
 
-// spaceNeeded says how much free space a new store needs in order to accept transactions.
+// spaceNeeded returns a message that says how much free space a new store needs in order to accept transactions.
 func (c *Config) spaceNeeded() string {
 	log, reserve := c.SegmentBytes, max(c.ReserveBytes, 0)
 	if reserve > 0 {
 		log += c.SegmentBytes // the spare file
 	}
-	logMiB := log>>20 + 1 // with the small files
+	logMiB := log>>20 + 1 // 1 MiB extra for the small files
 	text := fmt.Sprintf("the store needs %d MiB of free space (%d for its log, %d for disk-reserve-mib)",
 		logMiB+reserve>>20, logMiB, reserve>>20)
 	if free, err := disk.FreeBytes(c.Dir); err == nil {

@@ -17,21 +17,25 @@ import (
 // Member is one node of a cluster.
 type Member = links.Member
 
-// clusterStatus is what the node knows of its cluster, and wakes who waits for a change.
+// clusterStatus holds this node's latest knowledge of its cluster, and lets goroutines wait for it to change.
 type clusterStatus struct {
-	mu      sync.Mutex
-	now     quorum.Standing
-	view    View          // the last one; look hands out copies that share its maps and slices, so nobody changes those
-	changed chan struct{} // closed when another node leads, or may
+	mu sync.Mutex
+	// now is the latest Raft status: term, leader and members.
+	now quorum.Standing
+	// view is the latest View. currentView returns copies that share its maps and slices, so these must not be
+	// modified.
+	view    View
+	changed chan struct{} // closed and replaced when the leader may have changed
 }
 
-// wake wakes who waits for a change. The caller has mu.
+// wake wakes all goroutines that wait for a change. The caller must hold s.mu.
 func (s *clusterStatus) wake() {
 	close(s.changed)
 	s.changed = make(chan struct{})
 }
 
-// await waits for a condition, which it checks whenever the cluster's status changes.
+// await waits until holds returns true, ctx ends, or the store fails or closes. It calls holds with the status locked,
+// first immediately and then whenever the status changes.
 func (s *Store) await(ctx context.Context, holds func(*clusterStatus) bool) error {
 	for {
 		s.status.mu.Lock()
@@ -52,7 +56,7 @@ func (s *Store) await(ctx context.Context, holds func(*clusterStatus) bool) erro
 	}
 }
 
-// pause waits for a while, and reports whether the store is still open.
+// pause sleeps for d and returns true. It returns false as soon as the store is closing.
 func (s *Store) pause(d time.Duration) bool {
 	select {
 	case <-time.After(d):
@@ -73,8 +77,9 @@ func (w *nodeHost) Stands(now quorum.Standing) {
 	s.currentView()
 }
 
-// currentView returns a fresh view of the cluster. It reads all notes, so it is for what is asked a few times a second
-// at most.
+// currentView builds a fresh View of the cluster, and caches it in s.status. It also updates the flags for features
+// that all nodes must support (see sharedlocks.go). It reads all notes about the cluster, so call it at most a few
+// times a second.
 func (s *Store) currentView() View {
 	if s.links == nil {
 		return View{}
@@ -83,10 +88,12 @@ func (s *Store) currentView() View {
 	defer s.status.mu.Unlock()
 	now, c := &s.status.now, s.config.Cluster
 	v := View{Self: c.Self, Wanted: c.Members, Names: map[uint64]string{}, Now: now.Members}
-	// From memory, and after the standing: a leader has applied all that the log says.
+	// Read the notes from memory, and only after the Raft status: if the status shows this node as the leader, it has
+	// applied the whole log.
 	members, _ := s.state.Notes(context.Background(), noteMember)
 	directories, _ := s.state.Notes(context.Background(), noteDirectory)
-	// The first leader notes both at once. Before that there may be a member that operators have added, and the others are wanted as well.
+	// The first leader records members and directories in one entry. Before that, the log may contain only a member
+	// that an operator has added, and the configured members are still wanted too.
 	if v.named = len(members) > 0 && len(directories) > 0; v.named {
 		v.Wanted = nil
 		for _, n := range members {
@@ -118,7 +125,8 @@ func (s *Store) currentView() View {
 	return v
 }
 
-// leaderView is currentView on the leader, which adds each follower's progress.
+// leaderView is like currentView, but also fills in the fields that only the leader knows: which nodes respond, and how
+// far each lags behind.
 func (s *Store) leaderView(ctx context.Context) (View, error) {
 	v := s.currentView()
 	v.Answers, v.Behind = map[string]uint64{}, map[uint64]uint64{}
@@ -131,7 +139,7 @@ func (s *Store) leaderView(ctx context.Context) (View, error) {
 		return View{}, err
 	}
 	for _, p := range v.peers {
-		calls := p.Calls > 0 && p.ID != 0 && !v.wants(p.Name) // who is leaving may still need the leader
+		calls := p.Calls > 0 && p.ID != 0 && !v.wants(p.Name) // a node that is being removed may still need the leader
 		if (p.Away == nil || calls) && !slices.Contains(silent, p.ID) {
 			v.Answers[p.Name] = p.ID
 		}
@@ -155,36 +163,38 @@ func (s *Store) callInLoop(ctx context.Context, f func(*quorum.Node) error) erro
 	}
 }
 
-// Leader returns who leads, as far as this node knows, and a channel that is closed when that may have changed. The
-// zero Member is nobody. This node is named only when it has applied all that came before, and may act.
+// Leader returns the leader as far as this node knows, and a channel that is closed when the leader may have changed.
+// The zero Member means that no leader is known. This node is returned only once it has applied all earlier entries,
+// and may act as the leader.
 func (s *Store) Leader() (Member, <-chan struct{}) {
 	s.status.mu.Lock()
 	defer s.status.mu.Unlock()
 	return s.status.view.leader, s.status.changed
 }
 
-// Members are the nodes of the cluster whose addresses are known; none for a node alone.
+// Members returns the nodes of the cluster whose addresses are known. It returns none for a standalone node.
 func (s *Store) Members() []Member {
 	s.status.mu.Lock()
 	defer s.status.mu.Unlock()
 	return slices.DeleteFunc(s.status.view.members(), func(m Member) bool { return m.Address == "" })
 }
 
-// Role reports how a node of a cluster stands.
+// Role describes the Raft status of one cluster node, as that node sees it.
 type Role struct {
-	// Name is the node's, Leader that of who leads, or empty.
+	// Name is this node's name. Leader is the leader's name, or empty if no leader is known.
 	Name, Leader string
-	// Term is the number of the present leadership.
+	// Term is the current Raft term.
 	Term uint64
-	// Last is the last entry of the log here, Applied the last that is applied.
+	// Last is the index of the last entry in this node's log, and Applied is the index of the last applied entry.
 	Last, Applied uint64
-	// Silent is how long a follower has not heard of its leader.
+	// Silent is the time since a follower last heard from its leader.
 	Silent time.Duration
-	// LeaseExpired: the node names itself as the leader, but another one may lead by now.
+	// LeaseExpired is true if the node considers itself the leader but has no valid lease, so another node may have
+	// been elected.
 	LeaseExpired bool
 }
 
-// Role returns how this node of a cluster stands.
+// Role returns this node's Raft status. The store must be part of a cluster.
 func (s *Store) Role() Role {
 	s.status.mu.Lock()
 	defer s.status.mu.Unlock()
@@ -202,25 +212,27 @@ func (s *Store) Role() Role {
 	return role
 }
 
-// Part is one node's part in the cluster.
+// Part describes one member of the cluster, as the leader sees it.
 type Part struct {
 	Member
-	// Answers reports whether the leader has a connection to it, Votes whether it votes, Leads whether it leads, Leaves
-	// whether it was removed and still runs, and Behind how many entries it lacks.
+	// Answers is true if the leader has a connection to the node. Votes is true for a voter, and Leads for the leader.
+	// Leaves is true if the node was removed but is still running.
 	Answers, Votes, Leads, Leaves bool
-	Behind                        uint64
-	// Away is why the leader has no connection to it, if that is known.
+	// Behind is the number of log entries that the node lacks.
+	Behind uint64
+	// Away is the reason why the leader has no connection to the node, if the reason is known.
 	Away error
 }
 
-// Parts reports how the nodes of the cluster stand, as the leader sees them.
+// Parts returns the status of each node of the cluster. It fails unless this node is the leader.
 func (s *Store) Parts(ctx context.Context) ([]Part, error) {
 	if _, err := s.currentLeadership(); err != nil {
 		return nil, err
 	}
 	v, err := s.leaderView(ctx)
 	for tries := 0; err == nil && !v.settled && tries < 100 && s.pause(s.config.Cluster.ElectionTimeout/100); tries++ {
-		v, err = s.leaderView(ctx) // who hears that a change is done may stop any node
+		// Wait for a membership change to settle: an operator who sees it reported as done may stop any node.
+		v, err = s.leaderView(ctx)
 	}
 	if err != nil {
 		return nil, err
@@ -237,24 +249,31 @@ func (s *Store) Parts(ctx context.Context) ([]Part, error) {
 				p.Away = peer.Away
 			}
 		}
-		// With the directory that it has now, or if it does not answer with one that it had.
+		// A node votes if its current directory is a voter. If the node does not respond, any directory that was
+		// recorded under its name counts.
 		p.Votes = slices.ContainsFunc(v.Now.Voters, func(voter uint64) bool { return voter == id || !answers && v.Names[voter] == m.Name })
 		parts = append(parts, p)
 	}
 	return parts, nil
 }
 
-// HasVote reports whether this node has a vote, as far as it knows, no change of votes is under way, and the log names
-// the node of each directory that votes. Until then another node that is stopped may leave the cluster without a
-// majority: a directory without a name keeps its vote when its node comes back with an empty one.
+// HasVote reports whether this node is a voter in a stable configuration, as far as it knows. Stable means that no
+// membership change is in progress, and that the log maps every voting directory to a node's name.
+//
+// Until then, stopping another node may leave the cluster without a majority. For example, a directory without a name
+// keeps its vote when its node comes back with an empty directory.
 func (s *Store) HasVote() bool {
 	v := s.currentView()
 	unnamed := slices.ContainsFunc(v.Now.Voters, func(id uint64) bool { return v.Names[id] == "" })
 	return !unnamed && len(v.Now.VotersOutgoing) == 0 && slices.Contains(v.Now.Voters, s.Identity().number())
 }
 
-// Admit refuses a node that nobody has added, or that was removed while it was away, so that it hears what is missing. One
-// with a log may lead, of which this node need not know yet, unless it leads itself.
+// Admit implements links.Node. It refuses a node that was never added, or that was removed while it was down, with an
+// error that tells the operator how to add it.
+//
+// An unknown node that has a log is admitted, because it may be a leader of which this node has not learned yet. That
+// cannot be so if this node is the leader with a valid lease. It then admits the node only if its directory is still in
+// the Raft configuration.
 func (p *peer) Admit(theirs *links.Hello) error {
 	leads := p.leads.Load()
 	v := (*Store)(p).currentView()
@@ -262,7 +281,7 @@ func (p *peer) Admit(theirs *links.Hello) error {
 		p.callers.add(theirs)
 	}
 	switch {
-	case p.recovering.Load(): // who connected now would take it for another directory than the one that votes
+	case p.recovering.Load(): // a node that connected now would remember the wrong Raft id for this node
 		return errRecovers
 	case !v.named || theirs.Duty != links.Serve || v.wants(theirs.Name):
 		return nil
@@ -272,30 +291,34 @@ func (p *peer) Admit(theirs *links.Hello) error {
 	return fmt.Errorf("%w: nobody has added it, or it was removed; to have it take part, run on any node: qiao cluster add %.64s=%.300s", links.ErrStranger, theirs.Name, theirs.Address)
 }
 
-// Outside reports whether this node is no member of the cluster, as another one says, or a new node that has not asked
-// yet. It hears of no leader then, and clients had better not wait here.
+// Outside reports whether another node says that this node is not a member of the cluster, or whether this node is new
+// and has not yet contacted all other nodes. In both cases it hears from no leader, so clients should connect elsewhere
+// instead of waiting here.
 func (s *Store) Outside() bool {
 	peers := s.links.Peers()
 	isNew := s.Identity().Log == ""
 	return slices.ContainsFunc(peers, func(p links.Peer) bool { return p.Excludes || isNew && errors.Is(p.Away, links.ErrUnheard) })
 }
 
-// hangsAfter is how long a node that led may be busy with its disk after its lease has ended.
+// hangsAfter is how long a leader may be blocked on its disk after its lease has expired, before Hangs reports it.
 const hangsAfter = time.Second
 
-// Hangs reports whether this node led, and has not found out for a while whether it still does: its disk does not
-// answer. What it is asked would wait for the disk; the other nodes have another leader, and its clients had better ask
-// them. Without a majority a node also needs a while to find out, but its rounds go on.
+// Hangs reports whether this node was the leader and is now blocked on its disk, so that it cannot find out whether it
+// still leads. Requests to this node would wait for the disk. The other nodes have elected a new leader by then, so
+// clients should use them instead.
+//
+// A leader that has merely lost its majority also has an expired lease for a while. It does not count as hanging,
+// because its loop keeps running.
 func (s *Store) Hangs() bool {
 	leads, now := s.leads.Load(), clock()
 	return leads != nil && min(leads.term.Overdue(now), now-time.Duration(s.now.Load())) > hangsAfter
 }
 
-// stalledAfter is how long one round of the loop may take before the store counts as unavailable. An idle loop turns many
-// times a second.
+// stalledAfter is how long one round of the Raft loop may take before the store counts as unavailable. Even an idle
+// loop runs many rounds a second.
 const stalledAfter = 10 * time.Second
 
-// Ready reports why the store accepts no writes, or nil. It does not check that a cluster has a leader.
+// Ready returns the reason why the store accepts no writes, or nil. It does not check that a cluster has a leader.
 func (s *Store) Ready() error {
 	if err := s.Err(); err != nil {
 		return err

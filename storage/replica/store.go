@@ -20,30 +20,33 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
-// Config says where a Store keeps its data, and with whom.
+// Config configures a Store: where it keeps its data, and which cluster it belongs to.
 type Config struct {
-	// Dir is the data directory: this store's alone, on a local disk. It is made when it does not exist.
+	// Dir is the data directory. It must be on a local disk, and be used by this store only. It is created if it does
+	// not exist.
 	Dir string
-	// Logger gets what the store has to say. The default discards it.
+	// Logger receives the store's log messages. The default discards them.
 	Logger *slog.Logger
-	// SnapshotBytes is the size to which the log grows before a snapshot is written and the log cut. The
+	// SnapshotBytes is the amount by which the log grows before a snapshot is written and the log is truncated. The
 	// default is 256 MiB.
 	SnapshotBytes int64
-	// ReserveBytes is the free space of the disk below which batches that begin transactions or add branches are refused
-	// with storage.ErrFull. The default is 256 MiB: two segments of the log and a snapshot. Negative means none.
+	// ReserveBytes is the disk space to keep free. With less free space, batches that begin transactions or add
+	// branches are refused with storage.ErrFull. The default is 256 MiB, enough for two log segments and a snapshot. A
+	// negative value disables the reserve.
 	ReserveBytes int64
-	// SegmentBytes is the size of the log's files; the default is the journal's.
+	// SegmentBytes is the size of each log file. The default is journal.DefaultSegmentBytes.
 	SegmentBytes int64
 
-	// Cluster makes the store one of several nodes; nil is a node alone.
+	// Cluster makes the store one node of a cluster. If it is nil, the store is standalone.
 	Cluster *Cluster
-	// Observer, if not nil, follows the log.
+	// Observer, if not nil, is notified as the log is applied.
 	Observer Observer
 
-	// fills: the directory is new, and counts for nothing until Fill has filled the store.
+	// fills is set by Fill. The directory must be empty, and stays unusable until Fill has finished.
 	fills bool
-	// wrapDisk puts a test's faults under the log, and syncNames one under the snapshots; the default is disk.SyncNames.
-	wrapDisk  func(journal.Disk) journal.Disk
+	// wrapDisk lets tests inject faults into the log's files.
+	wrapDisk func(journal.Disk) journal.Disk
+	// syncNames syncs the directory of snapshots. Tests replace it to inject faults; the default is disk.SyncNames.
 	syncNames func(dir string) error
 }
 
@@ -61,10 +64,13 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Store implements storage.Store on a log. What it has acknowledged is on the disks of a majority. After a
-// storage error it takes nothing more: Failed is closed, and the process should exit and be started again.
+// Store implements storage.Store on a Raft log. Every acknowledged Batch is on the disks of a majority of the nodes. It
+// connects a Machine to the data directory, the other nodes and the Raft loop (loop.go).
+//
+// After a storage error, the Store accepts no more writes and closes the Failed channel. The process should then exit
+// and be restarted.
 type Store struct {
-	shared.Reads // of the leadership that is under way
+	shared.Reads // forwards reads to the current leadership
 	localReads
 	*Machine
 	config   Config
@@ -73,42 +79,49 @@ type Store struct {
 	memory   *memory.Reserve
 	remover  *disk.Remover
 	log      *journal.Journal
-	restored journal.Base // the end of the snapshot with which the store has begun
-	links    *links.Links // nil for a node alone
+	restored journal.Base // the last entry of the snapshot that was loaded at startup
+	links    *links.Links // connections to the other nodes; nil if standalone
 	inbox    *inbox
 
-	last   atomic.Uint64 // entry of the log
-	heard  atomic.Int64  // when a leader's message has come, by clock
+	last   atomic.Uint64 // index of the last log entry
+	heard  atomic.Int64  // clock time of the last message from a leader
 	closed atomic.Bool
-	// recovering: the node does not know yet as whom it takes part, and others must not take it for somebody else.
+	// recovering is true while a recovering node does not yet know which Raft id it will use. It refuses connections
+	// meanwhile, so that other nodes do not learn a wrong id.
 	recovering atomic.Bool
-	// recoveredVoters are the voters among which a recovery has placed this node, or nil.
+	// recoveredVoters maps the names of the voters to their Raft ids, as a survivor reported them during this node's
+	// recovery. It is nil if the node has not adopted a lost vote.
 	recoveredVoters atomic.Pointer[map[string]uint64]
 	// hasLeader caches hearsLeader for handshakes.
 	hasLeader atomic.Bool
 	callers   callers
 	status    clusterStatus
-	// stays is the time, by clock, until which this node leads on although its disk is nearly full.
+	// stays is the clock time until which this node keeps leading although its disk is nearly full: see
+	// stepDownCooldown.
 	stays atomic.Int64
 
-	// Of the loop.
+	// The fields of this group belong to the Raft loop. answers passes completed proposals from the loop to the
+	// goroutine that runs their callbacks.
 	answers chan *Flight
 	writing *pendingSnapshot // the snapshot that is being written, or nil
-	// postponed is the time, by clock, before which no snapshot is written for which there was no space.
+	// postponed is the clock time before which the loop does not retry a snapshot that failed for lack of space.
 	postponed time.Duration
-	arrived   []receivedSnapshot
+	// arrived holds the snapshots from other nodes that wait to be installed.
+	arrived []receivedSnapshot
 
-	readers  readers // of snapshots
+	readers readers // open readers of snapshot files
+	// arriving ensures that only one received snapshot is decoded at a time.
 	arriving sync.Mutex
-	done     chan struct{} // closed when the copy is done that the node lends its log to
+	done     chan struct{} // in Lend mode, closed when the copy is done
 	returned sync.Once
 	stopping chan struct{} // closed by Close
 	ended    chan struct{} // closed when the loop has ended
-	failed   chan struct{}
-	failing  sync.Once
-	cause    error
-	running  sync.WaitGroup
-	close    func() error // once
+	// failed is closed at the first storage error, after that error has been stored in cause.
+	failed  chan struct{}
+	failing sync.Once
+	cause   error
+	running sync.WaitGroup
+	close   func() error // calls end, once
 }
 
 var (
@@ -116,11 +129,11 @@ var (
 	_ storage.Queue   = (*Store)(nil)
 )
 
-// slowOpenThreshold is how long a store may take to open before its log says why nobody is answered.
+// slowOpenThreshold is how long Open may take before it logs a message that explains the delay.
 const slowOpenThreshold = 10 * time.Second
 
-// Open opens the store in config.Dir. A node alone has caught up with its log then; of a cluster Lead tells when
-// this node leads.
+// Open opens the store in config.Dir. A standalone store has applied its whole log when Open returns, and is ready for
+// requests. In a cluster, use Lead to wait until this node is the leader.
 func Open(config Config) (*Store, error) {
 	config = config.withDefaults()
 	if config.Cluster != nil {
@@ -171,7 +184,7 @@ func Open(config Config) (*Store, error) {
 		if err := s.run(); err != nil {
 			s.fail(err)
 		}
-		(*nodeHost)(s).Stands(quorum.Standing{}) // answers who still waits
+		(*nodeHost)(s).Stands(quorum.Standing{}) // end the leadership, which fails the pending proposals
 		for _, r := range s.inbox.close() {
 			s.answers <- &Flight{machine: s.Machine, requests: []*Request{r}, err: s.notLeading()}
 		}
@@ -183,15 +196,16 @@ func Open(config Config) (*Store, error) {
 	}
 	id := dir.identity()
 	what := []any{"dir", config.Dir, "node", cmp.Or(id.Node, id.NodeID), "worker", id.WorkerID, "epoch", id.Epoch}
-	if config.Cluster == nil { // else the log is applied when a leader tells how much of it stands
+	if config.Cluster == nil { // a cluster node applies its log later, when a leader reports the commit index
 		what = append(what, "transactions", s.Stats().Globals)
 	}
 	config.Logger.Info("the store is open", append(what, "took", time.Since(began).Round(time.Millisecond))...)
-	s.disk.Low() // says so now if it is, not with the first refusal
+	s.disk.Low() // logs a warning now if space is low, rather than at the first refusal
 	return s, nil
 }
 
-// advise adds to an error about a damaged directory what helps.
+// advise adds advice for the operator to an error about a full disk or a damaged directory. It returns other errors
+// unchanged.
 func (c *Config) advise(err error) error {
 	switch {
 	case disk.IsFull(err):
@@ -204,10 +218,10 @@ func (c *Config) advise(err error) error {
 	return fmt.Errorf("%w; start this node with an empty directory, while the others run: they replicate the log to it. Do not restore a copy, which lacks what the node has acknowledged since", err)
 }
 
-// Identity returns who this node is.
+// Identity returns this node's identity.
 func (s *Store) Identity() Identity { return s.dir.identity() }
 
-// open reads what the directory has.
+// open loads the newest snapshot, opens the log, and checks that the two fit together.
 func (s *Store) open() (err error) {
 	if o := s.config.Observer; o != nil {
 		o.Open()
@@ -234,19 +248,20 @@ func (s *Store) open() (err error) {
 	if err == nil && s.Identity().lostLog(s.log.Last()) {
 		err = errLostLog
 	}
-	if err == nil && s.log.Last() > 0 { // the process may have ended before it had written the name of its log
+	if err == nil && s.log.Last() > 0 {
+		// the previous process may have ended after creating the log, but before recording its name
 		err = s.dir.bootstrap(func() error { return nil })
 	}
 	if err != nil {
 		return err
 	}
-	if err := dropFormat1(s.dir.path, s.remover); err != nil { // only now, as the new files have been read
+	if err := dropFormat1(s.dir.path, s.remover); err != nil { // safe only now that the converted files have been read
 		s.config.Logger.Warn("the files of format 1 cannot be removed now", "cause", err)
 	}
 	return nil
 }
 
-// release gives back what open has taken.
+// release closes the resources that open has acquired, and unlocks the directory.
 func (s *Store) release() error {
 	s.observer.Close()
 	err := s.state.Close()
@@ -259,7 +274,7 @@ func (s *Store) release() error {
 	return errors.Join(err, s.dir.close())
 }
 
-// run is the life of the node.
+// run bootstraps the log if necessary, creates the Raft node, and runs the Raft loop until the store closes or fails.
 func (s *Store) run() error {
 	if err := s.begin(); err != nil {
 		return err
@@ -277,7 +292,7 @@ func (s *Store) run() error {
 	return s.loop(node)
 }
 
-// fail keeps the first storage error.
+// fail records and logs the first storage error, and closes s.failed. Later errors are ignored.
 func (s *Store) fail(err error) {
 	s.failing.Do(func() {
 		s.cause = s.config.advise(err)
@@ -286,8 +301,8 @@ func (s *Store) fail(err error) {
 	})
 }
 
-// Failed is closed at the first storage error. What was acknowledged before is safe; nothing will be
-// acknowledged any more.
+// Failed returns a channel that is closed at the first storage error. Batches that were acknowledged earlier are safe,
+// but no further Batch will be acknowledged.
 func (s *Store) Failed() <-chan struct{} { return s.failed }
 
 // Err returns the first storage error, or nil.
@@ -300,9 +315,12 @@ func (s *Store) Err() error {
 	}
 }
 
-// Lead waits until this node leads and has applied all that was committed before, and returns that
-// leadership; the same again as long as it lasts. In a cluster the log names the members first: a server's directory that
-// becomes a node's leads at once, and another node may have the log that counts (see reconcile).
+// Lead waits until this node is the leader and has applied all previously committed entries, and returns the
+// Leadership. Repeated calls return the same Leadership while it lasts.
+//
+// In a cluster, Lead also waits until the log records the members. A node that starts with a standalone server's
+// directory becomes the Raft leader immediately, although another node may have the authoritative log. reconcile rules
+// that out before it records the members.
 func (s *Store) Lead(ctx context.Context) (leads *Leadership, err error) {
 	err = s.await(ctx, func(at *clusterStatus) bool {
 		leads = s.leads.Load()
@@ -346,7 +364,7 @@ func (s *Store) Apply(ctx context.Context, b *storage.Batch) error {
 // ReadsAtOnce implements storage.Store.
 func (s *Store) ReadsAtOnce() bool { return true }
 
-// currentLeadership is the leadership that is under way.
+// currentLeadership returns the current leadership, or an error that explains why this node cannot serve requests.
 func (s *Store) currentLeadership() (*Leadership, error) {
 	if leads := s.leads.Load(); leads != nil && !s.closed.Load() {
 		return leads, nil
@@ -372,13 +390,14 @@ func (s *Store) Enqueue(b *storage.Batch, done func(error)) error {
 	return leads.Enqueue(b, done)
 }
 
-// Close implements storage.Store. It may be called again.
+// Close implements storage.Store. It may be called more than once.
 func (s *Store) Close() error { return s.close() }
 
+// end implements Close: it resigns, stops the loop and all other goroutines, and releases the directory.
 func (s *Store) end() error {
-	if s.links != nil { // so that nobody waits for an election
+	if s.links != nil { // transfer leadership, so that clients need not wait for an election
 		ctx, cancel := context.WithTimeout(context.Background(), s.config.Cluster.ElectionTimeout)
-		_ = s.Resign(ctx) // the others elect one, then
+		_ = s.Resign(ctx) // if this fails, the other nodes elect a leader
 		cancel()
 	}
 	s.closed.Store(true)

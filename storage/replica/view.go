@@ -10,26 +10,33 @@ import (
 	"github.com/qiao-tx/qiao/storage/links"
 )
 
-// View is what a node knows of its cluster at one moment. All that it tells others, and all that a leader does about the
-// members, follows from one.
+// View is a node's knowledge of its cluster at one moment. It combines the notes in the log, the state of the
+// connections, and the Raft status. Every status report, and every decision of the leader about membership, is derived
+// from a single View.
+//
+// Operators identify nodes by name, whereas Raft identifies data directories by numeric id. A node that loses its disk
+// keeps its name, but gets a new directory with a new id.
 type View struct {
-	// Self is the name of the node whose view it is.
+	// Self is the name of the node that took this view.
 	Self string
-	// Wanted are the nodes that operators want, by the log, or as long as that names none by the configuration.
+	// Wanted lists the nodes that operators want in the cluster. It comes from the log, or from the configuration until
+	// the log records the members.
 	Wanted []Member
-	// Names are the nodes' by the ids of their directories.
+	// Names maps the Raft id of each directory to the name of its node.
 	Names map[uint64]string
-	// Now are the directories that take part.
+	// Now is the current Raft configuration: the ids of the voters and learners.
 	Now raftpb.ConfState
-	// Answers are the directories of the nodes that answer, this one among them, and Behind is how many entries each lacks, if
-	// that is known: see quorum.Node.Behind. Only a leader knows both.
+	// Answers maps the name of each responding node, including this node, to the Raft id of its current directory. It
+	// is set only on the leader.
 	Answers map[string]uint64
-	Behind  map[uint64]uint64
+	// Behind maps a Raft id to the number of entries that the directory lacks, if known: see quorum.Node.Behind. It is
+	// set only on the leader.
+	Behind map[uint64]uint64
 
-	named   bool         // the log names the members
-	settled bool         // those who vote know it: see quorum.Node.Settled
-	peers   []links.Peer // the nodes to which there are links, and this one
-	leader  Member       // zero when nobody is known to lead
+	named   bool         // the log records the members
+	settled bool         // the voters know of the last membership change: see quorum.Node.Settled
+	peers   []links.Peer // the nodes to which this node keeps links, and this node
+	leader  Member       // zero if no leader is known
 
 	sharingNoted bool // the log has noteSharedLocks
 	groupsNoted  bool // the log has noteLockGroups
@@ -40,12 +47,13 @@ func (v *View) wants(name string) bool {
 	return slices.ContainsFunc(v.Wanted, func(m Member) bool { return m.Name == name })
 }
 
-// parts are the directories that take part in the cluster, with or without a vote.
+// parts returns the Raft ids of all voters and learners.
 func (v *View) parts() []uint64 {
 	return slices.Concat(v.Now.Voters, v.Now.VotersOutgoing, v.Now.Learners, v.Now.LearnersNext)
 }
 
-// found is a node at the address at which it answers: it may have moved.
+// found returns m with the address at which it currently responds, which differs if the node has moved. It returns m
+// unchanged if the node does not respond.
 func (v *View) found(m Member) Member {
 	for _, p := range v.peers {
 		if p.Name == m.Name && p.Away == nil {
@@ -55,8 +63,10 @@ func (v *View) found(m Member) Member {
 	return m
 }
 
-// members are the nodes that operators want, and after them those that operators have removed and that still have a part. The log has no
-// address of these: a node that starts again may need the vote of one that it finds only when that one calls.
+// members returns the wanted nodes, followed by the removed nodes that are still in the Raft configuration.
+//
+// The log has no address for a removed node, so its Address is empty unless there is a link to it. It is listed anyway,
+// because a restarted node may need its vote, and finds it only when the removed node connects.
 func (v *View) members() (all []Member) {
 	for _, m := range v.Wanted {
 		all = append(all, v.found(m))
@@ -75,8 +85,12 @@ func (v *View) members() (all []Member) {
 	return all
 }
 
-// missingNotes are the notes that the log lacks about the nodes. They are written in one entry: a leader that found only some of the
-// members there would remove the others. The view has the new names afterwards; its copies, which other goroutines read, do not.
+// missingNotes returns the notes about the cluster that the log lacks: members, directories, and features that all
+// nodes support. The caller must write them in one entry, because a leader that found only some of the members in the
+// log would remove the rest.
+//
+// It also adds the new directories to v.Names. It clones that map first, because other goroutines read copies of the
+// view.
 func (v *View) missingNotes(cluster string) (notes []storage.Note) {
 	v.Names = maps.Clone(v.Names)
 	if !v.named {
@@ -93,7 +107,9 @@ func (v *View) missingNotes(cluster string) (notes []storage.Note) {
 	for _, p := range v.peers {
 		name(p.ID, p.Name)
 	}
-	for _, m := range v.Wanted { // a node whose directory is still of format 1 has not been heard of
+	for _, m := range v.Wanted {
+		// A node that still has a format 1 directory has not announced an id, so compute the id that the conversion
+		// will give it.
 		if id := numberOf(cluster, m.Name); slices.Contains(v.Now.Voters, id) {
 			name(id, m.Name)
 		}
@@ -110,22 +126,25 @@ func (v *View) missingNotes(cluster string) (notes []storage.Note) {
 	return notes
 }
 
-// maxPromotionLag is how many entries a node may lack when it gets its vote, or the lead.
+// maxPromotionLag is the largest number of entries that a node may lack when it is made a voter or the leader.
 const maxPromotionLag = 1000
 
+// isNear reports whether the directory id is known to lag by at most maxPromotionLag entries.
 func (v *View) isNear(id uint64) bool {
 	lacks, known := v.Behind[id]
 	return known && lacks <= maxPromotionLag
 }
 
-// canLead reports whether another node can lead in the place of this one.
+// canLead reports whether the named node can take over leadership from this node: it must be a wanted voter that
+// responds and is nearly up to date.
 func (v *View) canLead(name string) bool {
 	id := v.Answers[name]
 	return name != v.Self && v.wants(name) && slices.Contains(v.Now.Voters, id) && v.isNear(id)
 }
 
-// Heir is the directory that can lead in the place of this node's, or 0: that of the next node in the order of their names. So the
-// lead goes round where each one gives it away.
+// Heir returns the Raft id of the node to which this node should transfer leadership, or 0 if no node can lead. It
+// picks the next suitable node in the order of names, wrapping around, so that repeated transfers rotate through all
+// nodes.
 func (v *View) Heir() uint64 {
 	names := slices.Sorted(maps.Keys(v.Answers))
 	at, _ := slices.BinarySearch(names, v.Self)
@@ -137,12 +156,17 @@ func (v *View) Heir() uint64 {
 	return 0
 }
 
-// Step is the next change that brings the members to what is wanted, or nothing. Each new directory learns first, and
-// then votes in the place of the one that its node had. Whoever is to go does so when nobody is left to come. A node that is to go and
-// still runs becomes a learner: so it hears who leads, to whom it passes requests on, until its server is stopped.
+// Step returns the next membership changes that bring the Raft configuration closer to v.Wanted, or none if nothing can
+// or need be done now. The leader proposes them as one change.
+//
+// A new directory first becomes a learner. When it has caught up, it becomes a voter and replaces the previous
+// directory of its node. Nodes are removed only when no responding node is still waiting to become a voter.
+//
+// A removed node that is still running is demoted to a learner. It thus keeps track of the leader, and can forward its
+// clients' requests until its server is stopped.
 func (v *View) Step() (changes []raftpb.ConfChangeSingle) {
 	if len(v.Now.VotersOutgoing) > 0 {
-		return nil // a change is under way
+		return nil // a membership change is in progress
 	}
 	change := func(kind raftpb.ConfChangeType, id uint64) {
 		changes = append(changes, raftpb.ConfChangeSingle{Type: kind, NodeID: id})
@@ -175,12 +199,13 @@ func (v *View) Step() (changes []raftpb.ConfChangeSingle) {
 			change(raftpb.ConfChangeRemoveNode, id)
 		}
 	}
-	voters, answer := 0, 0 // of those that stay
+	voters, answer := 0, 0 // the voters that remain, and how many of them respond
 	for _, id := range v.Now.Voters {
 		name := v.Names[id]
 		answers := v.Answers[name] == id
 		switch {
-		case v.wants(name) || name == "" && !v.isNobodys() || id == v.Answers[v.Self]: // a leader that is to go has another one lead first
+		case v.wants(name) || name == "" && !v.isNobodys() || id == v.Answers[v.Self]:
+			// a leader that is being removed transfers leadership first
 			voters++
 			if answers {
 				answer++
@@ -192,13 +217,16 @@ func (v *View) Step() (changes []raftpb.ConfChangeSingle) {
 		}
 	}
 	if 2*answer <= voters {
-		return nil // nothing could be written any more, not even that one is to come back
+		// The remaining voters would have no responding majority. Nothing could be written, not even a change that adds
+		// a node back.
+		return nil
 	}
 	return changes
 }
 
-// isNobodys reports whether a directory without a name is that of no node, as each votes with another one: it was lost
-// before anybody had noted whose it was.
+// isNobodys reports whether every wanted node responds and votes with a directory that is recorded under its name. If
+// so, a voter without a name belongs to no node, and can be removed: its directory was lost before a leader recorded
+// its owner.
 func (v *View) isNobodys() bool {
 	return !slices.ContainsFunc(v.Wanted, func(m Member) bool {
 		current, answers := v.Answers[m.Name]

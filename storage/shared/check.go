@@ -9,7 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// CheckBegin refuses a Batch that begins no transaction although it should.
+// CheckBegin validates a Batch with revision 0, which must begin a transaction: it needs a global record whose id
+// matches the end of the XID. Batches with other revisions always pass.
 func CheckBegin(b *storage.Batch) error {
 	if b.Revision != 0 {
 		return nil
@@ -20,7 +21,7 @@ func CheckBegin(b *storage.Batch) error {
 	return nil
 }
 
-// Wanted lists the rows that the Batch's new branches lock.
+// Wanted returns the rows that the Batch's new branches want to lock.
 func Wanted(b *storage.Batch) (wanted []storage.RowKey, err error) {
 	for i := range b.Add {
 		branch := &b.Add[i]
@@ -40,8 +41,8 @@ func Wanted(b *storage.Batch) (wanted []storage.RowKey, err error) {
 	return wanted, nil
 }
 
-// Held maps the rows that a transaction holds to the first of its branches that names
-// each. A row is what as makes of it.
+// Held returns the rows that a transaction has locked. Each row is mapped to the id of the first branch that locks it.
+// Each row key is passed through the function as, which lets a store normalize keys that it treats as equal.
 func Held(s *storage.State, as func(storage.RowKey) storage.RowKey) map[storage.RowKey]int64 {
 	var held map[storage.RowKey]int64
 	for i := range s.Branches {
@@ -52,7 +53,7 @@ func Held(s *storage.State, as func(storage.RowKey) storage.RowKey) map[storage.
 		if held == nil {
 			held = make(map[storage.RowKey]int64)
 		}
-		// The lock key was checked when the branch was added.
+		// The lock key was validated when the branch was added.
 		_ = storage.EachRow(b.LockKey, func(table, pk string) error {
 			row := as(storage.NewRowKey(b.ResourceID, table, pk))
 			if _, first := held[row]; !first {
@@ -64,9 +65,11 @@ func Held(s *storage.State, as func(storage.RowKey) storage.RowKey) map[storage.
 	return held
 }
 
-// Untouched returns how many leading branches of s keep their row locks exactly as they are under b, so that a store need
-// not look at them. It is 0 unless b only appends branches, as phase one does, or only removes the last ones, as a
-// rollback does: a row belongs to the first branch that names it, so neither passes a row to another branch.
+// Untouched returns the number of leading branches of s whose row locks b does not change, so that a store can skip
+// them.
+//
+// The result is 0 unless b only appends branches, as in phase one, or only removes the last branches, as in a rollback.
+// A row belongs to the first branch that locks it, so neither operation moves a row to another branch.
 func Untouched(s *storage.State, b *storage.Batch) int {
 	n := len(s.Branches) - len(b.Remove)
 	switch {
@@ -78,16 +81,16 @@ func Untouched(s *storage.State, b *storage.Batch) int {
 	return n
 }
 
-// HeldFrom is Held as if the transaction lacked its first n branches.
+// HeldFrom is like Held, but ignores the first n branches of the transaction.
 func HeldFrom(s *storage.State, n int, as func(storage.RowKey) storage.RowKey) map[storage.RowKey]int64 {
 	return Held(&storage.State{Branches: s.Branches[n:]}, as)
 }
 
-// Itself is for Held where each row stands for itself.
+// Itself returns row unchanged. Pass it to Held if row keys need no normalization.
 func Itself(row storage.RowKey) storage.RowKey { return row }
 
-// Rolls reports whether Java marks the locks of a transaction with that status
-// (org.apache.seata.server.session.GlobalSession.changeGlobalStatus).
+// Rolls reports whether s is a rollback status in which Seata's Java coordinator marks the transaction's locks as
+// rolling back (org.apache.seata.server.session.GlobalSession.changeGlobalStatus).
 func Rolls(s protocol.GlobalStatus) bool {
 	return s == protocol.StatusRollbacking || s == protocol.StatusTimeoutRollbacking ||
 		s == protocol.StatusRollbackRetrying || s == protocol.StatusTimeoutRollbackRetrying

@@ -8,17 +8,20 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Counts are what a store has done, and what its server has told last of what it holds.
+// Counts holds the statistics of a store: counters of its own writes, and the numbers that were last read from the
+// database or Redis server.
 type Counts struct {
+	// Batches counts the applied Batches, and Entries counts the writes that carried them.
 	Batches, Entries atomic.Uint64
-	known            atomic.Pointer[storage.Stats]
+	// known caches the last successful result of the query in Stats.
+	known atomic.Pointer[storage.Stats]
 }
 
-// countTimeout bounds a query for statistics, whose readers give up soon.
+// countTimeout limits a query for statistics, because the clients that request them give up soon.
 const countTimeout = 3 * time.Second
 
-// Stats asks the server what it holds, for less time when it is not ready. What it does
-// not tell now is as it was told last.
+// Stats calls ask to query the server for statistics, and adds the counters of c. If the store is not ready, it allows
+// only a tenth of the timeout. If ask fails, Stats uses the last successful result.
 func (c *Counts) Stats(timeout time.Duration, ready bool, ask func(context.Context) (storage.Stats, error)) storage.Stats {
 	timeout = min(timeout, countTimeout)
 	if !ready {

@@ -8,26 +8,29 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Damages has the damaged transactions that a node has met (storage.ErrDamaged), by the names
-// that its store gives them. What a damaged record said is unknown, so its transaction waits until
-// the record is corrected.
+// Damages is the set of damaged transactions that a node has encountered. A transaction is damaged if its stored record
+// was edited and is invalid (storage.ErrDamaged). The record's original content is unknown, so the transaction makes no
+// progress until the record is corrected.
+//
+// Each store chooses the names by which it identifies transactions here. Damages is safe for concurrent use.
 type Damages struct {
 	logger *slog.Logger
 
 	mu sync.Mutex
-	// told is what the log knows of each transaction.
+	// told maps each damaged transaction to the text of its last error, so that the same error is logged only once.
 	told map[string]string
 }
 
-// NewDamages returns an empty list. The logger is told of each once.
+// NewDamages returns an empty set. Each damaged transaction is reported to logger once, and again if its error changes.
 func NewDamages(logger *slog.Logger) *Damages {
 	return &Damages{logger: logger, told: make(map[string]string)}
 }
 
-// maxTold bounds the lines of the log, should somebody have edited everything.
+// maxTold limits the number of damaged transactions that are logged, in case all records have been edited.
 const maxTold = 100
 
-// Found notes a damaged transaction, and returns the error for who asks for it.
+// Found records a damaged transaction. It returns the error for the request that tried to use the transaction, which
+// wraps both storage.ErrUnavailable and damage.
 func (l *Damages) Found(name string, damage error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -41,7 +44,7 @@ func (l *Damages) Found(name string, damage error) error {
 	return fmt.Errorf("%w: %w", storage.ErrUnavailable, damage)
 }
 
-// Mended forgets a transaction that can be read again, or is gone.
+// Mended removes a transaction from the set, because it is valid again or has been deleted.
 func (l *Damages) Mended(name string) {
 	l.mu.Lock()
 	_, known := l.told[name]
@@ -52,7 +55,7 @@ func (l *Damages) Mended(name string) {
 	}
 }
 
-// Some lists at most n of them, in no order.
+// Some returns the names of at most n damaged transactions, in no particular order.
 func (l *Damages) Some(n int) (names []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -65,7 +68,7 @@ func (l *Damages) Some(n int) (names []string) {
 	return names
 }
 
-// Has reports whether a transaction is one of them.
+// Has reports whether the named transaction is known to be damaged.
 func (l *Damages) Has(name string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -73,7 +76,7 @@ func (l *Damages) Has(name string) bool {
 	return damaged
 }
 
-// Count is how many there are.
+// Count returns the number of known damaged transactions.
 func (l *Damages) Count() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()

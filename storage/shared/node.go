@@ -14,72 +14,76 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// ErrConfig reports a configuration that cannot work, or a server without what the store
-// needs.
+// ErrConfig reports an invalid configuration, or a server that lacks something that the store needs.
 var ErrConfig = errors.New("the store is not usable")
 
-// ErrLeaseLost reports that another coordinator has this one's place, as this one was
-// silent for too long. It must not go on.
+// ErrLeaseLost reports that this coordinator failed to renew its lease for too long, and another coordinator has taken
+// its place. This coordinator must stop.
 var ErrLeaseLost error = storage.Lasting("this node's lease of its worker id ended, and another node has its place")
 
-// maxWorkers is how many worker ids there are (org.apache.seata.common.util.IdWorker).
+// maxWorkers is the number of possible worker ids (org.apache.seata.common.util.IdWorker).
 const maxWorkers = 1024
 
-// Leases is the list of the nodes, as the store's server keeps it.
+// Leases gives a Node access to the registry of nodes and their leases, which is kept in the database or in Redis. Each
+// store implements it.
 type Leases interface {
-	// Twins counts the other nodes that have this one's address. What a crashed process
-	// left under it is gone when its lease has ended.
+	// Twins counts the other nodes that are registered with this node's address. The registration of a crashed process
+	// stops counting when its lease expires.
 	Twins(ctx context.Context) (int, error)
-	// Used lists worker ids that are not to be taken, whether a node holds them or not.
+	// Used returns the worker ids that must not be taken, whether or not a node currently holds them.
 	Used(ctx context.Context) (map[int]bool, error)
-	// Take takes a worker id, unless another node holds it.
+	// Take tries to lease a worker id. It returns false if another node holds the id.
 	Take(ctx context.Context, worker int) (bool, error)
-	// Renew puts the end of the lease off. ErrLeaseLost ends the node.
+	// Renew extends this node's lease. If it returns ErrLeaseLost, the node fails permanently.
 	Renew(ctx context.Context) error
-	// Live lists the nodes whose leases last, in the order of their workers.
+	// Live returns the nodes with unexpired leases, sorted by worker id.
 	Live(ctx context.Context) ([]storage.Node, error)
-	// Tend does what has to be done from time to time. It is called after each renewal.
+	// Tend does the store's periodic maintenance. It is called after each renewal.
 	Tend(ctx context.Context) error
 }
 
-// Config says who a node is.
+// Config configures a Node.
 type Config struct {
-	// Server names what keeps the store, in the middle of a sentence.
+	// Server names the system that holds the store. It is inserted into the sentences of errors and log messages.
 	Server string
-	// Address is host:port, where clients and the other nodes reach this one.
+	// Address is the host:port at which clients and other nodes reach this node.
 	Address string
-	// Lease is how long a node that is not heard of keeps its worker id and its share of
-	// the due work.
+	// Lease is how long a node keeps its worker id, and its share of timeouts and retries, without a renewal.
 	Lease  time.Duration
 	Logger *slog.Logger
 }
 
-// Node is this coordinator among those on the store: it holds a worker id by a lease, and
-// knows who else does.
+// Node represents this coordinator among the coordinators that share a store. It holds a lease on a worker id, which is
+// part of every transaction and branch id that the coordinator generates, and so keeps these ids unique. It also tracks
+// the other live nodes, in order to divide background work among them (see Mine).
+//
+// A store calls Join once, and then runs Hold on a goroutine.
 type Node struct {
 	cfg    Config
 	leases Leases
 	worker atomic.Int64
 
 	mu sync.Mutex
-	// live are all nodes that hold a worker id, in ascending order of these.
+	// live lists all nodes that hold a worker id, sorted by that id.
 	live []storage.Node
-	// trouble is why the lease could not be renewed the last time, or nil.
+	// trouble is the error of the last renewal, or nil if it succeeded.
 	trouble error
-	err     error
-	// waiting has the callers of AfterRenewal whose renewal has not begun.
+	// err is the error with which the node has failed permanently, or nil.
+	err error
+	// waiting holds the callbacks of AfterRenewal that wait for the next renewal to begin.
 	waiting []func([]storage.Node, error)
 
-	hurry  chan struct{} // has room for one wish to renew now
+	hurry  chan struct{} // requests an immediate renewal; capacity 1
 	failed chan struct{}
 }
 
-// NewNode returns a node that holds nothing yet.
+// NewNode returns a Node that has no worker id yet. Call Join to get one.
 func NewNode(cfg Config, leases Leases) *Node {
 	return &Node{cfg: cfg, leases: leases, hurry: make(chan struct{}, 1), failed: make(chan struct{})}
 }
 
-// Join takes a worker id that nobody uses. Hold keeps it.
+// Join leases an unused worker id. It fails if another node has the same address. Call Hold afterwards to keep the
+// lease.
 func (n *Node) Join(ctx context.Context) error {
 	if err := n.awaitUniqueAddress(ctx); err != nil {
 		return err
@@ -92,19 +96,22 @@ func (n *Node) Join(ctx context.Context) error {
 	if err := n.Look(ctx); err != nil {
 		return err
 	}
-	// One that started at the same moment was not there yet for alone. At least one of the two sees the other now.
+	// awaitUniqueAddress misses a node that started at the same moment, so check again. Both nodes are registered
+	// before this check, so at least one of them sees the conflict.
 	if n.cfg.Address != "" && slices.ContainsFunc(n.Nodes(), func(other storage.Node) bool { return other.Address == n.cfg.Address && other.Worker != worker }) {
 		return n.twin()
 	}
 	return nil
 }
 
+// twin returns the error for another node that has this node's address.
 func (n *Node) twin() error {
 	return fmt.Errorf("%w: another coordinator with the address %s uses %s; give each an address of its own (advertise)", ErrConfig, n.cfg.Address, n.cfg.Server)
 }
 
-// awaitUniqueAddress waits until no other node has the address: two would take each other's
-// transactions for their own. What a crashed process held ends with its lease.
+// awaitUniqueAddress waits until no other node is registered with this node's address. Two nodes with the same address
+// would each mistake the other node's transactions for their own. The registration of a crashed process expires with
+// its lease, so the function waits slightly longer than one lease before it fails.
 func (n *Node) awaitUniqueAddress(ctx context.Context) error {
 	if n.cfg.Address == "" {
 		return nil
@@ -112,7 +119,7 @@ func (n *Node) awaitUniqueAddress(ctx context.Context) error {
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
 	for patience := time.Now().Add(n.cfg.Lease + time.Second); ; {
-		late := time.Now().After(patience) // before a question whose answer may take long
+		late := time.Now().After(patience) // evaluate before the query, which may be slow
 		twins, err := n.leases.Twins(ctx)
 		switch {
 		case err != nil:
@@ -130,7 +137,7 @@ func (n *Node) awaitUniqueAddress(ctx context.Context) error {
 	}
 }
 
-// Choose takes a worker id that nobody uses.
+// Choose leases the lowest unused worker id, and returns it. It does not change WorkerID.
 func (n *Node) Choose(ctx context.Context) (worker int, err error) {
 	used, err := n.leases.Used(ctx)
 	if err != nil {
@@ -151,7 +158,8 @@ func (n *Node) Choose(ctx context.Context) (worker int, err error) {
 	return 0, fmt.Errorf("%w: all %d worker ids of %s are in use", ErrConfig, maxWorkers, n.cfg.Server)
 }
 
-// Hold renews the lease until ctx ends or another node has this one's place.
+// Hold renews the lease three times per lease period, and on request. It returns when ctx ends, or when another node
+// has taken this node's place.
 func (n *Node) Hold(ctx context.Context) {
 	tick := time.NewTicker(n.cfg.Lease / 3)
 	defer tick.Stop()
@@ -189,7 +197,7 @@ func (n *Node) renew(ctx context.Context) error {
 	return n.leases.Tend(ctx)
 }
 
-// Keep renews the lease and finds out which nodes there are.
+// Keep renews the lease once, and refreshes the list of live nodes.
 func (n *Node) Keep(ctx context.Context) error {
 	if err := n.leases.Renew(ctx); err != nil {
 		return err
@@ -197,7 +205,7 @@ func (n *Node) Keep(ctx context.Context) error {
 	return n.Look(ctx)
 }
 
-// Hurry has the lease renewed now.
+// Hurry asks Hold to renew the lease immediately. It does not wait.
 func (n *Node) Hurry() {
 	select {
 	case n.hurry <- struct{}{}:
@@ -205,11 +213,11 @@ func (n *Node) Hurry() {
 	}
 }
 
-// maxWaiting bounds the calls of AfterRenewal that wait while the store does not answer.
+// maxWaiting limits the callbacks of AfterRenewal that can pile up while the store does not respond.
 const maxWaiting = 10_000
 
-// AfterRenewal has the lease renewed now, and then calls done with the nodes that the store has listed. Calls that arrive
-// together share a renewal. done must not block, and is not called once Hold has returned.
+// AfterRenewal requests an immediate renewal of the lease. After the renewal, it calls done with the live nodes and the
+// renewal's error. Concurrent calls share one renewal. done must not block, and is not called once Hold has returned.
 func (n *Node) AfterRenewal(done func([]storage.Node, error)) {
 	n.mu.Lock()
 	full := len(n.waiting) >= maxWaiting
@@ -224,7 +232,7 @@ func (n *Node) AfterRenewal(done func([]storage.Node, error)) {
 	n.Hurry()
 }
 
-// Look finds out which nodes there are.
+// Look refreshes the list of live nodes from the store.
 func (n *Node) Look(ctx context.Context) error {
 	live, err := n.leases.Live(ctx)
 	if err != nil {
@@ -236,7 +244,7 @@ func (n *Node) Look(ctx context.Context) error {
 	return nil
 }
 
-// recordRenewal keeps why the lease could not be renewed, and logs when that changes.
+// recordRenewal stores the result of a renewal, and logs when renewals start or stop failing.
 func (n *Node) recordRenewal(err error) {
 	n.mu.Lock()
 	before := n.trouble
@@ -250,7 +258,7 @@ func (n *Node) recordRenewal(err error) {
 	}
 }
 
-// End ends the node.
+// End fails the node permanently with err, and closes the Failed channel. Only the first call has an effect.
 func (n *Node) End(err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -260,17 +268,18 @@ func (n *Node) End(err error) {
 	}
 }
 
-// Failed is closed when this node must not go on: see ErrLeaseLost.
+// Failed returns a channel that is closed when this node must stop: see ErrLeaseLost.
 func (n *Node) Failed() <-chan struct{} { return n.failed }
 
-// Err reports why the node failed, or nil.
+// Err returns the error with which the node has failed, or nil.
 func (n *Node) Err() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.err
 }
 
-// Fit reports why this node may not write, or nil.
+// Fit returns nil if this node may write. After the node has failed, it returns an error that wraps
+// storage.ErrUnavailable.
 func (n *Node) Fit() error {
 	if err := n.Err(); err != nil {
 		return fmt.Errorf("%w: %w", storage.ErrUnavailable, err)
@@ -278,32 +287,33 @@ func (n *Node) Fit() error {
 	return nil
 }
 
-// Ready reports why the store takes nothing now, or nil.
+// Ready returns an error if the node has failed, or if its last renewal failed. Otherwise it returns nil.
 func (n *Node) Ready() error { return cmp.Or(n.Fit(), n.Trouble()) }
 
-// Trouble is why the lease could not be renewed the last time, or nil.
+// Trouble returns the error of the last renewal, or nil if it succeeded.
 func (n *Node) Trouble() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.trouble
 }
 
-// WorkerID is this node's part of new ids, 0 to 1023. It is nobody else's.
+// WorkerID returns this node's worker id, from 0 to 1023, which is part of every id that it generates. No other node
+// has the same worker id.
 func (n *Node) WorkerID() int { return int(n.worker.Load()) }
 
-// SetWorkerID is for a node that has chosen another worker id.
+// SetWorkerID changes the worker id. A store calls it when its lease has expired and it has leased an id again.
 func (n *Node) SetWorkerID(worker int) { n.worker.Store(int64(worker)) }
 
-// Nodes implements storage.Shared. What it tells is as old as the last renewal of the
-// lease, which comes three times in its length.
+// Nodes implements storage.Shared. The list is refreshed at each renewal, so it is normally at most a third of a lease
+// period old.
 func (n *Node) Nodes() []storage.Node {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return slices.Clone(n.live)
 }
 
-// Mine reports whether this node looks after the transaction: each has one of the live nodes for its time-out and its
-// retries.
+// Mine reports whether this node is responsible for the timeout and the retries of the transaction with the given id. A
+// hash of the id assigns each transaction to one of the live nodes.
 func (n *Node) Mine(id int64) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -11,12 +11,13 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Apply is Submit for who waits for the outcome.
+// Apply implements storage.Store's Apply on top of a store's Submit: it submits b and waits for the outcome. If ctx
+// ends while it waits, the error wraps storage.ErrUnknown.
 func Apply(ctx context.Context, b *storage.Batch, submit func(*storage.Batch, func(error)) error) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("%w: %w", storage.ErrUnavailable, err)
 	}
-	answered := make(chan error, 1) // the caller may have gone
+	answered := make(chan error, 1) // buffered, because the caller may have stopped waiting
 	if err := submit(b, func(err error) { answered <- err }); err != nil {
 		return err
 	}
@@ -28,34 +29,37 @@ func Apply(ctx context.Context, b *storage.Batch, submit func(*storage.Batch, fu
 	}
 }
 
-// Limits say how many requests a writer takes at once.
+// Limits controls how many requests a writer takes from a Queue at once.
 type Limits[R any] struct {
-	// Requests bounds their number. Size bounds what Of makes of them together; one alone
-	// may be larger.
+	// Requests is the largest number of requests in a group. Size is the total size at which no more requests are added
+	// to a group; a single request may be larger.
 	Requests, Size int
-	Of             func(R) int
-	// Beside is how many requests are worth a writer of their own while another is at
-	// work; fewer wait for its end. 0: any.
+	// Of returns the size of a request.
+	Of func(R) int
+	// Beside is the number of requests that must be waiting before a writer starts while another writer is busy. Fewer
+	// requests wait until the busy writer has finished. With 0, a free writer always starts.
 	Beside int
 }
 
-// stalledAfter is when a writer is not waited for any more: its connection may hang while others
-// do not.
+// stalledAfter is how long a write may take before the other writers stop waiting for it. Its connection may hang while
+// other connections work.
 const stalledAfter = 100 * time.Millisecond
 
-// Queue holds requests until a writer is free, and then as many as may go together.
+// Queue implements group commit. It collects requests while the writers are busy, and hands a free writer as many of
+// them as Limits allows. Callers add requests with Put, and each writer goroutine runs Serve.
 type Queue[R any] struct {
-	limits  Limits[R]
-	mu      sync.Mutex
+	limits Limits[R]
+	mu     sync.Mutex
+	// filled is signaled when a writer may be able to take requests.
 	filled  sync.Cond
 	waiting []R
-	// writing is how many writers are at work, but for those that take long.
+	// writing counts the busy writers, except those that have taken longer than stalledAfter.
 	writing int
 	closed  bool
-	// enough is closed when as many wait as are gathered.
+	// enough, if not nil, is closed when at least gathered requests are waiting. Gather waits for it.
 	enough   chan struct{}
 	gathered int
-	// behind is in nanoseconds.
+	// behind is the result of Behind, in nanoseconds.
 	behind atomic.Int64
 }
 
@@ -66,7 +70,7 @@ func NewQueue[R any](limits Limits[R]) *Queue[R] {
 	return q
 }
 
-// Put adds r; storage.ErrClosed says that the queue is closed.
+// Put adds r to the queue. It returns storage.ErrClosed if the queue is closed.
 func (q *Queue[R]) Put(r R) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -79,18 +83,18 @@ func (q *Queue[R]) Put(r R) error {
 	return nil
 }
 
-// Idle reports whether nobody waits.
+// Idle reports whether no request is waiting.
 func (q *Queue[R]) Idle() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return len(q.waiting) == 0
 }
 
-// Behind is how long the writers need for what waits beyond what they may take next. It is 0 as long as they keep up,
-// however slow they are.
+// Behind estimates how long the writers need for the backlog, meaning the waiting requests that do not fit into the
+// next group. It is 0 as long as the writers keep up, however slow they are.
 func (q *Queue[R]) Behind() time.Duration { return time.Duration(q.behind.Load()) }
 
-// Close lets the writers end when they have written what is there.
+// Close refuses further requests. Serve returns once the queued requests have been written.
 func (q *Queue[R]) Close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -99,8 +103,8 @@ func (q *Queue[R]) Close() {
 	q.tellEnough()
 }
 
-// Serve has write carry out what is queued, until the queue is closed and empty. Each
-// writer calls it.
+// Serve calls write with one group of requests after another, until the queue is closed and empty. Each writer
+// goroutine calls it.
 func (q *Queue[R]) Serve(write func([]R)) {
 	for {
 		requests := q.take()
@@ -116,7 +120,7 @@ func (q *Queue[R]) Serve(write func([]R)) {
 	}
 }
 
-// measure finds out how far behind the writers are, of whom one took a time for a number of requests.
+// measure updates the estimate for Behind from the size and duration of the last write.
 func (q *Queue[R]) measure(written int, took time.Duration) {
 	q.mu.Lock()
 	left := len(q.waiting) - q.limits.Requests
@@ -124,8 +128,8 @@ func (q *Queue[R]) measure(written int, took time.Duration) {
 	q.behind.Store(int64(took) * int64(max(0, left)) / int64(written))
 }
 
-// take waits for requests; none means that the queue is closed and empty. After others
-// done must be called.
+// take waits for a group of requests, and removes it from the queue. An empty result means that the queue is closed and
+// empty. After any other result, the caller must call done.
 func (q *Queue[R]) take() []R {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -148,7 +152,7 @@ func (q *Queue[R]) take() []R {
 	return taken
 }
 
-// done ends what take began, or the wait for it.
+// done stops counting a writer as busy, because its write has finished or stalled.
 func (q *Queue[R]) done() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -158,10 +162,12 @@ func (q *Queue[R]) done() {
 	}
 }
 
-// Gather is for a store with one writer, which calls it between two groups. It waits, for
-// d at most, until those that were answered a moment ago have come back with their next
-// step beside those that wait already. Otherwise the callers would fall into two halves
-// that wait for each other's groups.
+// Gather delays the next group to make it larger. A store with a single writer calls it between two groups, with the
+// number of requests that it has just answered.
+//
+// The callers of these requests are likely to submit their next step soon. Gather waits, for at most d, until that many
+// more requests have arrived. Otherwise the callers would split into two halves, each waiting for the group of the
+// other half. It does not wait if the queue is empty.
 func (q *Queue[R]) Gather(answered int, d time.Duration) {
 	q.mu.Lock()
 	if len(q.waiting) == 0 || q.closed {
@@ -180,6 +186,7 @@ func (q *Queue[R]) Gather(answered int, d time.Duration) {
 	}
 }
 
+// tellEnough wakes Gather if enough requests are waiting, or if the queue is closed. The caller must hold q.mu.
 func (q *Queue[R]) tellEnough() {
 	if q.enough != nil && (q.closed || len(q.waiting) >= q.gathered) {
 		close(q.enough)

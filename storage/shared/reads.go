@@ -6,7 +6,9 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Reads passes the queries of a storage.Store on to the one that may answer now, or answers why none may.
+// Reads implements the query methods of storage.Store by delegation. For each query, the function returns the store
+// that may serve it now, or an error that explains why no store may. storage/replica uses it to serve reads only on the
+// leader.
 type Reads func() (storage.Store, error)
 
 // Load implements storage.Store.
@@ -63,12 +65,12 @@ func (r Reads) LastID(ctx context.Context) (int64, error) {
 	return s.LastID(ctx)
 }
 
-// ReadsOf are the queries to whichever store present returns.
+// ReadsOf returns Reads that delegate to the store returned by present.
 func ReadsOf[S storage.Store](present func() (S, error)) Reads {
 	return func() (storage.Store, error) {
 		s, err := present()
 		if err != nil {
-			return nil, err // and no S that is nil
+			return nil, err // avoid returning a typed nil S in the interface
 		}
 		return s, nil
 	}

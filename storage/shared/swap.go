@@ -7,14 +7,16 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Swaps carries out storage.Movable's SwapNote for a store of which only one node writes: an ordinary
-// note is written, as the comparison can be that node's own, as long as it makes one at a time.
+// Swaps implements storage.Movable's SwapNote, a compare-and-swap, for a store in which only one node writes. That node
+// compares the value itself, and then writes an ordinary note. This is atomic because Swaps runs only one swap at a
+// time.
 type Swaps struct{ busy chan struct{} }
 
 // NewSwaps returns Swaps for one store.
 func NewSwaps() Swaps { return Swaps{make(chan struct{}, 1)} }
 
-// Swap writes a note with submit if the one that now returns is old.
+// Swap writes n with submit if the note's current value, which now returns, is old. If the note already has the new
+// value, Swap succeeds without writing. If it has any other value, Swap returns storage.ErrMoved.
 func (w Swaps) Swap(ctx context.Context, old string, n storage.Note, now func() (string, error), submit func(*storage.Batch, func(error)) error) error {
 	select {
 	case w.busy <- struct{}{}:
@@ -30,7 +32,7 @@ func (w Swaps) Swap(ctx context.Context, old string, n storage.Note, now func() 
 		release()
 		return err
 	}
-	// The next comparison waits for the outcome, even if the caller does not.
+	// The callback releases the lock, so the next swap waits for this write's outcome even if the caller stops waiting.
 	outcome := make(chan error, 1)
 	if err := submit(&storage.Batch{Notes: []storage.Note{n}}, func(err error) { release(); outcome <- err }); err != nil {
 		release()

@@ -15,8 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// explain adds to an error with which the database kept the store from opening what to
-// do about it, and makes one line of it.
+// explain adds advice for the operator to a database error, such as an error that kept the store from opening. The
+// result's message is a single line. If there is no advice for err, it is returned unchanged.
 func (d *dialect) explain(err error) error {
 	if err == nil {
 		return nil
@@ -28,7 +28,7 @@ func (d *dialect) explain(err error) error {
 	return explained{err, advice}
 }
 
-// refusal is the error for what the database has refused, with what to do about it.
+// refusal builds the error for a statement that the database has refused, including advice for the operator.
 func (d *dialect) refusal(err error) error {
 	return fmt.Errorf("%w: %w: %w", storage.ErrUnavailable, errRefused, d.explain(err))
 }
@@ -41,7 +41,7 @@ type explained struct {
 
 func (e explained) Unwrap() error { return e.error }
 
-// Is makes errors.Is(err, storage.ErrLogin) true where the user is not let in.
+// Is makes errors.Is(err, storage.ErrLogin) true if the database rejected the login.
 func (e explained) Is(target error) bool {
 	return target == storage.ErrLogin && loginFailed(e.error)
 }
@@ -52,7 +52,8 @@ func loginFailed(err error) bool {
 	return number == 1045 || number == 1698 || state == "28P01" || state == noHBAEntry
 }
 
-// noHBAEntry is PostgreSQL's code when no entry of pg_hba.conf matches; an entry may be for TLS only.
+// noHBAEntry is PostgreSQL's error code for a connection that matches no entry of pg_hba.conf. A possible cause is an
+// entry that allows TLS connections only.
 const noHBAEntry = "28000"
 
 func (e explained) Error() string {
@@ -68,6 +69,7 @@ const (
 	adviceReach    = "check that the database runs there, host and port in store.db.url, and store.db.type"
 )
 
+// advice returns a suggestion for fixing the cause of err, or "" if the error is not recognized.
 func (d *dialect) advice(err error) string {
 	var my *mysql.MySQLError
 	var pg *pgconn.PgError
@@ -106,7 +108,9 @@ func adviceMySQL(number uint16, d *dialect) string {
 		return adviceTLS
 	case 1049:
 		return adviceDatabase
-	case 1044: // also for one that is not there, so that nobody can find out which are
+	case 1044:
+		// Access denied. MySQL also returns this for a database that does not exist, so as not to reveal which
+		// databases exist.
 		return "correct the database's name in store.db.url, or " + adviceRights(d)
 	case 1142, 1143, 1227:
 		return adviceRights(d)

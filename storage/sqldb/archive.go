@@ -12,11 +12,14 @@ import (
 	"github.com/qiao-tx/qiao/storage/archive"
 )
 
-// smallPool is the size up to which the store's pool has no connection to lend.
+// smallPool is the largest pool that cannot spare a connection for the history.
 const smallPool = 4
 
-// Archive returns the place for the history. It borrows one connection of the store at a time, so that the database's
-// limit on connections stays sufficient; only a small pool grows by one. With create, a missing table is created.
+// Archive returns the storage for the history of finished transactions, the table qiao_history. If create is true, the
+// table is created when it is found missing.
+//
+// The archive borrows one connection at a time from the store's pool, so that the database's connection limit need not
+// be raised. Only a small pool is enlarged, by one connection.
 func (s *Store) Archive(create bool) archive.Store {
 	if s.connections <= smallPool {
 		s.db.SetMaxOpenConns(s.connections + 1)
@@ -39,5 +42,5 @@ func (s *Store) Archive(create bool) archive.Store {
 	return &archive.Table{Use: use, MySQL: s.dialect.name == mysqlDialect.name}
 }
 
-// isForHistory reports whether a statement of the script creates the one table that the store can do without.
+// isForHistory reports whether a statement of the schema script creates qiao_history, the only optional table.
 func isForHistory(statement string) bool { return strings.Contains(statement, "qiao_history") }

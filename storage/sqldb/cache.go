@@ -4,14 +4,16 @@ import (
 	"sync"
 )
 
-// maxCached bounds the transactions that a node remembers.
+// maxCached is the largest number of transactions that a node caches.
 const maxCached = 100_000
 
-// recordCache is a write-through cache of transactions. If a group finds the cached revisions in the database, under
-// the rows' locks, it need not read the rest. A Java coordinator does not increment revisions, so nothing is cached
-// while one is present.
+// recordCache is a write-through cache of transactions, keyed by XID. A group first locks the transactions' rows and
+// reads only their revisions. If a revision matches the cached record, the group need not read the rest of that
+// transaction.
+//
+// A Java coordinator does not increment revisions, so nothing is cached while one is present.
 type recordCache struct {
-	// foreign reports whether there is a Java coordinator.
+	// foreign reports whether a Java coordinator is present.
 	foreign func() bool
 
 	mu      sync.Mutex
@@ -33,7 +35,8 @@ func (m *recordCache) lookup(xids []string) (known map[string]*record, others []
 	return known, others
 }
 
-// put caches what a group has written.
+// put caches the transactions that a group has written. It drops finished transactions, and transactions with branches
+// that another program has registered.
 func (m *recordCache) put(g *group) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -46,7 +49,7 @@ func (m *recordCache) put(g *group) {
 			continue
 		}
 		if len(m.records) >= maxCached {
-			for other := range m.records { // any: it is read again when it is needed
+			for other := range m.records { // evict an arbitrary record; it is read again when needed
 				delete(m.records, other)
 				break
 			}

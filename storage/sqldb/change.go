@@ -13,41 +13,47 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
-// change is what a group writes, each list in the order of its keys, so that
-// several nodes take the database's locks in one order.
+// change lists the rows that a group must insert, update and delete. group.change computes it, and write.go turns it
+// into SQL. Each list is sorted by key, so that all nodes take the database's locks in the same order.
 type change struct {
-	// begun are new transactions, moved those whose row in global_table differs,
-	// touched others that differ.
+	// begun holds the new transactions. moved holds the existing transactions whose row in global_table changes, and
+	// touched holds the changed transactions whose row in global_table stays the same.
 	begun, moved, touched []*record
-	// ended are the transactions that finish.
+	// ended holds the transactions that finish.
 	ended []ended
+	// added holds the new branches.
 	added []branchRow
-	other []branchRow // changed in branch_table
-	held  []branchRow // that hold their locks again, or do not any more
-	gone  []int64     // ids of branches
+	other []branchRow // branches whose row in branch_table changes
+	held  []branchRow // branches whose locked flag in qiao_branch is rewritten
+	gone  []int64     // ids of removed branches
+	// taken holds the row locks to insert.
 	taken []lockRow
-	// unlocked are the transactions that hold no lock any more, unlockedBranches the
-	// branches of others that do not.
+	// unlocked lists the XIDs of the transactions that release all their locks. unlockedBranches lists the branches
+	// that release their locks while their transaction keeps other locks.
 	unlocked         []string
 	unlockedBranches []int64
-	// turned are the transactions that begin to roll back: Java marks their locks.
+	// turned lists the XIDs of the transactions that begin to roll back. Their locks are marked as rolling back, as
+	// Java does.
 	turned []string
-	// frees and marks are the branches whose locks go, and whose locks are marked, in parts for a statement each, where that concerns
-	// very many rows.
+	// frees and marks are used only if more than manyRows locks are affected. They list the branches whose locks are
+	// deleted, and the branches whose locks are marked as rolling back. Each inner slice gets a statement of its own.
 	frees, marks [][]int64
-	ids          map[int64]int64 // by worker
+	ids          map[int64]int64 // the latest id used, by worker id
 	notes        []storage.Note
 }
 
+// ended describes a finished transaction, for which a tombstone is written.
 type ended struct {
 	xid string
 	id  int64
 	storage.Tombstone
-	// lived: it is in global_table.
+	// lived is true if the transaction has a row in global_table. It is false if the transaction begins and ends in the
+	// same group.
 	lived bool
 }
 
-// branchRow is a branch with what its rows say of its transaction.
+// branchRow holds the values for a branch's rows in branch_table and qiao_branch: the branch, the XID and id of its
+// transaction, and its creation time (see record.created).
 type branchRow struct {
 	*storage.Branch
 	xid     string
@@ -55,16 +61,19 @@ type branchRow struct {
 	created int64
 }
 
-// lockRow is a row lock.
+// lockRow holds the values for a row of lock_table.
 type lockRow struct {
-	row    storage.RowKey
-	xid    string
+	row storage.RowKey
+	xid string
+	// id is the id of the holding transaction.
 	id     int64
 	branch int64
-	rolls  bool
+	// rolls is true if that transaction is rolling back.
+	rolls bool
 }
 
-// rowOwner is a row and who counts it as locked. Two transactions may: see locksOf.
+// rowOwner pairs a row with a transaction that considers itself the row's holder. Two transactions may do so for the
+// same row: see locksOf.
 type rowOwner struct {
 	row storage.RowKey
 	xid string
@@ -74,7 +83,7 @@ func rowOwnerOrder(a, b rowOwner) int {
 	return cmp.Or(cmp.Compare(a.row, b.row), cmp.Compare(a.xid, b.xid))
 }
 
-// change compares what was with what is.
+// change computes the writes of a decided group, by comparing each transaction's record before and after.
 func (g *group) change() *change {
 	c := &change{ids: make(map[int64]int64)}
 	was, is := make(map[rowOwner]lockRow), make(map[rowOwner]lockRow)
@@ -106,6 +115,8 @@ func (g *group) change() *change {
 
 func branchOrder(a, b branchRow) int { return cmp.Compare(a.ID, b.ID) }
 
+// transaction adds a changed transaction to the list that matches its change: ended, begun, touched or moved. If its
+// rollback begins, it is also added to turned.
 func (c *change) transaction(g *group, x string, before, after *record) {
 	switch {
 	case after.Finished():
@@ -127,13 +138,13 @@ func (c *change) transaction(g *group, x string, before, after *record) {
 	}
 }
 
-// sameRow reports whether global_table has the same of both.
+// sameRow reports whether a and b have the same values in the columns of global_table.
 func sameRow(a, b *storage.Global) bool {
 	return a.Status == b.Status && a.ApplicationID == b.ApplicationID && a.Group == b.Group && a.Name == b.Name &&
 		a.TimeoutMillis == b.TimeoutMillis && a.BeganAt == b.BeganAt && a.Labels == b.Labels
 }
 
-// tombstone is what the last Batch of a finished transaction leaves.
+// tombstone returns the tombstone of the accepted Batch that finished transaction x. The group must have finished x.
 func (g *group) tombstone(x string) storage.Tombstone {
 	for i := len(g.batches) - 1; ; i-- {
 		if b := g.batches[i]; b.XID == x && g.results[i] == nil && b.Finish != nil {
@@ -142,8 +153,9 @@ func (g *group) tombstone(x string) storage.Tombstone {
 	}
 }
 
+// branches records which branches of transaction x were added, changed or removed. It also sets after.freed.
 func (c *change) branches(x string, before, after *record) {
-	old := before.Branches // those that stay keep their order, and new ones follow them
+	old := before.Branches // remaining branches keep their order, and new branches follow them
 	after.freed = !slices.ContainsFunc(after.Branches, func(b storage.Branch) bool { return b.Locked })
 	for i := range after.Branches {
 		b := &after.Branches[i]
@@ -169,8 +181,10 @@ func (c *change) branches(x string, before, after *record) {
 	}
 }
 
-// locksOf adds the row locks of a transaction to rows. Of the rows that the group wants holders has the holders: a transaction may believe
-// to have locked one that a Java coordinator has released, and perhaps locked for another one.
+// locksOf adds the row locks of transaction x to rows.
+//
+// For the rows that the group wants, holders is authoritative, and a row is skipped unless x is its holder there. The
+// record may list a lock that a Java coordinator has released, and has perhaps given to another transaction.
 func (g *group) locksOf(rows map[rowOwner]lockRow, x string, r *record, holders map[storage.RowKey]holder) {
 	for row, branch := range g.held(&r.State) {
 		if _, wanted := g.wantedRows[row]; !wanted || holders[row].xid == x {
@@ -179,8 +193,8 @@ func (g *group) locksOf(rows map[rowOwner]lockRow, x string, r *record, holders 
 	}
 }
 
-// locks finds out who lets go of rows, and which rows are locked anew. A row that
-// passes to another branch is both.
+// locks compares the row locks before (was) and after (is), and records which transactions and branches release their
+// locks, and which locks are inserted. A row that moves to another branch is both released and inserted.
 func (c *change) locks(was, is map[rowOwner]lockRow, untouched map[string]int) {
 	keeps := make(map[string]bool)
 	for _, row := range is {
@@ -188,7 +202,7 @@ func (c *change) locks(was, is map[rowOwner]lockRow, untouched map[string]int) {
 	}
 	ends, branches := make(map[string]struct{}), make(map[int64]struct{})
 	for _, e := range c.ended {
-		ends[e.xid] = struct{}{} // with what Java may have locked for it meanwhile
+		ends[e.xid] = struct{}{} // delete by XID, which includes locks that Java may have added meanwhile
 	}
 	for key, row := range was {
 		now, held := is[key]
@@ -219,21 +233,23 @@ func (c *change) locks(was, is map[rowOwner]lockRow, untouched map[string]int) {
 	c.unlocked, c.unlockedBranches = slices.Sorted(maps.Keys(ends)), slices.Sorted(maps.Keys(branches))
 }
 
-// timeLimit is how long the SQL transaction may take: a transaction that has locked very many rows, in several steps that were each in time,
-// must be able to end.
+// timeLimit returns the timeout for the SQL transaction. It grows by one normal timeout for each statement that frees
+// or marks very many locks. A transaction may have locked these rows in several steps that each met the timeout, and it
+// must be able to finish.
 func (c *change) timeLimit(timeout time.Duration) time.Duration {
 	return time.Duration(1+len(c.frees)+len(c.marks)) * timeout
 }
 
-// manyRows is for how many row locks a statement that frees or marks them is long enough.
+// manyRows is roughly the largest number of row locks that one statement should free or mark.
 const manyRows = 10_000
 
-// inParts lists the branches that hold the rows which pick names, in parts with about manyRows of these; nil if there are fewer.
+// inParts returns the ids of the branches that hold the locks selected by pick, split into parts of about manyRows
+// locks. It returns nil if pick selects no more than manyRows locks.
 func inParts(rows map[rowOwner]lockRow, pick func(lockRow) bool) (parts [][]int64) {
 	if len(rows) <= manyRows {
 		return nil
 	}
-	held, all := make(map[int64]int), 0 // by branch
+	held, all := make(map[int64]int), 0 // held counts the selected locks of each branch
 	for _, row := range rows {
 		if pick(row) {
 			held[row.branch]++
@@ -243,7 +259,7 @@ func inParts(rows map[rowOwner]lockRow, pick func(lockRow) bool) (parts [][]int6
 	if all <= manyRows {
 		return nil
 	}
-	size := manyRows // of the last part
+	size := manyRows // locks in the current part; starts full, to open the first part
 	for _, id := range slices.Sorted(maps.Keys(held)) {
 		if size >= manyRows {
 			parts, size = append(parts, nil), 0
@@ -254,7 +270,7 @@ func inParts(rows map[rowOwner]lockRow, pick func(lockRow) bool) (parts [][]int6
 	return parts
 }
 
-// usedIDs notes the ids that b uses for the first time.
+// usedIDs records the transaction and branch ids that b introduces, keeping the latest id of each worker.
 func (c *change) usedIDs(b *storage.Batch) {
 	use := func(id int64) {
 		worker := id >> storage.SequenceBits
@@ -270,8 +286,9 @@ func (c *change) usedIDs(b *storage.Batch) {
 	}
 }
 
-// stockFingerprint is the fingerprint of what stands in the stock tables. When it is another
-// one than this program left, another program has written.
+// stockFingerprint hashes the part of a transaction that another coordinator may change in Seata's own ("stock")
+// tables: the status, and each branch's id, status and application data. Qiao stores the hash with every write
+// (record.left). If the tables later give a different hash, another program has written to them.
 func (r *record) stockFingerprint() int64 {
 	h := fnv.New64a()
 	text := strconv.AppendInt(nil, int64(r.Global.Status), 10)

@@ -11,7 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// recheckDamaged resumes the damaged transactions whose record has been corrected or removed.
+// recheckDamaged reads the known damaged transactions again, and resumes each transaction whose rows have been
+// corrected or removed.
 func (s *Store) recheckDamaged(ctx context.Context) error {
 	xids := s.damages.Some(maxList)
 	if len(xids) == 0 {
@@ -24,7 +25,7 @@ func (s *Store) recheckDamaged(ctx context.Context) error {
 	}
 	for _, x := range xids {
 		if r := records[x]; r != nil && r.damage != nil {
-			_ = s.damages.Found(x, r.damage) // something else may be wrong with it now
+			_ = s.damages.Found(x, r.damage) // still damaged, possibly in a different way
 		} else {
 			s.damages.Mended(x)
 		}
@@ -32,7 +33,8 @@ func (s *Store) recheckDamaged(ctx context.Context) error {
 	return nil
 }
 
-// damaged is the error for a mistake in the rows of a transaction, or nil. 0 is no branch.
+// damaged wraps a validation error of a transaction's rows in storage.ErrDamaged. branch is the id of the invalid
+// branch, or 0 if the transaction's own row is invalid. It returns nil if mistake is nil.
 func (r *record) damaged(branch int64, mistake error) error {
 	switch {
 	case mistake == nil:
@@ -43,7 +45,7 @@ func (r *record) damaged(branch int64, mistake error) error {
 	return fmt.Errorf("%w: %s: %w", storage.ErrDamaged, r.XID, mistake)
 }
 
-// checkID finds a mistake in what our tables know the transaction by.
+// checkID verifies that transaction_id matches the number at the end of the XID. Qiao's tables are keyed by that id.
 func checkID(r *record) error {
 	if _, id, err := xid.Parse(r.XID); err != nil || id != r.Global.ID {
 		return fmt.Errorf("transaction_id in global_table is %d: write there the number that ends the xid", r.Global.ID)
@@ -51,9 +53,10 @@ func checkID(r *record) error {
 	return nil
 }
 
-// check takes in what of a branch may be nonsense.
+// check validates the columns of a branch that may have been edited, and sets b.Status and b.Type from them.
 func (b *foundBranch) check(typ string, status int64) (err error) {
-	if b.Status = protocol.BranchStatus(status); int64(b.Status) != status { // else it may be what a client has reported
+	if b.Status = protocol.BranchStatus(status); int64(b.Status) != status {
+		// accept any value that fits the type: a client may have reported it
 		return fmt.Errorf("status in branch_table is %d: write the number that was there", status)
 	}
 	if b.Type, err = branchType(typ); err != nil {
@@ -65,7 +68,7 @@ func (b *foundBranch) check(typ string, status int64) (err error) {
 	return nil
 }
 
-// narrow takes in a number from 0 to most.
+// narrow stores n in *to if it is between 0 and most. Otherwise it returns an error that names the column.
 func narrow[T ~int8 | ~uint64](to *T, n, most int64, column string) error {
 	if n < 0 || n > most {
 		return fmt.Errorf("%s is %d: write the number that was there", column, n)
@@ -74,7 +77,8 @@ func narrow[T ~int8 | ~uint64](to *T, n, most int64, column string) error {
 	return nil
 }
 
-// statusOf is a status by which nothing is decided: UnKnown for a number that is none.
+// statusOf converts a stored number to a status, and returns StatusUnKnown if it is out of range. It reports no damage,
+// so use it only for statuses on which no decision is based.
 func statusOf(n int64) (s protocol.GlobalStatus) {
 	_ = narrow(&s, n, math.MaxInt8, "")
 	return s
@@ -89,7 +93,7 @@ func branchType(name string) (protocol.BranchType, error) {
 	return 0, fmt.Errorf("branch_type in branch_table is %q: write AT, TCC, SAGA, XA or SAGA_ANNOTATION there", name)
 }
 
-// scanDue reads a transaction that is due.
+// scanDue scans one row of a query for due transactions.
 func scanDue(rows *sql.Rows) (d dueTransaction, err error) {
 	var status int64
 	err = rows.Scan(&d.xid, &status, &d.at)

@@ -20,88 +20,96 @@ import (
 	schema "github.com/qiao-tx/qiao/script/server/db"
 )
 
-// dialect is what differs between the databases.
+// dialect holds the SQL fragments and behavior that differ between MySQL (including MariaDB) and PostgreSQL.
 type dialect struct {
 	name string
-	// open prepares a pool for SQL transactions that take up to timeout; a statement
-	// waits for a lock for a fifth of that.
+	// open creates a connection pool for SQL transactions that take up to timeout. A statement waits for a lock for at
+	// most a fifth of timeout.
 	open func(dsn string, timeout time.Duration, passwordNow func() string) (*sql.DB, error)
-	ddl  string
-	// literal appends a text as an expression.
+	// ddl is the script that creates the tables.
+	ddl string
+	// literal appends text to dst as an SQL string literal.
 	literal func(dst *strings.Builder, text string)
-	// upsert ends an INSERT that replaces the columns of a row with the key.
+	// upsert returns the clause that makes an INSERT update the given columns if a row with the same key exists.
 	upsert func(key string, columns []string) string
-	// lockingJoin: SELECT … FOR UPDATE sees the latest of every table that it joins,
-	// so one statement locks transactions and reads them.
+	// lockingJoin is true if SELECT … FOR UPDATE sees the latest rows of every joined table. One statement can then
+	// both lock and read transactions.
 	lockingJoin bool
-	// revisions asks for the revisions and fingerprints of transactions, and for what a Java coordinator
-	// changes: their status, and of those in a list the number of branches. ofRevisions ends the lock with the table that it is for, if one has to be named.
+	// revisions is the start of the query with which a group validates its cached transactions. It selects each
+	// transaction's revision and fingerprint, and the data that a Java coordinator changes: the status and the number
+	// of branches. Branches are counted only for the ids that replace the %s.
+	//
+	// ofRevisions follows FOR UPDATE, and names the table to lock if the database requires that.
 	revisions, ofRevisions string
-	// scripts: several queries go in one round trip.
+	// scripts is true if several queries can be sent in one round trip.
 	scripts bool
-	// alone: each statement is sent by itself, as a node of a Galera cluster may undo an SQL transaction between two statements of one
-	// script, tell nobody, and commit what follows. galera is a query that tells of such a node; "": there is none.
-	alone  bool
+	// alone is true if every statement must be sent separately. A Galera node may roll back an SQL transaction between
+	// two statements of one script, report no error, and commit the remaining statements.
+	alone bool
+	// galera is a query that reports whether the server is a Galera node, or "" if it cannot be one.
 	galera string
-	// hints: a statement may say which index it is to use.
+	// hints is true if the database supports index hints.
 	hints bool
-	// keepGreatest ends an INSERT into qiao_ids.
+	// keepGreatest is the clause that makes an INSERT into qiao_ids keep the greater of the old and the new last_id.
 	keepGreatest string
-	// clock is the expression for now, in milliseconds since 1970. Local time does not do for it, nor for micros: it has one hour
-	// twice when the clocks are put back.
+	// clock is an expression for the current time in Unix milliseconds. Neither it nor micros may be based on local
+	// time, which repeats an hour when daylight saving time ends.
 	clock string
-	// micros is the expression for now, in microseconds since 1970; created the one
-	// for branch_table.gmt_create.
+	// micros is an expression for the current time in Unix microseconds. created is an expression for
+	// branch_table.gmt_create in the same unit.
 	micros, created string
-	// ago is the expression for a timestamp, as Java's now() is, of some seconds ago.
+	// ago is a format for the timestamp %d seconds ago, in the same time zone as the now() in Java's statements.
 	ago string
-	// moment makes a timestamp in the session's time zone, as Java's now() is, of
-	// what stands between the two: seconds since 1970 as a decimal number.
+	// moment holds the text before and after a decimal number of Unix seconds. Together they form a timestamp in the
+	// session's time zone, like the now() in Java's statements.
 	moment [2]string
-	// columns tells the length and the collation of each character column.
+	// columns is a query for the length and collation of each character column.
 	columns string
-	// evidence is a query for the character set of qiao_global.evidence. unicode is the one
-	// that takes any text, widen the statement that gives the column that one; "": none does.
+	// evidence is a query for the character set of the column qiao_global.evidence. unicode is the name of the
+	// character set that can hold any text. widen is the statement that converts the column to that character set, or
+	// "" if no statement can.
 	evidence, unicode, widen string
-	// indexes lists the indexes as "table (column, column)"; "": they are part of the
-	// tables' own statements.
+	// indexes is a query that lists the indexes in the form "table (column, column)". It is "" if the script defines
+	// its indexes inside CREATE TABLE.
 	indexes string
-	// lossy is a query for the settings with which the database would sync what it acknowledges, and does not.
+	// lossy is a query for the settings that must be changed so that the database syncs commits before it acknowledges
+	// them. The result is empty if commits are already durable.
 	lossy string
-	// replica is a query that reports whether who answers it takes no writes.
+	// replica is a query that reports whether the responding server is read-only.
 	replica string
-	// packet is a query for how many bytes a statement has at most; "": any.
+	// packet is a query for the largest size of a statement in bytes, or "" if there is no limit.
 	packet string
-	// zero: texts may have the character 0.
+	// zero is true if strings may contain the NUL character.
 	zero bool
-	// failure says what an error of the database means.
+	// failure classifies an error of the database.
 	failure func(error) failure
 }
 
-// failure is what an error of the database means for the SQL transaction.
+// failure classifies a database error by its meaning for the SQL transaction, which determines whether the store
+// retries.
 type failure uint8
 
 const (
-	// otherFailure: the connection or the server failed; nothing more is known.
+	// otherFailure means that the connection or the server failed. Nothing more is known.
 	otherFailure failure = iota
-	// raced: another SQL transaction was in the way. Nothing was written; the same
-	// again may succeed.
+	// raced means a conflict with another SQL transaction, such as a deadlock or a duplicate key. Nothing was written,
+	// and a retry may succeed.
 	raced
-	// lockTimedOut: another session has held a lock for longer than a statement waits.
-	// Nothing was written.
+	// lockTimedOut means that another session held a lock for longer than the lock timeout. Nothing was written.
 	lockTimedOut
-	// elsewhere: this server takes no writes, or nothing at all, while another one may. Nothing
-	// was written.
+	// elsewhere means that this server is read-only or accepts no queries at all, while another server may work.
+	// Nothing was written.
 	elsewhere
-	// full: the database has no space. Nothing was written.
+	// full means that the database is out of space. Nothing was written.
 	full
-	// refused: the database found a mistake in a statement. Nothing was written.
+	// refused means that the database rejected the statement itself, for example because of a missing table or
+	// privilege. Nothing was written.
 	refused
-	// lacking: a table does not have a character of a text. Nothing was written.
+	// lacking means that a string contains a character that the table's character set lacks. Nothing was written.
 	lacking
 )
 
-// Dialects by the name that a configuration gives (store.db.db-type of Seata).
+// dialects maps the database types of the configuration (Seata's store.db.db-type) to dialects.
 var dialects = map[string]*dialect{
 	"mysql":      mysqlDialect,
 	"mariadb":    mysqlDialect,
@@ -113,9 +121,9 @@ var mysqlDialect = &dialect{
 	open:        openMySQL,
 	ddl:         schema.MySQL,
 	lockingJoin: true,
-	// Without a sync of the binary log, a start after a failure undoes what is not in it.
+	// The binary log must be synced too, because crash recovery rolls back transactions that are missing from it.
 	lossy: "SELECT CONCAT_WS(' and ',IF(@@innodb_flush_log_at_trx_commit IN (1,3),NULL,'innodb_flush_log_at_trx_commit=1'),IF(@@log_bin=0 OR @@sync_binlog=1,NULL,'sync_binlog=1'))",
-	// Newer versions of MariaDB have texts in read_only; Aurora's readers may set only innodb_read_only.
+	// In newer versions of MariaDB, read_only is a string. Aurora's readers may set only innodb_read_only.
 	replica: "SELECT CAST(@@read_only AS CHAR) NOT IN ('0','OFF') OR @@innodb_read_only",
 	revisions: `SELECT q.transaction_id, q.revision, q.seen, COALESCE(g.status,0), CASE WHEN q.transaction_id IN (%s)
 		THEN (SELECT COUNT(*) FROM branch_table b WHERE b.xid=q.xid) ELSE -1 END FROM qiao_global q FORCE INDEX (PRIMARY) LEFT JOIN global_table g ON g.xid=q.xid WHERE q.transaction_id IN `,
@@ -155,27 +163,28 @@ var mysqlDialect = &dialect{
 			return elsewhere
 		}
 		switch e.Number {
-		case 1213, 1020, 3101: // deadlock, changed since read, or at another server of a replication group
+		case 1213, 1020, 3101: // deadlock; row changed since it was read; conflict in a replication group
 			return raced
-		case 1205, 3572: // lock wait, NOWAIT
+		case 1205, 3572: // lock wait timeout; NOWAIT
 			return lockTimedOut
-		case 1047, 3032: // a node outside of its Galera cluster or replication group
+		case 1047, 3032: // the node is cut off from its Galera cluster or replication group
 			return elsewhere
 		case 1021, 1114: // disk full, table full
 			return full
-		case 1026, 1030: // error on write, error of the engine: 28 is ENOSPC
+		case 1026, 1030: // write error; storage engine error. Code 28 is ENOSPC.
 			if strings.Contains(e.Message, "28") {
 				return full
 			}
 			return otherFailure
 		case 1037, 1038, 1040, 1041, 1053, 1080, 1135, 1152, 1158, 1159, 1160, 1161, 1184, 1203, 1206, 1226, 1317, 1927, 1969, 3024, 3100, 3168, 4031,
 			3781, 3782, 3783, 3796, 3797, 3798, 3799, 4094:
-			// too many connections, no memory, a broken connection, shutdown, quotas, killed, out of time; a replication group changes its primary
+			// Too many connections, out of memory, broken connection, shutdown, quota exceeded, statement killed or
+			// timed out, or a replication group that is changing its primary.
 			return otherFailure
-		case 1366, 1267, 1977, 3854, 3988: // incorrect string value; texts of two character sets that cannot be compared or converted
+		case 1366, 1267, 1977, 3854, 3988: // incorrect string value; character sets that cannot be compared or converted
 			return lacking
 		}
-		if thousand := e.Number / 1000; thousand == 2 || thousand == 9 { // of a proxy that has lost the server, or finds none
+		if thousand := e.Number / 1000; thousand == 2 || thousand == 9 { // a proxy has lost its server, or cannot find one
 			return otherFailure
 		}
 		return refused
@@ -205,13 +214,14 @@ var postgresqlDialect = &dialect{
 	created:      "(EXTRACT(EPOCH FROM b.gmt_create AT TIME ZONE current_setting('TimeZone'))*1000000)::bigint",
 	ago:          "(LOCALTIMESTAMP - INTERVAL '%d seconds')",
 	moment:       [2]string{"(TIMESTAMPTZ 'epoch' + ", " * INTERVAL '1 second')"},
-	// The server's encoding is that of all columns. The names of transactions give way to it.
+	// All columns use the server's encoding. It is reported as the collation of transaction_name only, so that
+	// widths.name replaces the characters that the encoding lacks.
 	columns: `SELECT table_name, column_name, character_maximum_length, CASE WHEN column_name <> 'transaction_name'
 			OR current_setting('server_encoding') IN ('UTF8', 'SQL_ASCII') THEN ''
 			WHEN current_setting('server_encoding') = 'LATIN1' THEN 'latin1' ELSE 'ascii' END
 		FROM information_schema.columns WHERE table_schema = current_schema() AND character_maximum_length IS NOT NULL`,
 	indexes:  `SELECT tablename || substring(indexdef FROM ' \(.*') FROM pg_indexes WHERE schemaname = current_schema()`,
-	evidence: "SELECT REPLACE(current_setting('server_encoding'),'SQL_ASCII','UTF8')", // SQL_ASCII takes all bytes
+	evidence: "SELECT REPLACE(current_setting('server_encoding'),'SQL_ASCII','UTF8')", // SQL_ASCII accepts all bytes
 	unicode:  "UTF8",
 	failure: func(err error) failure {
 		var e *pgconn.PgError
@@ -224,11 +234,11 @@ var postgresqlDialect = &dialect{
 			return elsewhere
 		}
 		switch e.Code {
-		case "40001", "40P01": // serialization, deadlock
+		case "40001", "40P01": // serialization failure; deadlock
 			return raced
 		case "55P03": // lock not available
 			return lockTimedOut
-		case "25P03", "25P04": // the session was ended, as this program stood still
+		case "25P03", "25P04": // the server ended the session, because this process had stalled
 			return otherFailure
 		case "53100": // disk full
 			return full
@@ -236,14 +246,14 @@ var postgresqlDialect = &dialect{
 			return lacking
 		}
 		switch e.Code[:min(2, len(e.Code))] {
-		case "08", "53", "57", "58", "XX": // connection, resources, operator, system, internal
+		case "08", "53", "57", "58", "XX": // error classes: connection, resources, operator intervention, system, internal
 			return otherFailure
 		}
 		return refused
 	},
 }
 
-// openMySQL prepares a pool for a DSN of go-sql-driver/mysql.
+// openMySQL creates a connection pool for a DSN of go-sql-driver/mysql.
 func openMySQL(dsn string, timeout time.Duration, passwordNow func() string) (*sql.DB, error) {
 	cfg, err := mysql.ParseDSN(dsn)
 	if err != nil {
@@ -253,11 +263,11 @@ func openMySQL(dsn string, timeout time.Duration, passwordNow func() string) (*s
 		return nil, errors.New("the DSN names no database; write user:password@tcp(host:port)/database")
 	}
 	cfg.MultiStatements = true
-	cfg.MaxAllowedPacket = 0  // the server's own
-	cfg.RejectReadOnly = true // after a fail-over the old primary is left
+	cfg.MaxAllowedPacket = 0  // use the server's limit
+	cfg.RejectReadOnly = true // disconnect from a former primary after a failover
 	cfg.ClientFoundRows = true
-	cfg.Logger = &mysql.NopLogger{} // what matters is in the errors
-	// The driver sends a COMMIT that no context ends.
+	cfg.Logger = &mysql.NopLogger{} // the returned errors say everything that matters
+	// Set network timeouts, because the driver's COMMIT cannot be canceled through a context.
 	setDefault(&cfg.Timeout, timeout)
 	setDefault(&cfg.ReadTimeout, timeout)
 	setDefault(&cfg.WriteTimeout, timeout)
@@ -271,16 +281,17 @@ func openMySQL(dsn string, timeout time.Duration, passwordNow func() string) (*s
 	if err != nil {
 		return nil, err
 	}
-	// What a node that is cut off has locked is free again soon. A server that is not strict
-	// would write a question mark for a character that a table does not have.
+	// The session timeouts ensure that the locks of a disconnected node are released soon. Strict mode is needed
+	// because the server would otherwise store a question mark for a character that a table cannot hold.
 	setting := fmt.Sprintf("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED;"+
 		"SET SESSION sql_mode=CONCAT(@@sql_mode,',STRICT_ALL_TABLES'), innodb_lock_wait_timeout=%[1]d, lock_wait_timeout=%[1]d, wait_timeout=%[2]d /*M!100300 , idle_transaction_timeout=%[3]d */",
 		seconds(timeout/5), seconds(2*timeout+idleConnection), seconds(2*timeout))
 	return sql.OpenDB(session{connector, setting, []string{"SET SESSION wsrep_sync_wait=7", awaitGroup}}), nil
 }
 
-// awaitGroup is for a MySQL replication group. Where it has several primaries, or a new one that is behind the former, a read would not see
-// all that was committed.
+// awaitGroup makes a session in a MySQL replication group wait until its server has applied the group's commits.
+// Without it, a read could miss committed data if the group has several primaries, or if a new primary lags behind the
+// former primary.
 const awaitGroup = "SET SESSION group_replication_consistency=IF(@@group_replication_consistency IN ('EVENTUAL','BEFORE_ON_PRIMARY_FAILOVER')," +
 	"IF(@@group_replication_single_primary_mode,'BEFORE_ON_PRIMARY_FAILOVER','BEFORE'),@@group_replication_consistency)"
 
@@ -290,20 +301,20 @@ func setDefault(field *time.Duration, value time.Duration) {
 	}
 }
 
-// idleConnection is how long a connection is kept that nobody uses.
+// idleConnection is how long the pool keeps an unused connection.
 const idleConnection = 30 * time.Second
 
-// seconds are at least one.
+// seconds converts d to whole seconds, with a minimum of 1.
 func seconds(d time.Duration) int64 { return max(1, int64(d/time.Second)) }
 
-// session opens connections with settings of their own: transactions take no locks
-// on gaps, and waits end. (The variable for the isolation has different names in
-// MySQL and MariaDB.)
+// session is a MySQL connector that configures each new session. It sets READ COMMITTED, so that transactions take no
+// gap locks, and it sets timeouts for waits. It uses statements rather than DSN parameters, because the variable for
+// the isolation level has different names in MySQL and MariaDB.
 type session struct {
 	driver.Connector
 	setting string
-	// clusters have a member of a cluster answer with what others have committed; other
-	// servers do not know them.
+	// clusters holds statements that make a cluster member's reads include the commits of the other members. Servers
+	// that do not know these variables return an error, which is ignored.
 	clusters []string
 }
 
@@ -329,19 +340,19 @@ func (c session) Connect(ctx context.Context) (driver.Conn, error) {
 	return conn, nil
 }
 
-// openPostgreSQL prepares a pool for a URL or a DSN of libpq.
+// openPostgreSQL creates a connection pool for a libpq URL or DSN.
 func openPostgreSQL(dsn string, timeout time.Duration, passwordNow func() string) (*sql.DB, error) {
 	cfg, err := pgx.ParseConfig(dsn)
 	if err != nil {
 		return nil, err
 	}
-	// Several statements in one round trip, none of them prepared: they differ in
-	// the length of their lists.
+	// The simple protocol allows several statements in one round trip. Preparing them would not help, because their
+	// lists differ in length each time.
 	cfg.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
-	cfg.RuntimeParams["client_encoding"] = "UTF8" // whatever the database's is
+	cfg.RuntimeParams["client_encoding"] = "UTF8" // regardless of the database's encoding
 	cfg.RuntimeParams["default_transaction_isolation"] = "read committed"
-	// The tables are small and change all the time: the planner would read them whole, with
-	// what has been deleted.
+	// The tables are small and change constantly. The planner would choose sequential scans, which also read all the
+	// deleted rows.
 	cfg.RuntimeParams["enable_seqscan"] = "off"
 	cfg.RuntimeParams["lock_timeout"] = fmt.Sprint((timeout / 5).Milliseconds())
 	cfg.RuntimeParams["idle_in_transaction_session_timeout"] = fmt.Sprint(2 * timeout.Milliseconds())
@@ -355,14 +366,14 @@ func openPostgreSQL(dsn string, timeout time.Duration, passwordNow func() string
 	return sql.OpenDB(connectorFor(cfg, timeout/5, stdlib.OptionAfterConnect(setParameters), stdlib.OptionBeforeConnect(setPassword))), nil
 }
 
-// setAfterwards has the parameters set when there is a connection. PgBouncer refuses those
-// of a start that it does not know, or drops them.
+// setAfterwards removes the runtime parameters from cfg, and returns a hook that sets them once a connection is open.
+// PgBouncer refuses or drops startup parameters that it does not know.
 func setAfterwards(cfg *pgx.ConnConfig) func(context.Context, *pgx.Conn) error {
 	var set strings.Builder
 	set.WriteString("SELECT 1")
 	for _, name := range slices.Sorted(maps.Keys(cfg.RuntimeParams)) {
 		switch name {
-		case "client_encoding", "application_name", "options": // the first two it knows, the last is no setting
+		case "client_encoding", "application_name", "options": // PgBouncer knows the first two, and the last is not a setting
 			continue
 		}
 		set.WriteString(",set_config(")

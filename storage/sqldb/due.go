@@ -11,27 +11,28 @@ import (
 )
 
 const (
-	// grace is how much later than its deadline a transaction is timed out while a
-	// Java coordinator is there: it commits in two steps, and writes the second
-	// without a look at what happened since the first.
+	// grace delays the timeout of a transaction while a Java coordinator is present. Java commits in two steps, and
+	// writes the second without checking whether the transaction has timed out since the first.
 	grace = 5 * time.Second
-	// javaDead is how long after its begin a transaction that Java is committing or
-	// rolling back is left to it (server.retryDeadThreshold).
+	// javaDead is how long after its begin a transaction is left to the Java coordinator that is committing it or
+	// rolling it back (Seata's server.retryDeadThreshold).
 	javaDead = 130 * time.Second
-	// javaQuiet is how long a row that Java wrote last has not changed when it is
-	// taken for left behind.
+	// javaQuiet is how long a row that Java wrote last must stay unchanged before it counts as abandoned.
 	javaQuiet = 15 // seconds
 )
 
-// dueTransaction is a transaction that is due.
+// dueTransaction identifies a transaction that needs the coordinator's attention, because it has timed out or its phase
+// two must be continued.
 type dueTransaction struct {
 	xid    string
 	status protocol.GlobalStatus
-	at     int64
+	// at is the due time in Unix milliseconds, or 0 for a result of listStrays.
+	at int64
 }
 
-// Due implements storage.Store. With several nodes on the database each lists its
-// share. While a Java coordinator is there it lists only work that is not Java's now.
+// Due implements storage.Store. If several nodes share the database, each node lists only its own share of the
+// transactions. While a Java coordinator is present, Due lists only the kinds of work that this node can take from it
+// in distributed_lock (see java.go).
 func (s *Store) Due(ctx context.Context, now int64, limit int) ([]string, error) {
 	if err := s.open(ctx); err != nil || limit <= 0 {
 		return nil, err
@@ -69,9 +70,11 @@ func (s *Store) Due(ctx context.Context, now int64, limit int) ([]string, error)
 	return xids, nil
 }
 
-// listLaterDue lists due transactions after the oldest ones, which belong to another node that has fallen behind. There
-// may be very many of them, so each call goes on where the one before has ended. It ends where there is no space for
-// more of this node's own.
+// listLaterDue lists the due transactions that follow oldest. Due calls it when most of the oldest due transactions
+// belong to another node that has fallen behind.
+//
+// That backlog may be very long, so each call resumes where the previous call stopped. It reads at most limit
+// transactions, and stops early once room of them belong to this node.
 func (s *Store) listLaterDue(ctx context.Context, now int64, oldest dueTransaction, limit, room int, java bool) ([]dueTransaction, error) {
 	after := oldest
 	if reached := s.reached.Load(); reached != nil && reached.at >= oldest.at {
@@ -96,7 +99,7 @@ func (s *Store) listLaterDue(ctx context.Context, now int64, oldest dueTransacti
 	return due, err
 }
 
-// owns reports whether this node looks after the transaction.
+// owns reports whether this node is responsible for the transaction, and the transaction is not known to be damaged.
 func (s *Store) owns(d dueTransaction) bool {
 	_, id, err := xid.Parse(d.xid)
 	return err == nil && s.node.Mine(id) && !s.damages.Has(d.xid)
@@ -112,7 +115,8 @@ func (s *Store) countMine(due []dueTransaction) int {
 	return n
 }
 
-// listDue lists transactions whose due time this program has written, the oldest after a given one first.
+// listDue lists the transactions whose due time in qiao_global has passed, oldest first, starting after the given
+// transaction. If java is true, it omits the transactions that a Java coordinator may still be working on.
 func (s *Store) listDue(ctx context.Context, now int64, after dueTransaction, limit int, java bool) ([]dueTransaction, error) {
 	query := "SELECT q.xid, 0, q.due_at FROM qiao_global q"
 	if java {
@@ -129,8 +133,8 @@ func (s *Store) listDue(ctx context.Context, now int64, after dueTransaction, li
 	return s.collectDue(ctx, st.add(" ORDER BY q.due_at, q.xid LIMIT ").param(limit))
 }
 
-// listStrays lists transactions that are due and of which this program has not
-// written so: another one began or decided them.
+// listStrays lists the transactions that are due although qiao_global does not say so, because another program began or
+// decided them.
 func (s *Store) listStrays(ctx context.Context, now int64, limit int, java bool) ([]dueTransaction, error) {
 	quiet := "g.gmt_modified<" + fmt.Sprintf(s.dialect.ago, javaQuiet)
 	deadline := now

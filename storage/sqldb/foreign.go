@@ -12,9 +12,12 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
-// What other programs, a Java coordinator above all, write into the stock tables.
+// This file interprets foreign writes: changes that other programs, above all a Java coordinator, make to Seata's own
+// ("stock") tables.
 
-// adoptForeignWrite counts what another program wrote as a Batch.
+// adoptForeignWrite updates the record if another program has changed the transaction since Qiao last wrote it. The
+// change counts as one Batch: the revision is incremented, and the due time and lock flags are adjusted to the new
+// status.
 func (r *record) adoptForeignWrite() {
 	if r.left == r.stockFingerprint() {
 		return
@@ -24,18 +27,19 @@ func (r *record) adoptForeignWrite() {
 	switch {
 	case g.Status == r.decided:
 	case r.contradicted():
-		// Java writes a status without a look at the one that is there. The first
-		// decision may have been carried out in part, and was told to its caller.
+		// Java writes a status without checking the current status. Restore Qiao's decision, because it has been
+		// reported to its caller and may have been carried out in part.
 		r.overwritten, g.Status = g.Status, r.decided
 		g.DueAt = max(1, g.BeganAt)
 	case g.Status == protocol.StatusBegin:
 		if g.DueAt == 0 {
 			g.DueAt = max(1, g.Deadline())
 		}
-	default: // Due knows from when this node may act on it
+	default: // make it due immediately; Store.Due works out when this node may act on it
 		g.DueAt = max(1, g.BeganAt)
 	}
-	if commits(g.Status) { // Java deletes the row locks as it decides that, and others may have the rows already
+	if commits(g.Status) {
+		// Java deletes the row locks when it decides to commit, so other transactions may already hold the rows.
 		r.freed = true
 		for i := range r.Branches {
 			r.Branches[i].Locked = false
@@ -43,12 +47,13 @@ func (r *record) adoptForeignWrite() {
 	}
 }
 
-// contradicted reports whether another program turned this one's decision round. The client that drives a saga may do
-// so.
+// contradicted reports whether another program has reversed Qiao's decision, from commit to rollback or vice versa.
+// Sagas are exempt, because the client that drives a saga may do that.
 func (r *record) contradicted() bool {
 	return !isSaga(&r.State) && (commits(r.decided) && goesBack(r.Global.Status) || goesBack(r.decided) && commits(r.Global.Status))
 }
 
+// commits reports whether the status implies a decision to commit.
 func commits(s protocol.GlobalStatus) bool {
 	switch s {
 	case protocol.StatusCommitting, protocol.StatusCommitRetrying, protocol.StatusAsyncCommitting, protocol.StatusCommitted,
@@ -58,6 +63,7 @@ func commits(s protocol.GlobalStatus) bool {
 	return false
 }
 
+// goesBack reports whether the status implies a decision to roll back.
 func goesBack(s protocol.GlobalStatus) bool {
 	switch s {
 	case protocol.StatusRollbackFailed, protocol.StatusTimeoutRollbackFailed, protocol.StatusRollbackRetryTimeout,
@@ -75,8 +81,9 @@ func isSaga(s *storage.State) bool {
 	return strings.HasPrefix(s.Global.Name, "$Saga_")
 }
 
-// outcomeIfRemoved is how a transaction has ended when it is not there any more and
-// no tombstone tells: Java removes only what it has finished.
+// outcomeIfRemoved returns the outcome to assume if the transaction later disappears without a tombstone, or
+// StatusUnKnown if it cannot be inferred. Java removes only transactions that it has finished, so a transaction that
+// was committing, for example, has committed.
 func outcomeIfRemoved(s *storage.State) protocol.GlobalStatus {
 	switch status := s.Global.Status; {
 	case isSaga(s):
@@ -90,8 +97,8 @@ func outcomeIfRemoved(s *storage.State) protocol.GlobalStatus {
 	return protocol.StatusUnKnown
 }
 
-// readBareLocks fills in which rows the branches of AT lock that another program has
-// registered: it keeps no list of them but the locks themselves.
+// readBareLocks fills in the lock keys of the AT branches that another program has registered. These "bare" branches
+// have no row in qiao_branch, so their keys must be rebuilt from lock_table.
 func readBareLocks(ctx context.Context, q querier, d *dialect, records map[string]*record) error {
 	bare := make(map[int64]*storage.Branch)
 	var ids []int64
@@ -131,7 +138,7 @@ func readBareLocks(ctx context.Context, q querier, d *dialect, records map[strin
 	return nil
 }
 
-// lockKey gathers rows in the form table:pk,pk;table2:pk.
+// lockKey builds a lock key of the form table:pk,pk;table2:pk.
 type lockKey struct {
 	strings.Builder
 	table string

@@ -11,76 +11,86 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
-// group is several Batches that share one SQL transaction. It is decided without
-// I/O: from what the database says, read under the locks of the transactions'
-// rows, to what has to be written. A Batch that is refused changes nothing.
+// group holds several Batches that share one SQL transaction, and the data needed to decide them.
+//
+// The writer first calls read, which locks the transactions' rows and loads their state. decide then accepts or refuses
+// each Batch, without I/O, and change computes the resulting writes. A refused Batch changes nothing.
 type group struct {
 	batches []*storage.Batch
+	// results has the outcome of each Batch: nil, unless it was refused.
 	results []error
-	// wanted are the rows that the Batch's new branches lock.
+	// wanted has, for each Batch, the rows that its new branches want to lock.
 	wanted [][]storage.RowKey
 
-	before     map[string]*record
-	after      map[string]*record
+	// before holds the transactions as they were read, by XID.
+	before map[string]*record
+	// after holds the new records of the transactions that accepted Batches have changed.
+	after map[string]*record
+	// tombstones holds the finished transactions that were found, by transaction id.
 	tombstones map[int64]tombstone
-	// holders are those of the wanted rows; a transaction that lets go of one
-	// leaves no holder.
+	// holders maps each wanted row to its current holder. It is updated as Batches are accepted, and a released row is
+	// removed.
 	holders map[storage.RowKey]holder
-	// found are the holders as they were read; wantedRows all rows that the group
-	// wants.
-	found      map[storage.RowKey]holder
+	// found is holders as it was read from the database.
+	found map[storage.RowKey]holder
+	// wantedRows is the set of all rows that the group wants to lock.
 	wantedRows map[storage.RowKey]struct{}
-	// untouched is, by XID, the number of leading branches whose row locks the group leaves alone.
+	// untouched maps an XID to the number of leading branches whose row locks the group does not change: see large.go.
 	untouched map[string]int
-	// classes: the rows in holders, found and wantedRows stand for their classes.
+	// classes maps row keys that the database treats as equal to one representative. The keys of holders, found and
+	// wantedRows are such representatives.
 	classes classes
-	// clock is the latest moment of a Batch, in milliseconds since 1970; micros the
-	// database's when the group was read, in microseconds.
+	// clock is the latest timestamp among the Batches, in Unix milliseconds. micros is the database's time when the
+	// group was read, in Unix microseconds.
 	clock, micros int64
-	// takenKeys are the records of the idempotency keys that the group wants, by name; newKeys are the new ones among them.
+	// takenKeys holds the records of the group's idempotency keys that are already in use, by name. newKeys lists the
+	// keys among them that this group has taken, and must insert.
 	takenKeys map[string]storage.Claim
 	newKeys   []storage.Claim
-	// uncached: an attempt has failed, so that nothing is taken for granted.
+	// uncached makes the group read everything, without the cache or other shortcuts. It is set after a failed attempt.
 	uncached bool
 }
 
-// record is a transaction as the database has it.
+// record is a transaction as it is stored in the database: its state, plus the bookkeeping that is needed to detect and
+// interpret writes of other programs.
 type record struct {
 	storage.State
-	// created reports when each branch was created, in microseconds since 1970, ascending in the order of the branches.
-	// Records share it, so it may have branches that are gone.
+	// created maps branch ids to creation times in Unix microseconds, which increase in the order of the branches.
+	// Successive records share the map, so it may contain removed branches.
 	created map[int64]int64
-	// left is what stockFingerprint was when this program last wrote the transaction.
+	// left is the stockFingerprint at the time when Qiao last wrote the transaction.
 	left int64
-	// decided is the status that this program gave it, 0 when none; outcome how it
-	// has ended should another program remove it, 0 when that cannot be told.
+	// decided is the status that Qiao last gave the transaction, or 0 if none. outcome is the outcome to report if
+	// another program removes the transaction, or 0 if it cannot be inferred.
 	decided, outcome protocol.GlobalStatus
-	// overwritten is the status with which another program contradicted decided.
+	// overwritten is the status with which another program contradicted decided, or 0.
 	overwritten protocol.GlobalStatus
-	// damage says what of it cannot be read, or is nil. With one nothing else here counts.
+	// damage describes the invalid data in the transaction's rows, or is nil. If it is set, the rest of the record must
+	// not be relied on.
 	damage error
-	// bare are the branches that another program has registered.
+	// bare lists the ids of the branches that another program has registered. They have no row in qiao_branch.
 	bare []int64
-	// freed: no branch holds locks, whatever its own row says.
+	// freed is true if no branch holds locks. It overrides the locked column in qiao_branch, so that a commit need not
+	// update every branch.
 	freed bool
-	// statusOnly: of its row in global_table only the status differs.
+	// statusOnly is true if the group changes only the status column of the transaction's row in global_table.
 	statusOnly bool
 }
 
-// tombstone is the tombstone of a transaction.
+// tombstone is the stored outcome of a finished transaction, with its XID.
 type tombstone struct {
 	xid string
 	storage.Tombstone
 }
 
-// holder is the holder of a row.
+// holder identifies the transaction and branch that hold a row lock.
 type holder struct {
 	xid    string
 	branch int64
 	status protocol.GlobalStatus
 }
 
-// newGroup takes the Batches in, and refuses those that name no rows.
+// newGroup creates a group from batches. A Batch with a malformed lock key is refused immediately.
 func newGroup(batches []*storage.Batch) *group {
 	g := &group{batches: batches, results: make([]error, len(batches)), wanted: make([][]storage.RowKey, len(batches))}
 	for i, b := range batches {
@@ -90,7 +100,7 @@ func newGroup(batches []*storage.Batch) *group {
 	return g
 }
 
-// xids lists the transactions of the group.
+// xids returns the sorted XIDs of the Batches that have not been refused.
 func (g *group) xids() []string {
 	set := make(map[string]struct{}, len(g.batches))
 	for i, b := range g.batches {
@@ -101,7 +111,7 @@ func (g *group) xids() []string {
 	return slices.Sorted(maps.Keys(set))
 }
 
-// rows lists the rows that the group wants.
+// rows returns the sorted rows that the group wants to lock. It also sets g.wantedRows.
 func (g *group) rows() []storage.RowKey {
 	set := make(map[storage.RowKey]struct{})
 	for i, rows := range g.wanted {
@@ -115,8 +125,8 @@ func (g *group) rows() []storage.RowKey {
 	return slices.Sorted(maps.Keys(set))
 }
 
-// decide decides every Batch, in order, and says whether anything is to be
-// written. before, tombstones and holders are set.
+// decide accepts or refuses every Batch, in order, and reports whether there is anything to write. g.before,
+// g.tombstones and g.holders must have been read.
 func (g *group) decide() bool {
 	g.after = make(map[string]*record)
 	for i, b := range g.batches {
@@ -127,7 +137,7 @@ func (g *group) decide() bool {
 	return len(g.after) > 0
 }
 
-// current is how the transaction stands after the Batches decided so far.
+// current returns the record of transaction x after the Batches accepted so far, or nil if there is none.
 func (g *group) current(x string) *record {
 	if r := g.after[x]; r != nil {
 		return r
@@ -135,7 +145,8 @@ func (g *group) current(x string) *record {
 	return g.before[x]
 }
 
-// decideBatch decides b.
+// decideBatch checks b against the transaction's current state, the row locks and the idempotency keys. If b is
+// acceptable, it updates g.after and g.holders. Otherwise it returns the reason for the refusal.
 func (g *group) decideBatch(b *storage.Batch, wanted []storage.RowKey) error {
 	r := g.current(b.XID)
 	if r != nil && r.damage != nil {
@@ -185,8 +196,8 @@ func (g *group) decideBatch(b *storage.Batch, wanted []storage.RowKey) error {
 	return nil
 }
 
-// checkBegin refuses a Batch for a transaction that does not live, unless it
-// begins one under an id of its own.
+// checkBegin checks a Batch whose transaction does not exist. The Batch must begin the transaction, with an id that has
+// no tombstone.
 func (g *group) checkBegin(b *storage.Batch) error {
 	if b.Revision != 0 {
 		return storage.ErrMoved
@@ -200,7 +211,7 @@ func (g *group) checkBegin(b *storage.Batch) error {
 	return nil
 }
 
-// lock describes a holder as it is now.
+// lock converts a holder to a storage.Lock. The status reflects the Batches accepted so far.
 func (g *group) lock(h holder) storage.Lock {
 	lock := storage.Lock{XID: h.xid, BranchID: h.branch, Status: h.status}
 	if r := g.current(h.xid); r != nil {
@@ -209,7 +220,8 @@ func (g *group) lock(h holder) storage.Lock {
 	return lock
 }
 
-// successor is the record with the state that batch leads to; clock is the database's.
+// successor returns the record that follows r when batch has led to the state next. clock is the database's time in
+// Unix microseconds, and is used as the creation time of new branches.
 func (r *record) successor(next storage.State, batch *storage.Batch, clock int64) *record {
 	n := &record{State: next, created: r.created, decided: r.decided, outcome: r.outcome, bare: r.bare}
 	if batch.Global != nil {
@@ -224,7 +236,7 @@ func (r *record) successor(next storage.State, batch *storage.Batch, clock int64
 		b := &next.Branches[i]
 		created, known := r.created[b.ID]
 		if !known {
-			// By the database's clock, as Java's: the nodes' may differ.
+			// Use the database's clock, as Java does, because the nodes' clocks may differ.
 			created = max(cmp.Or(clock, b.RegisteredAt*1000), last+1)
 		}
 		n.created[b.ID] = created

@@ -14,15 +14,15 @@ import (
 
 // primaryConnector connects to whichever of several PostgreSQL hosts accepts writes.
 //
-// It begins with the host that it found last. pgx always begins with the first, so while that machine is dead, each new
-// connection would wait for its time-out.
+// It first tries the host that worked last time. pgx itself always starts with the first host, so while that machine is
+// down, every new connection would wait for a timeout.
 type primaryConnector struct {
 	hosts []driver.Connector
 	last  atomic.Int64
 }
 
-// connectorFor returns a connector to the only host of cfg, or to the primary among several. Each of several hosts has
-// hostTimeout to answer, unless cfg sets connect_timeout.
+// connectorFor returns a connector to the only host of cfg, or to the primary among several hosts. In the second case,
+// each host has hostTimeout to respond, unless cfg sets connect_timeout.
 func connectorFor(cfg *pgx.ConnConfig, hostTimeout time.Duration, options ...stdlib.OptionOpenDB) driver.Connector {
 	hosts := splitHosts(cfg)
 	if len(hosts) == 1 {

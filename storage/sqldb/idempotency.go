@@ -10,14 +10,16 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// An idempotency key is two rows of qiao_note, so that it needs no table of its own: one under its name, whose primary key
-// decides a race of two nodes, and one under its time of expiry.
+// An idempotency key (storage.Claim) is stored as two rows of qiao_note, so that it needs no table of its own. The
+// first row is keyed by the key's name, and its primary key decides a race between two nodes. The second row is keyed
+// by the expiry time, so that expired keys can be found.
 const (
 	noteIdempotency       = "claim"
 	noteIdempotencyExpiry = "claim expiry"
 )
 
-// askIdempotencyKeys reads the earlier records of the keys that the group wants.
+// askIdempotencyKeys returns the queries that load the existing records of the group's idempotency keys into
+// g.takenKeys.
 func (g *group) askIdempotencyKeys(d *dialect) []rowQuery {
 	var names []string
 	for _, b := range g.batches {
@@ -41,7 +43,8 @@ func (g *group) askIdempotencyKeys(d *dialect) []rowQuery {
 	})
 }
 
-// takeIdempotencyKey records the key of b, if it has one, or refuses b.
+// takeIdempotencyKey records the idempotency key of b, if b has one. If the key is already in use, it refuses b with
+// *storage.Claimed, unless b imports a transaction from another store.
 func (g *group) takeIdempotencyKey(b *storage.Batch) error {
 	entry, ok := b.Claim()
 	if !ok {
@@ -63,7 +66,8 @@ func (w *writer) writeIdempotencyKeys(ctx context.Context, tx querier, cw *chang
 		return nil
 	}
 	if since := g.clock - w.keysPurged; since <= -purgeEvery || purgeEvery <= since {
-		// A node whose clock is fast must not take what others left.
+		// Use the earlier of the two clocks, so that a node with a fast clock does not delete other nodes' keys too
+		// early.
 		n, err := purgeIdempotencyKeys(ctx, tx, cw, min(g.clock, g.micros/1000))
 		if err != nil {
 			return fmt.Errorf("read the expired idempotency keys: %w", err)
@@ -72,7 +76,7 @@ func (w *writer) writeIdempotencyKeys(ctx context.Context, tx querier, cw *chang
 			w.keysPurged = g.clock
 		}
 	}
-	// In one order on all nodes, against deadlocks.
+	// Insert in the same order on all nodes, to avoid deadlocks.
 	slices.SortFunc(g.newKeys, func(a, b storage.Claim) int { return strings.Compare(a.Name(), b.Name()) })
 	insert(cw, "qiao_note (kind,note_key,value)", g.newKeys, "", func(s *statement, c storage.Claim) {
 		s.tuple(noteIdempotency, c.Name(), c.String()).add(",").tuple(noteIdempotencyExpiry, c.String(), c.Name())
@@ -80,6 +84,8 @@ func (w *writer) writeIdempotencyKeys(ctx context.Context, tx querier, cw *chang
 	return nil
 }
 
+// purgeIdempotencyKeys adds statements to w that delete up to purgeMany keys that expired before now. It returns the
+// number of such keys.
 func purgeIdempotencyKeys(ctx context.Context, tx querier, w *changeWriter, now int64) (int, error) {
 	var texts, names []string
 	before := fmt.Sprintf("<'%015d'", now)
@@ -91,7 +97,7 @@ func purgeIdempotencyKeys(ctx context.Context, tx querier, w *changeWriter, now 
 		return err
 	})
 	where(w, "DELETE FROM qiao_note WHERE kind='"+noteIdempotencyExpiry+"' AND note_key IN ", texts)
-	// Another node may have deleted a key meanwhile, and given it to a new transaction.
+	// Check the expiry again: another node may have deleted a key meanwhile, and reused it for a new transaction.
 	where(w, "DELETE FROM qiao_note WHERE kind='"+noteIdempotency+"' AND value"+before+" AND note_key IN ", names)
 	return len(names), err
 }

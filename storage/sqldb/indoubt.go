@@ -11,9 +11,11 @@ import (
 	"github.com/qiao-tx/qiao/internal/backoff"
 )
 
-// prepareMark writes the row of qiao_ids by which this writer recognises its latest
-// SQL transaction, so that it can be locked. Ids of workers are 0 and more. It does so
-// again when the node has another worker id.
+// prepareMark creates this writer's commit mark, unless it exists already for the node's current worker id.
+//
+// The mark is a row of qiao_ids to which every group writes a new number. If the response to a COMMIT is lost, the
+// number shows whether the commit succeeded (see resolveCommit). The row is created in advance, so that it can be
+// locked. Its key is -1-n for worker n, which cannot collide with real worker ids, because these are never negative.
 func (w *writer) prepareMark(ctx context.Context) error {
 	mark := -1 - int64(w.s.node.WorkerID())
 	if mark == w.mark {
@@ -28,19 +30,23 @@ func (w *writer) prepareMark(ctx context.Context) error {
 	return nil
 }
 
-// markCommit has the change carry an even number of its own: readMark makes it odd, and even again.
+// markCommit adds the next commit number to c, to be written to the mark. Commit numbers are even, because readMark
+// toggles the lowest bit.
 func (w *writer) markCommit(c *change) {
 	w.commits += 2
 	c.ids[w.mark] = w.commits
 }
 
-// errMarkedByAnother: the mark says nothing of what this node has written.
+// errMarkedByAnother reports that another node has overwritten the mark, so it no longer shows whether this node's
+// commit succeeded.
 var errMarkedByAnother = errors.New("another node has got this one's worker id meanwhile")
 
-// resolveCommit finds out whether the SQL transaction with the latest mark was committed,
-// after its commit was not answered. The row of the mark is locked until the
-// database has finished that SQL transaction, so what is read does not change. If this node was cut off for longer
-// than its lease, another one may have its worker id, and have written another number there.
+// resolveCommit finds out whether the latest SQL transaction was committed, after its COMMIT got no response. It
+// retries until the store's timeout has passed.
+//
+// That SQL transaction keeps the mark's row locked until the database has finished it, so the number that is read is
+// final. If this node was cut off for longer than its lease, another node may have taken its worker id and overwritten
+// the mark. The error is then errMarkedByAnother.
 func (w *writer) resolveCommit() (committed bool, err error) {
 	deadline := time.Now().Add(w.s.timeout)
 	for attempt := 0; ; attempt++ {
@@ -55,6 +61,7 @@ func (w *writer) resolveCommit() (committed bool, err error) {
 	}
 }
 
+// lookForMark makes one attempt to read the mark, and reports whether it has the latest commit number.
 func (w *writer) lookForMark(deadline time.Time) (found bool, err error) {
 	ctx, cancel := context.WithDeadline(context.Background(), deadline)
 	defer cancel()
@@ -70,17 +77,22 @@ func (w *writer) lookForMark(deadline time.Time) (found bool, err error) {
 	return last == w.commits, err
 }
 
-// readMark reads a mark, and returns when the database acknowledges that. A database may have to wait for a replica before it
-// acknowledges a commit. When the connection ends PostgreSQL gives the wait up, and not the commit; MariaDB shows others the commit while it
-// waits. So a commit can be read that a fail-over loses. As this writes something, its own commit waits for the same replica, which has all
-// before it then. It writes the very row, as the locks of another node of a Galera cluster are not seen here: should the SQL transaction
-// that carries the mark be alive there, it is in conflict, and fails.
+// readMark locks and reads a mark, toggles its lowest bit, and commits. there reports whether the row exists. When
+// readMark succeeds, the value that it read will survive a failover.
+//
+// A plain read would not guarantee that. A database may wait for a replica before it acknowledges a commit, and the
+// commit can become visible earlier. PostgreSQL stops waiting, but keeps the commit, when the connection ends. MariaDB
+// shows the commit to other sessions while it waits. Because readMark writes, its own commit waits for the same
+// replica, which by then has all earlier commits too.
+//
+// It writes the mark's own row for the sake of Galera, where locks on another node are not visible. If the SQL
+// transaction in doubt is still running on another node, it conflicts with this write and fails.
 func (s *Store) readMark(ctx context.Context, mark int64) (last int64, there bool, err error) {
 	tx, err := s.db.BeginTx(ctx, nil)
 	if err != nil {
 		return 0, false, err
 	}
-	defer func() { _ = tx.Rollback() }() // after a commit it does nothing
+	defer func() { _ = tx.Rollback() }() // no effect after a commit
 	st := s.dialect.statement("SELECT last_id FROM qiao_ids WHERE worker=").number(mark).add(" FOR UPDATE")
 	err = query(ctx, tx, st, func(r *sql.Rows) error { there = true; return r.Scan(&last) })
 	if err == nil {
@@ -95,8 +107,11 @@ func (s *Store) readMark(ctx context.Context, mark int64) (last int64, there boo
 	return last, there, err
 }
 
-// confirmed makes a read whose result holds after a fail-over, too. After a commit that nobody has acknowledged it waits until that is
-// safe, and reads again: the wait may have ended on another primary, which does not have what was read.
+// confirmed calls read, and ensures that the result also holds after a failover.
+//
+// Normally it calls read once. If this node's latest commit was not acknowledged, read may have seen data that no
+// replica has yet. confirmed then waits for replication with readMark, and reads again, because the wait may have ended
+// on a new primary that lacks the data.
 func (s *Store) confirmed(ctx context.Context, read func() error) error {
 	for {
 		before := s.doubted.Load()

@@ -13,17 +13,17 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Java coordinators divide the work that is due by rows of distributed_lock: who
-// has put its address and an end into the row of a kind of work does all of that
-// kind, about once a second, and then frees the row. This program takes those rows
-// while a Java coordinator is there.
+// This file lets Qiao share its tables with Seata's Java coordinators.
 //
-// It knows that from the rows themselves. What it leaves in a free one is a mark of
-// its own; anything else there is Java's. The mark tells since when, so that all
-// nodes of this program know what one of them found.
+// Java coordinators divide background work through the table distributed_lock, which has a row for each kind of work.
+// About once a second, a coordinator writes its address and an expiry time into a row, does all work of that kind, and
+// frees the row. While a Java coordinator is present, Qiao takes these rows too before it does such work.
+//
+// Qiao detects Java coordinators from the same rows. It leaves a mark in every free row, such as "qiao@1700000000", so
+// any value that Qiao did not write is a trace of Java. The mark records when Java was last seen, so all Qiao nodes
+// learn of a trace that one of them has found.
 
-// work is a kind of work, by its key in distributed_lock
-// (org.apache.seata.common.Constants).
+// work is a kind of background work, named by its key in distributed_lock (org.apache.seata.common.Constants).
 type work string
 
 const (
@@ -31,8 +31,8 @@ const (
 	committing  work = "RetryCommitting"
 	rollingBack work = "RetryRollbacking"
 	committed   work = "AsyncCommitting"
-	// Java 2.2 and later take these, and not the two of retries, for what was decided on a
-	// request and then left.
+	// Java 2.2 and later use these two keys, instead of the two retry keys, for transactions that were decided by a
+	// client's request and then abandoned.
 	leftCommitting  work = "Committing"
 	leftRollingBack work = "Rollbacking"
 )
@@ -40,58 +40,62 @@ const (
 var works = []work{timeOuts, committing, rollingBack, committed, leftCommitting, leftRollingBack}
 
 const (
-	// markPrefix begins what a free row holds: when Java was last seen follows, in
-	// seconds since 1970. holdPrefix begins what a taken one holds: the worker id.
+	// markPrefix starts Qiao's value in a free row. It is followed by the time at which Java was last seen, in Unix
+	// seconds. holdPrefix starts the value of a row that a Qiao node holds. It is followed by the node's worker id.
 	markPrefix, holdPrefix = "qiao@", "qiao-"
-	// javaMemory is how long after its last trace a Java coordinator counts as there.
+	// javaMemory is how long a Java coordinator counts as present after its last trace.
 	javaMemory = 15 * time.Second
-	// holdTime is how long a row is taken for, as Java's
-	// (server.distributedLockExpireTime).
+	// holdTime is the time after which a taken row expires. It matches Java's server.distributedLockExpireTime.
 	holdTime = 10 * time.Second
-	// A row is given back when it was not used for idleTime, and at the latest after
-	// longest; then Java has it for restTime if it wants.
+	// A node releases a row when it has not used it for idleTime, or has held it for longest. It then leaves the row
+	// alone for restTime, so that Java can take it.
 	idleTime = 3 * time.Second
 	longest  = 8 * time.Second
 	restTime = 2500 * time.Millisecond
-	// maxAhead is by how many seconds a trace may be ahead of the database's clock, as its servers' clocks differ. One that is further
-	// ahead is from before the clock was put back.
+	// maxAhead is the number of seconds by which a trace may be ahead of the database's clock, because the clocks of
+	// database servers differ. A trace that is further ahead dates from before the clock was set back, and is ignored.
 	maxAhead = 5
-	// How often to look for what other programs left: beside a Java coordinator; for
-	// some minutes after its end, or after the start; otherwise.
+	// These intervals control how often Due looks for strays, which are due transactions that other programs have left.
+	// straysOften applies while a Java coordinator is present. straysNow applies for straysAfter after startup or after
+	// Java's last trace. straysSeldom applies otherwise.
 	straysOften  = 500 * time.Millisecond
 	straysNow    = 5 * time.Second
 	straysSeldom = time.Minute
 	straysAfter  = 3 * time.Minute
 )
 
-// java is what a node knows of Java coordinators on its tables.
+// java tracks whether Java coordinators use the same tables, and which rows of distributed_lock this node holds.
 type java struct {
 	n *node
-	// memory and hold are javaMemory and holdTime, unless the configuration has others.
+	// memory and hold are javaMemory and holdTime, unless Config overrides them.
 	memory, hold time.Duration
 
 	mu sync.Mutex
-	// seen is when there was a trace of one, by this process's clock; stamp is the
-	// same by the database's, in seconds since 1970.
+	// seen is the time of Java's latest trace, by this process's clock. stamp is the same time by the database's clock,
+	// in Unix seconds.
 	seen  time.Time
 	stamp int64
 	taken map[work]*takenWork
-	rests map[work]time.Time // until
-	// strays is when strays were last looked for.
+	rests map[work]time.Time // when this node may take each kind of work again
+	// started is when this node started. strays is when it last looked for strays.
 	started, strays time.Time
-	// told are branches of nobody that the log has told of; silent: it has told of another
-	// program that takes no rows.
-	told   map[int64]struct{}
+	// told is the set of branches without a transaction that have already been logged.
+	told map[int64]struct{}
+	// silent is true once a warning has been logged about a program that writes the tables without using
+	// distributed_lock.
 	silent bool
 }
 
+// takenWork records when this node took a row of distributed_lock, when its hold expires, and when it last used the
+// row.
 type takenWork struct{ since, until, used time.Time }
 
 func newJava(n *node, cfg Config) *java {
 	return &java{n: n, memory: cmp.Or(cfg.javaMemory, javaMemory), hold: cmp.Or(cfg.holdTime, holdTime), started: time.Now(), taken: make(map[work]*takenWork), rests: make(map[work]time.Time), told: make(map[int64]struct{})}
 }
 
-// reported reports whether to tell of the branch: once.
+// reported records a branch without a transaction, and reports whether it should be logged. It returns true only once
+// for each branch, and for at most maxReaped branches.
 func (j *java) reported(branch int64) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -102,14 +106,15 @@ func (j *java) reported(branch int64) bool {
 	return true
 }
 
-// present reports whether there is a Java coordinator on the tables.
+// present reports whether a Java coordinator has recently used the tables.
 func (j *java) present() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return time.Since(j.seen) < j.memory
 }
 
-// orphanScanDue reports whether what other programs left should be looked for now.
+// orphanScanDue reports whether it is time to look for strays (see Store.listStrays). If so, it restarts the interval.
+// java is the result of present.
 func (j *java) orphanScanDue(java bool) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -127,11 +132,11 @@ func (j *java) orphanScanDue(java bool) bool {
 	return true
 }
 
-// workOf are the kinds of work that a transaction with the status is.
+// workOf returns the kinds of work that a node must hold in order to process a due transaction with status s.
 func workOf(s protocol.GlobalStatus) []work {
 	switch {
 	case s == protocol.StatusBegin:
-		return []work{timeOuts, rollingBack} // its rollback follows at once
+		return []work{timeOuts, rollingBack} // the rollback follows the timeout immediately
 	case s == protocol.StatusAsyncCommitting:
 		return []work{committed}
 	case s == protocol.StatusCommitting:
@@ -145,7 +150,8 @@ func workOf(s protocol.GlobalStatus) []work {
 	}
 }
 
-// mayDo takes the work of the transactions, and returns those whose work it got.
+// mayDo tries to take the rows of distributed_lock that the due transactions need. It returns the transactions for
+// which it got all rows.
 func (j *java) mayDo(ctx context.Context, due []dueTransaction) ([]dueTransaction, error) {
 	got := make(map[work]bool)
 	var mine []dueTransaction
@@ -169,7 +175,7 @@ func (j *java) mayDo(ctx context.Context, due []dueTransaction) ([]dueTransactio
 	return mine, nil
 }
 
-// use reports whether this node may do the work now, and takes it if need be.
+// use reports whether this node may do work of kind w now. It takes or extends the hold on the row if necessary.
 func (j *java) use(ctx context.Context, w work) (bool, error) {
 	now := time.Now()
 	j.mu.Lock()
@@ -187,8 +193,8 @@ func (j *java) use(ctx context.Context, w work) (bool, error) {
 	return j.acquire(ctx, w)
 }
 
-// acquire takes a kind of work, or keeps it for longer. Nodes of this program have it
-// together, as each does its own share.
+// acquire takes the row for w, or extends the hold on it, and reports whether it succeeded. Several Qiao nodes may hold
+// a row at once, because each node processes only its own share of the transactions.
 func (j *java) acquire(ctx context.Context, w work) (bool, error) {
 	d, asked := j.n.s.dialect, time.Now()
 	st := d.statement("UPDATE distributed_lock SET lock_value=").param(j.holds())
@@ -211,10 +217,15 @@ func (j *java) acquire(ctx context.Context, w work) (bool, error) {
 	return taken > 0, nil
 }
 
+// holds returns the value that this node writes into a row that it holds.
 func (j *java) holds() string { return holdPrefix + strconv.Itoa(j.n.WorkerID()) }
 
-// detect finds traces of Java coordinators, and leaves marks where there are none.
-// After the first look it may not know; then the next one tells.
+// detect reads distributed_lock, records any traces of Java coordinators, and writes Qiao's mark into the free rows
+// that lack it.
+//
+// first must be true for the first call. An empty row is then ambiguous: Java may have just freed it, or it may be
+// unchanged since the table was created. detect marks the row and returns unsure. A second call, after javaPeriod,
+// shows whether Java has overwritten the mark.
 func (j *java) detect(ctx context.Context, first bool) (unsure bool, err error) {
 	d := j.n.s.dialect
 	type found struct {
@@ -249,7 +260,7 @@ func (j *java) detect(ctx context.Context, first bool) (unsure bool, err error) 
 				err = j.mark(ctx, w, f.value, f.expires)
 			}
 		case value == "" && first:
-			unsure = true // the row may be as Seata's script made it
+			unsure = true // Seata's script creates the rows with a blank value
 			err = j.mark(ctx, w, f.value, f.expires)
 		default:
 			j.recordTrace(trace(value, clock), clock)
@@ -264,17 +275,19 @@ func (j *java) detect(ctx context.Context, first bool) (unsure bool, err error) 
 	return unsure, nil
 }
 
-// lost is for a kind of work that nobody of this program had at a moment: another node has given it back, and Java has a turn at it.
+// lost handles a row that no Qiao node held at the given time. If this node believed that it held the row, another Qiao
+// node has released it to give Java a turn. This node then leaves the row alone for restTime too.
 func (j *java) lost(w work, at time.Time) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if t := j.taken[w]; t != nil && t.until.Add(-j.hold).Before(at) { // else it was taken since
+	if t := j.taken[w]; t != nil && t.until.Add(-j.hold).Before(at) { // otherwise this node has taken the row again since
 		delete(j.taken, w)
 		j.rests[w] = at.Add(restTime)
 	}
 }
 
-// recordTrace notes a trace from a moment of the database's clock, now in milliseconds.
+// recordTrace records that a Java coordinator was present at stamp, in Unix seconds. clock is the database's current
+// time, in Unix milliseconds. A new trace empties the cache.
 func (j *java) recordTrace(stamp, clock int64) {
 	ahead := clock/1000 + maxAhead
 	j.mu.Lock()
@@ -288,13 +301,12 @@ func (j *java) recordTrace(stamp, clock int64) {
 	}
 	j.mu.Unlock()
 	if newer {
-		j.n.s.cache.invalidateAll() // after seen is set: nothing is remembered from now on
+		j.n.s.cache.invalidateAll() // must follow the update of seen, which keeps new records out of the cache
 	}
 }
 
-// wrote notes that another program has written a transaction, at a moment of the
-// database's clock in milliseconds. Where store.db.distributedLockTable is blank, or names
-// another table, a Java coordinator leaves no other trace.
+// wrote records that another program has changed a transaction. clock is the database's time, in Unix milliseconds.
+// This is the only trace of a Java coordinator whose store.db.distributedLockTable is blank or names a different table.
 func (j *java) wrote(clock int64) {
 	before := j.present()
 	j.recordTrace(clock/1000, clock)
@@ -308,8 +320,9 @@ func (j *java) wrote(clock int64) {
 	}
 }
 
-// traces asks for traces of Java coordinators, as each group does: a Java coordinator
-// takes its rows before it serves a client. It also tells the database's clock.
+// traces returns the query with which every group checks for Java coordinators. The check is timely because a Java
+// coordinator takes rows of distributed_lock before it serves a client. The query also stores the database's time in
+// *micros.
 func (j *java) traces(micros *int64) rowQuery {
 	st := j.n.s.dialect.statement("SELECT lock_value, " + j.n.s.dialect.micros + " FROM distributed_lock")
 	return rowQuery{in(st.add(" WHERE lock_key IN "), works), func(rows *sql.Rows) error {
@@ -320,12 +333,13 @@ func (j *java) traces(micros *int64) rowQuery {
 	}}
 }
 
-// trace is when a Java coordinator was there, in seconds since 1970, as the value of a
-// row of distributed_lock tells; 0: it tells of none.
+// trace interprets the value of a row of distributed_lock. It returns the time at which a Java coordinator was last
+// present, in Unix seconds, or 0 if the value gives no sign of Java. A value that Qiao did not write means that Java is
+// present now, at clock (in Unix milliseconds).
 func trace(value string, clock int64) int64 {
 	value = strings.TrimSpace(value)
 	if mark, marked := strings.CutPrefix(value, markPrefix); marked {
-		stamp, _ := strconv.ParseInt(mark, 10, 64) // 0 if it is none
+		stamp, _ := strconv.ParseInt(mark, 10, 64) // 0 if malformed
 		return stamp
 	}
 	if strings.HasPrefix(value, holdPrefix) {
@@ -334,12 +348,14 @@ func trace(value string, clock int64) int64 {
 	return clock / 1000
 }
 
+// marking returns the mark that this node writes into a free row.
 func (j *java) marking() string {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return markPrefix + strconv.FormatInt(j.stamp, 10)
 }
 
+// firstMark inserts the missing row for w, with Qiao's mark.
 func (j *java) firstMark(ctx context.Context, w work) error {
 	st := j.n.s.dialect.statement("INSERT INTO distributed_lock (lock_key,lock_value,expire) VALUES ")
 	_, err := j.n.s.exec(ctx, st.tuple(string(w), j.marking(), 0))
@@ -349,7 +365,7 @@ func (j *java) firstMark(ctx context.Context, w work) error {
 	return err
 }
 
-// mark leaves a mark in a free row that is still as it was found.
+// mark writes Qiao's mark into a free row, provided that the row still has the given value and expiry time.
 func (j *java) mark(ctx context.Context, w work, value string, expires int64) error {
 	st := j.n.s.dialect.statement("UPDATE distributed_lock SET lock_value=").param(j.marking()).add(", expire=0 WHERE lock_key=").param(string(w))
 	st.add(" AND lock_value=").param(value).add(" AND COALESCE(expire,0)=").param(expires)
@@ -357,10 +373,11 @@ func (j *java) mark(ctx context.Context, w work, value string, expires int64) er
 	return err
 }
 
-// keep keeps time-outs while a Java coordinator is there: it would time out a
-// transaction that this program is committing. It gives back other work that is not
-// used, or that Java has to have a turn at: it may reach clients that this node
-// does not.
+// keep maintains this node's rows of distributed_lock. It is called periodically.
+//
+// While a Java coordinator is present, keep holds on to the row for timeouts, because Java could otherwise time out a
+// transaction that Qiao is committing. It releases the other rows when they are idle or have been held for too long.
+// Java needs a turn at that work, because it may be connected to clients that this node cannot reach.
 func (j *java) keep(ctx context.Context) error {
 	present, now := j.present(), time.Now()
 	if present {
@@ -381,7 +398,7 @@ func (j *java) keep(ctx context.Context) error {
 	return j.release(ctx, back)
 }
 
-// release gives work back.
+// release frees the rows for the given kinds of work, if they still have this node's value.
 func (j *java) release(ctx context.Context, back []work) error {
 	for _, w := range back {
 		j.mu.Lock()
@@ -396,7 +413,7 @@ func (j *java) release(ctx context.Context, back []work) error {
 	return nil
 }
 
-// releaseAll gives all work back.
+// releaseAll frees all rows that this node holds.
 func (j *java) releaseAll(ctx context.Context) error {
 	var back []work
 	j.mu.Lock()

@@ -8,18 +8,22 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
-// A transaction takes a step for each of its branches, so a step that looked at all of them would make its cost
-// quadratic. fewBranches is the number up to which steps do so anyway.
+// fewBranches is the number of branches up to which every step looks at all branches of its transaction. Larger
+// transactions use the shortcuts in this file. A transaction takes a step (a Batch) for each branch, so its cost would
+// otherwise grow quadratically.
 const fewBranches = 16
 
-// recounts reports whether b has to count the rows of r's branches, which finds those that another program has added
-// without a trace. Each change of status does. The steps in between do so less often the more branches there are, and
-// the end of a transaction has a check of its own.
+// recounts reports whether the group must count the branch rows of r before it applies b. Counting detects branches
+// that another program has added without leaving a trace.
+//
+// Every change of status counts the rows. Other steps count less often the more branches there are: with 48 branches,
+// every fourth step does. The end of a transaction has a separate check, in changeWriter.end.
 func recounts(r *record, b *storage.Batch) bool {
 	return b.Global != nil && (b.Global.Status != r.Global.Status || r.Revision%uint64(1+len(r.Branches)/fewBranches) == 0)
 }
 
-// skipUntouched finds the branches whose row locks the group need not look at.
+// skipUntouched fills g.untouched with the number of leading branches whose row locks the group can ignore. It does so
+// only for large transactions that have one Batch in the group, and no branches from other programs.
 func (g *group) skipUntouched() {
 	for _, b := range g.batches {
 		r := g.before[b.XID]
@@ -34,8 +38,10 @@ func (g *group) skipUntouched() {
 	}
 }
 
-// held is shared.Held without the untouched branches, and without the wanted rows that these hold. If they hold another
-// row of a removed branch, that is listed but stays locked, because locks are deleted by their branch.
+// held is like shared.Held, but omits the untouched branches, and the wanted rows that the untouched branches hold.
+//
+// The result may include a row that is not wanted, and that both a removed branch and an untouched branch lock. That
+// row stays locked, because locks are deleted by branch id, and its lock belongs to the untouched branch.
 func (g *group) held(s *storage.State) map[storage.RowKey]int64 {
 	n := g.untouched[s.XID]
 	held := shared.HeldFrom(s, n, g.classes.of)

@@ -11,7 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// errLockTimeout: another session has held a lock for longer than a statement waits.
+// errLockTimeout reports that another session has held a lock for longer than the lock timeout.
 var errLockTimeout = errors.New("another session keeps rows of the store's tables locked; find it in information_schema.innodb_trx " +
 	"(MySQL, MariaDB) or pg_stat_activity (PostgreSQL), and end it")
 
@@ -24,26 +24,29 @@ type lockTimeouts struct {
 
 func newLockTimeouts() lockTimeouts { return lockTimeouts{since: make(map[string]time.Time)} }
 
-// maxLockTimeouts bounds what is remembered.
+// maxLockTimeouts limits the number of remembered transactions.
 const maxLockTimeouts = 10_000
 
-// stopAfterLockTimeout reports whether to stop retrying batches that timed out on a lock. A group stops, to be split. A
-// single Batch is remembered, and retried only while no others wait.
+// stopAfterLockTimeout reports whether to stop retrying batches that have timed out on a lock.
+//
+// A group of several Batches always stops, so that the writer can split it. For a single Batch, the transaction is
+// remembered as blocked, and the Batch is retried only while no other request is waiting. others reports whether
+// requests are waiting outside the queue.
 func (s *Store) stopAfterLockTimeout(batches []*storage.Batch, others bool) bool {
 	if len(batches) > 1 {
 		return true
 	}
 	s.blocked.mu.Lock()
 	defer s.blocked.mu.Unlock()
-	if len(s.blocked.since) >= maxLockTimeouts { // most have ended, and nobody asks for them again
+	if len(s.blocked.since) >= maxLockTimeouts { // most of these transactions have ended, and will never be looked up again
 		clear(s.blocked.since)
 	}
 	s.blocked.since[batches[0].XID] = time.Now()
 	return others || !s.queue.Idle()
 }
 
-// rejectStale fails the requests that have waited too long, and those of transactions that are still blocked. It
-// returns the others.
+// rejectStale fails the requests that have waited too long, and the requests of transactions that are still blocked. It
+// returns the remaining requests.
 func (s *Store) rejectStale(requests []request) []request {
 	var others []request
 	for _, r := range requests {
@@ -68,7 +71,7 @@ func (s *Store) checkBlocked(x string) error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), s.timeout/5)
 	defer cancel()
-	// A look that the database does not answer in time finds nothing new.
+	// If the probe itself times out, assume that the rows are still locked.
 	if err := s.lockNow(ctx, x); err != nil && (ctx.Err() != nil || s.dialect.failure(err) == lockTimedOut) {
 		return fmt.Errorf("%w: %s, for %v: %w", storage.ErrUnavailable, x, time.Since(since).Round(time.Second), errLockTimeout)
 	}
@@ -78,13 +81,13 @@ func (s *Store) checkBlocked(x string) error {
 	return nil
 }
 
-// lockNow locks the rows of a transaction for a moment, or fails at once.
+// lockNow probes whether the rows of transaction x can be locked without waiting. It releases the locks immediately.
 func (s *Store) lockNow(ctx context.Context, x string) error {
 	tx, err := s.db.BeginTx(ctx, nil)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = tx.Rollback() }() // it only reads
+	defer func() { _ = tx.Rollback() }() // nothing was written
 	all := []*statement{in(s.dialect.statement("SELECT xid FROM qiao_global WHERE transaction_id IN "), append(idsOf([]string{x}), 0))}
 	for _, table := range []string{"global_table", "branch_table", "lock_table"} {
 		all = append(all, s.dialect.statement("SELECT xid FROM "+table+" WHERE xid=").param(x))

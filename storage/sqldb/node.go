@@ -15,34 +15,35 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
-// ErrLeaseLost: this coordinator was silent for so long that another one has taken its
-// place, under its address. It must not go on.
+// ErrLeaseLost reports that this coordinator failed to renew its lease for so long that another coordinator has taken
+// its place, under the same address. This coordinator must stop.
 var ErrLeaseLost = shared.ErrLeaseLost
 
-// node is this coordinator among those on the database. Its lease is a row of qiao_node,
-// and goes by the database's clock.
+// node represents this coordinator among the coordinators that share the database. It implements shared.Leases. Its
+// lease on a worker id is a row of qiao_node, which expires by the database's clock.
 type node struct {
 	*shared.Node
-	s       *Store
+	s *Store
+	// token is a random string that identifies this process's row in qiao_node.
 	token   string
 	address string
 	lease   time.Duration
 	java    *java
-	// renewing is held while the row of the lease changes.
+	// renewing is held while the lease is renewed or the worker id is changed.
 	renewing sync.Mutex
 
 	mu sync.Mutex
-	// until is when the lease ends, by this process's clock, and so earlier than by
-	// the database's.
+	// until is when the lease expires, by this process's clock. It is measured from before the renewal was sent, so it
+	// is earlier than the expiry in the database.
 	until time.Time
 }
 
-// join takes a worker id that nobody uses, and holds it.
+// join checks for Java coordinators, and then leases an unused worker id.
 func (s *Store) join(ctx context.Context, cfg Config) (*node, error) {
 	n := &node{s: s, token: rand.Text(), address: cfg.Address, lease: cfg.Lease}
 	n.Node = shared.NewNode(shared.Config{Server: "the database", Address: cfg.Address, Lease: cfg.Lease, Logger: cfg.Logger}, n)
 	n.java = newJava(n, cfg)
-	// Before there is a lease, which does not wait.
+	// Detection may have to wait, so do it before taking the lease, which could expire meanwhile.
 	unsure, err := n.java.detect(ctx, true)
 	if unsure && err == nil {
 		if sleep.For(ctx, javaPeriod) != nil {
@@ -56,8 +57,8 @@ func (s *Store) join(ctx context.Context, cfg Config) (*node, error) {
 	return n, n.Join(ctx)
 }
 
-// Twins implements shared.Leases. What a crashed process held is deleted when it has ended, so that a process that only
-// stalled finds out that it has been replaced.
+// Twins implements shared.Leases. It first deletes the expired leases with this node's address. If their process has
+// only stalled, and not crashed, its next renewal then shows that it has been replaced.
 func (n *node) Twins(ctx context.Context) (int, error) {
 	ended := n.s.dialect.statement("DELETE FROM qiao_node WHERE address=").param(n.address).add(" AND expires_at<" + n.s.dialect.clock)
 	if _, err := ended.exec(ctx, retryingQuerier{n.s}); err != nil {
@@ -66,15 +67,15 @@ func (n *node) Twins(ctx context.Context) (int, error) {
 	return n.countDuplicates(ctx)
 }
 
-// countDuplicates counts the rows of other nodes that have the address.
+// countDuplicates counts the rows of other nodes that have this node's address.
 func (n *node) countDuplicates(ctx context.Context) (count int, err error) {
 	st := n.s.dialect.statement("SELECT COUNT(*) FROM qiao_node WHERE address=").param(n.address).add(" AND token<>").param(n.token)
 	err = query(ctx, retryingQuerier{n.s}, st, func(rows *sql.Rows) error { return rows.Scan(&count) })
 	return count, err
 }
 
-// Used implements shared.Leases. It lists the worker ids in the ids of live transactions: a
-// Java coordinator tells nobody else which one it has.
+// Used implements shared.Leases. It returns the worker ids that occur in the ids of live transactions, because a Java
+// coordinator does not register its worker id anywhere.
 func (n *node) Used(ctx context.Context) (map[int]bool, error) {
 	used := make(map[int]bool)
 	st := n.s.dialect.statement(fmt.Sprintf("SELECT DISTINCT transaction_id >> %d FROM global_table WHERE transaction_id IS NOT NULL", storage.SequenceBits))
@@ -101,19 +102,20 @@ func (n *node) Take(ctx context.Context, worker int) (bool, error) {
 	case err == nil:
 		n.renewed(asked)
 	case d.failure(err) == raced:
-		return false, nil // another node has it
+		return false, nil // another node holds this worker id
 	}
 	return err == nil, err
 }
 
+// renewed extends n.until after a successful renewal that was sent at asked.
 func (n *node) renewed(asked time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.until = asked.Add(n.lease)
 }
 
-// Renew implements shared.Leases. A lease that ended, as the database was away or this process stalled, is taken up
-// again unless another node has taken this one's place.
+// Renew implements shared.Leases. If the lease has expired, because the database was unreachable or this process
+// stalled, Renew takes it again, unless another node has taken this node's place.
 func (n *node) Renew(ctx context.Context) error {
 	err := n.renew(ctx)
 	if errors.Is(err, ErrLeaseLost) {
@@ -122,7 +124,7 @@ func (n *node) Renew(ctx context.Context) error {
 	return err
 }
 
-// renew puts the end of the lease off.
+// renew extends the lease. It returns ErrLeaseLost if this node's row no longer exists.
 func (n *node) renew(ctx context.Context) error {
 	n.renewing.Lock()
 	defer n.renewing.Unlock()
@@ -141,8 +143,10 @@ func (n *node) renew(ctx context.Context) error {
 	return nil
 }
 
-// rejoin takes a worker id again when the row of the lease is gone or another's. A row of its
-// own may be there all the same: of an attempt to take one that was not answered.
+// rejoin leases a worker id again after this node's row was deleted or taken over. It returns ErrLeaseLost if another
+// node has this node's address.
+//
+// Rows with this node's own token do not count. Such a row may remain from an earlier attempt whose response was lost.
 func (n *node) rejoin(ctx context.Context) error {
 	twins, err := n.countDuplicates(ctx)
 	if err != nil {
@@ -160,7 +164,7 @@ func (n *node) rejoin(ctx context.Context) error {
 	return nil
 }
 
-// changeWorkerID takes another worker id.
+// changeWorkerID leases an unused worker id, and switches to it.
 func (n *node) changeWorkerID(ctx context.Context) (old, worker int, err error) {
 	if worker, err = n.Choose(ctx); err != nil {
 		return 0, 0, err
@@ -177,7 +181,7 @@ func (n *node) Live(ctx context.Context) (live []storage.Node, err error) {
 	return n.list(ctx, n.s.dialect.statement("SELECT worker,address FROM qiao_node WHERE expires_at>="+n.s.dialect.clock))
 }
 
-// list lists the nodes that a query finds.
+// list runs a query on qiao_node, and returns the nodes sorted by worker id.
 func (n *node) list(ctx context.Context, st *statement) (live []storage.Node, err error) {
 	err = query(ctx, retryingQuerier{n.s}, st.add(" ORDER BY worker"), func(rows *sql.Rows) error {
 		var other storage.Node
@@ -188,8 +192,8 @@ func (n *node) list(ctx context.Context, st *statement) (live []storage.Node, er
 	return live, err
 }
 
-// Tend implements shared.Leases. It finds out whether the tables of the transactions accept writes. A backup may have
-// locked them, which the renewal of the lease does not notice.
+// Tend implements shared.Leases. It checks that the transaction tables accept writes. A backup may have locked them,
+// which renewing the lease would not reveal.
 func (n *node) Tend(ctx context.Context) error {
 	for _, table := range []string{"qiao_global", "global_table", "branch_table", "lock_table"} {
 		_, err := n.s.dialect.statement("UPDATE "+table+" SET xid=xid WHERE 1=0").exec(ctx, retryingQuerier{n.s})
@@ -204,7 +208,8 @@ func (n *node) Tend(ctx context.Context) error {
 	return nil
 }
 
-// checkWritable reports why this node may not write, or nil. The database does not look at the lease of who writes.
+// checkWritable returns an error if this node has failed or its lease has expired. The node must check that itself,
+// because the database does not check the writer's lease.
 func (n *node) checkWritable() error {
 	if err := n.Fit(); err != nil {
 		return err
@@ -226,7 +231,7 @@ func (n *node) checkReachable() error {
 	return n.checkWritable()
 }
 
-// leave gives the worker id back.
+// leave releases the worker id, and this node's rows of distributed_lock.
 func (n *node) leave(ctx context.Context) error {
 	given := n.java.releaseAll(ctx)
 	st := n.s.dialect.statement("DELETE FROM qiao_node WHERE worker=").param(n.WorkerID()).add(" AND token=").param(n.token)

@@ -14,8 +14,8 @@ var (
 	_ storage.Keeper  = (*Store)(nil)
 )
 
-// PutNote implements storage.Movable. The groups are in Seata's table for them,
-// where a Java coordinator finds them too; other notes have one of ours.
+// PutNote implements storage.Movable. Transaction service groups (storage.NoteGroup) are stored in Seata's
+// vgroup_table, where a Java coordinator finds them too. All other notes are stored in qiao_note.
 func (s *Store) PutNote(ctx context.Context, n storage.Note) error {
 	if err := errors.Join(s.open(ctx), s.node.checkWritable()); err != nil {
 		return err
@@ -58,10 +58,11 @@ func (s *Store) SwapNote(ctx context.Context, old string, n storage.Note) error 
 	return nil
 }
 
-// swapStatement changes a row only if the note's value is old.
+// swapStatement builds a statement that writes n only if the note's current value is old.
 func (s *Store) swapStatement(old string, n storage.Note) *statement {
 	if old == "" {
-		// An INSERT IGNORE also ignores values that are too long, but SwapNote has checked these.
+		// INSERT IGNORE would also suppress the error for a string that is too long, but SwapNote has checked the
+		// lengths.
 		insert, unless := "INSERT IGNORE", ""
 		if s.dialect == postgresqlDialect {
 			insert, unless = "INSERT", " ON CONFLICT DO NOTHING"
@@ -74,11 +75,12 @@ func (s *Store) swapStatement(old string, n storage.Note) *statement {
 	}
 	st.add(" WHERE kind=").param(n.Kind).add(" AND note_key=").param(n.Key).add(" AND value=")
 	if s.dialect != postgresqlDialect {
-		st.add("BINARY ") // the column's collation takes A for a
+		st.add("BINARY ") // the column's collation is case-insensitive
 	}
 	return st.param(old)
 }
 
+// noteStatement builds the statement that writes n, or deletes it if its value is empty.
 func (s *Store) noteStatement(n storage.Note) (*statement, error) {
 	if n.Kind != storage.NoteGroup {
 		if err := errors.Join(s.widths.fits("qiao_note.kind", n.Kind), s.widths.fits("qiao_note.note_key", n.Key)); err != nil {
@@ -107,7 +109,8 @@ func (s *Store) noteStatement(n storage.Note) (*statement, error) {
 	if s.dialect != postgresqlDialect {
 		return st.add(s.dialect.upsert("vGroup,namespace,cluster", []string{"cluster"})), nil
 	}
-	// Seata's script makes vGroup the key there: the latest cluster replaces another.
+	// In Seata's script for PostgreSQL, vGroup alone is the primary key, so the latest cluster replaces the previous
+	// cluster.
 	st.add(" ON CONFLICT DO NOTHING; UPDATE vgroup_table SET namespace=").param(g.Namespace).add(", cluster=").param(g.Cluster)
 	st.add(" WHERE vGroup=").param(g.Name).add(" AND NOT EXISTS (SELECT 1 FROM vgroup_table WHERE vGroup=").param(g.Name)
 	return st.add(" AND namespace=").param(g.Namespace).add(" AND cluster=").param(g.Cluster).add(")"), nil
@@ -178,7 +181,7 @@ func (s *Store) Outcomes(ctx context.Context, f func(storage.Outcome) bool) erro
 	}
 }
 
-// Others implements storage.Movable. A node that died is listed until its lease ends.
+// Others implements storage.Movable. A node that has died is listed until its lease expires.
 func (s *Store) Others(ctx context.Context) ([]storage.Node, error) {
 	if err := s.open(ctx); err != nil {
 		return nil, err

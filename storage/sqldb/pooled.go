@@ -7,10 +7,12 @@ import (
 	"time"
 )
 
-// isPooled finds out whether two transactions on one connection may have different sessions
-// of the database, as PgBouncer gives them with pool_mode transaction: what one has set is
-// gone when another connection is in a transaction meanwhile. A pooler with one session for all
-// would let it wait for ever.
+// isPooled detects a connection pooler that gives each SQL transaction a different database session, such as PgBouncer
+// with pool_mode transaction.
+//
+// It sets a session variable on one connection, and opens a transaction on a second connection. Behind such a pooler,
+// the second connection takes over the session, and the first no longer sees the variable. The timeout is needed
+// because a pooler with only one session would block the check forever.
 func isPooled(ctx context.Context, db *sql.DB, d *dialect, timeout time.Duration) (pooled bool, err error) {
 	if d != postgresqlDialect {
 		return false, nil
@@ -29,7 +31,7 @@ func isPooled(ctx context.Context, db *sql.DB, d *dialect, timeout time.Duration
 	if err != nil {
 		return false, err
 	}
-	defer func() { _ = other.Rollback() }() // it does nothing
+	defer func() { _ = other.Rollback() }() // nothing was written
 	if _, err := other.ExecContext(ctx, "SELECT 1"); err != nil {
 		return false, err
 	}

@@ -17,13 +17,13 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// querier is a *sql.DB or a *sql.Tx.
+// querier runs SQL statements. It is implemented by *sql.DB, *sql.Tx, *transaction and retryingQuerier.
 type querier interface {
 	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }
 
-// maxList bounds the lists of one statement.
+// maxList is the largest number of values in an IN list, or of rows in an INSERT.
 const maxList = 1000
 
 // rowQuery is a query with a callback for its rows.
@@ -32,7 +32,8 @@ type rowQuery struct {
 	row func(*sql.Rows) error
 }
 
-// chunkedQueries builds a query for each chunk of values.
+// chunkedQueries splits values into chunks that fit into one statement, and builds a query for each chunk. All queries
+// use the callback row.
 func chunkedQueries[T any](values []T, build func(part []T) *statement, row func(*sql.Rows) error) (all []rowQuery) {
 	for len(values) > 0 {
 		n, size := 0, int64(0)
@@ -91,7 +92,7 @@ func runInOneTrip(ctx context.Context, q querier, all []rowQuery) error {
 	return nil
 }
 
-// valueBytes is about how long a value gets in a statement.
+// valueBytes estimates the length of a value in the text of a statement.
 func valueBytes(value any) int64 {
 	switch v := value.(type) {
 	case string:
@@ -102,13 +103,13 @@ func valueBytes(value any) int64 {
 	return 20
 }
 
-// query runs a statement and hands out its rows.
+// query runs a statement, and calls row for each result row.
 func query(ctx context.Context, q querier, s *statement, row func(*sql.Rows) error) error {
 	return runInOneTrip(ctx, q, []rowQuery{{s, row}})
 }
 
-// read fills in what the group is decided by. The rows of its transactions stay
-// locked until tx ends. Of those that m remembers only the revisions are read.
+// read loads everything that is needed to decide the group: its transactions, tombstones, lock holders and idempotency
+// keys. The rows of the transactions stay locked until tx ends. For cached transactions, only the revisions are read.
 func (g *group) read(ctx context.Context, tx querier, s *Store) error {
 	d := s.dialect
 	g.before, g.tombstones, g.holders = make(map[string]*record), make(map[int64]tombstone), make(map[storage.RowKey]holder)
@@ -137,8 +138,10 @@ func (g *group) read(ctx context.Context, tx querier, s *Store) error {
 	return g.readRest(ctx, tx, s, known, others)
 }
 
-// beginnings takes out the transactions that the group begins, and returns their ids.
-// Should one be there already, its key is in the way of the first INSERT.
+// beginnings splits xids into the transactions that the group begins, which it returns as ids, and the remaining XIDs.
+//
+// A new transaction need not be read. If it exists after all, the first INSERT fails with a duplicate key, and the
+// group is retried with everything read.
 func (g *group) beginnings(xids []string) (begun []int64, others []string) {
 	begins := make(map[string]int64)
 	for _, b := range g.batches {
@@ -156,8 +159,11 @@ func (g *group) beginnings(xids []string) (begun []int64, others []string) {
 	return begun, others
 }
 
-// readRest reads what the first queries could not know of: transactions that are not as they were remembered, and what
-// another program has made of some.
+// readRest runs the queries that depend on the results of the first queries. It reads the transactions whose cached
+// record was stale, the locks of branches that other programs have registered, and the tombstones of missing
+// transactions. It also adopts foreign writes.
+//
+// known holds the cached records, and others lists the XIDs that have been read in full.
 func (g *group) readRest(ctx context.Context, tx querier, s *Store, known map[string]*record, others []string) error {
 	d := s.dialect
 	var changed []string
@@ -168,7 +174,7 @@ func (g *group) readRest(ctx context.Context, tx querier, s *Store, known map[st
 	}
 	if len(changed) > 0 {
 		slices.Sort(changed)
-		clear(g.holders) // as they are after the wait for the transactions' rows
+		clear(g.holders) // read the holders again: they may have changed during the wait for the transactions' rows
 		if err := d.runQueries(ctx, tx, slices.Concat(d.full(changed, g.before), askHolders(d, g.rows(), g.holders))...); err != nil {
 			return fmt.Errorf("read the transactions that others changed: %w", err)
 		}
@@ -188,7 +194,7 @@ func (g *group) readRest(ctx context.Context, tx querier, s *Store, known map[st
 	}
 	for _, r := range read {
 		if r.damage != nil {
-			_ = s.damages.Found(r.XID, r.damage) // decide answers with it
+			_ = s.damages.Found(r.XID, r.damage) // decide returns the error to the caller
 			continue
 		}
 		r.adoptForeignWrite()
@@ -199,7 +205,7 @@ func (g *group) readRest(ctx context.Context, tx querier, s *Store, known map[st
 	return nil
 }
 
-// idsOf lists the ids in XIDs.
+// idsOf returns the sorted transaction ids of xids, skipping malformed XIDs.
 func idsOf(xids []string) (ids []int64) {
 	for _, x := range xids {
 		if _, id, err := xid.Parse(x); err == nil {
@@ -210,14 +216,16 @@ func idsOf(xids []string) (ids []int64) {
 	return ids
 }
 
-// lockAll locks transactions, and takes those that are remembered and still have the same
-// revision with the same content: a replica that takes over may lack the last one, and another node
-// has written one with its number since. Who reads or writes a transaction locks its row in qiao_global first, and those
-// of all its transactions in one order: nodes wait for each other here, and in no circle.
+// lockAll returns the queries that lock the group's rows in qiao_global, and validate the cached records in known.
+// Every group locks these rows before any others, in the order of their ids. Nodes therefore wait for each other here,
+// and cannot deadlock.
 //
-// A Java coordinator counts no revision, and may have its rows of distributed_lock elsewhere,
-// or none. foreign tells that Seata's tables have something else of a transaction than its
-// revision says. Branches are counted only where recounts asks for it.
+// A cached record is copied to g.before if both its revision and its fingerprint match. The revision alone is not
+// enough: a replica that takes over may lack the latest revision, and another node may have reused its number since.
+//
+// A Java coordinator does not increment revisions, and may use a different distributed_lock table, or none. So the
+// queries also compare the status and the number of branches in Seata's tables with the cached record, and set *foreign
+// if they differ. Branches are counted only if recounts asks for it.
 func (g *group) lockAll(d *dialect, known map[string]*record, others []string, foreign *bool) []rowQuery {
 	ids := make(map[int64]*record, len(known)+len(others))
 	for _, id := range idsOf(others) {
@@ -235,7 +243,7 @@ func (g *group) lockAll(d *dialect, known map[string]*record, others []string, f
 	return chunkedQueries(slices.Sorted(maps.Keys(ids)), func(part []int64) *statement {
 		return in(d.statement(fmt.Sprintf(d.revisions, decided)), part).add(" ORDER BY q.transaction_id FOR UPDATE").add(d.ofRevisions)
 	}, func(rows *sql.Rows) error {
-		var id, revision, left, status, branches int64 // what somebody wrote there may be nonsense
+		var id, revision, left, status, branches int64 // wide types, because edited rows may hold any value
 		err := rows.Scan(&id, &revision, &left, &status, &branches)
 		if r := ids[id]; r != nil && int64(r.Revision) == revision && r.left == left {
 			g.before[r.XID] = r
@@ -245,8 +253,8 @@ func (g *group) lockAll(d *dialect, known map[string]*record, others []string, f
 	})
 }
 
-// use is the hint that a table is to be read by an index. Without it the database may
-// read the whole table when it has just been small, and wait for rows that others have locked.
+// use returns an index hint, or "" if the dialect has no hints or index is empty. Without the hint, the database may
+// scan a whole table that was recently small, and wait for rows that other sessions have locked.
 func (d *dialect) use(index string) string {
 	if !d.hints || index == "" {
 		return ""
@@ -254,8 +262,8 @@ func (d *dialect) use(index string) string {
 	return " FORCE INDEX (" + index + ")"
 }
 
-// full asks for all of transactions that are locked. A Java coordinator knows the lock of
-// the row in global_table alone.
+// full returns the queries that read whole transactions into records. They also lock the transactions' rows in
+// global_table, which are the only locks that a Java coordinator respects.
 func (d *dialect) full(xids []string, records map[string]*record) (all []rowQuery) {
 	forUpdate := " FOR UPDATE"
 	if !d.lockingJoin {
@@ -269,17 +277,18 @@ func (d *dialect) full(xids []string, records map[string]*record) (all []rowQuer
 	}, into(records))...)
 }
 
-// readTombstones reads how transactions ended that are not there any more.
+// readTombstones reads the outcomes of finished transactions, by transaction id.
 func readTombstones(ctx context.Context, q querier, d *dialect, ids []int64) (map[int64]tombstone, error) {
 	tombstones := make(map[int64]tombstone)
 	err := d.runQueries(ctx, q, askTombstones(d, ids, tombstones)...)
 	return tombstones, wrap("read the tombstones", err)
 }
 
+// askTombstones returns the queries that read the outcomes of finished transactions into tombstones.
 func askTombstones(d *dialect, ids []int64, tombstones map[int64]tombstone) []rowQuery {
 	return chunkedQueries(ids, func(part []int64) *statement {
 		s := in(d.statement("SELECT transaction_id, xid, outcome, expires_at FROM qiao_tombstone WHERE transaction_id IN "), part)
-		// What another program has finished and removed, and nobody has ended yet.
+		// Include the transactions that another program has finished and removed, but that have no tombstone yet.
 		s.add(" UNION ALL SELECT transaction_id, xid, outcome, 0 FROM qiao_global WHERE outcome<>0 AND transaction_id IN ")
 		return in(s, part)
 	}, func(rows *sql.Rows) error {
@@ -294,13 +303,14 @@ func askTombstones(d *dialect, ids []int64, tombstones map[int64]tombstone) []ro
 	})
 }
 
-// readHolders reads who holds rows.
+// readHolders returns the holders of the wanted rows that are locked.
 func readHolders(ctx context.Context, q querier, d *dialect, wanted []storage.RowKey) (map[storage.RowKey]holder, error) {
 	holders := make(map[storage.RowKey]holder)
 	err := d.runQueries(ctx, q, askHolders(d, wanted, holders)...)
 	return holders, wrap("read the row locks", err)
 }
 
+// askHolders returns the queries that read the holders of the wanted rows into holders.
 func askHolders(d *dialect, wanted []storage.RowKey, holders map[storage.RowKey]holder) []rowQuery {
 	return chunkedQueries(wanted, func(part []storage.RowKey) *statement {
 		return in(d.statement(fmt.Sprintf(selectLocks, d.use("PRIMARY"))+" WHERE l.row_key IN "), part)
@@ -322,8 +332,8 @@ func scanLock(rows *sql.Rows) (row storage.RowKey, h holder, err error) {
 	return storage.RowKey(key), h, err
 }
 
-// selectRecords reads transactions with their branches in one statement, which
-// sees one moment.
+// selectRecords returns a query for transactions with their branches. It is a single statement, so it sees a consistent
+// snapshot.
 func (d *dialect) selectRecords(where string) string {
 	return fmt.Sprintf(selectRecords, d.created) + where
 }
@@ -339,9 +349,11 @@ const selectRecords = `SELECT g.xid, COALESCE(g.transaction_id,0), g.status, COA
 	FROM global_table g LEFT JOIN qiao_global q ON q.transaction_id = g.transaction_id
 	LEFT JOIN branch_table b ON b.xid = g.xid LEFT JOIN qiao_branch p ON p.branch_id = b.branch_id `
 
-// sortBranches gives branches their order: Java's, by gmt_create, which in tables of
-// Seata 1.0 knows seconds only. MariaDB would sort such long rows in a file, which it cannot
-// make when its disk is full.
+// sortBranches sorts the branches of each record by creation time, as Java does, and then by id. Ties are likely in the
+// tables of Seata 1.0, where gmt_create has a resolution of one second.
+//
+// The query has no ORDER BY, because MariaDB would sort such long rows in a temporary file, which it cannot create when
+// its disk is full.
 func sortBranches(records map[string]*record) {
 	for _, r := range records {
 		slices.SortFunc(r.Branches, func(a, b storage.Branch) int {
@@ -350,7 +362,7 @@ func sortBranches(records map[string]*record) {
 	}
 }
 
-// into adds rows of selectRecords to records.
+// into returns a row callback that adds the result of selectRecords to records.
 func into(records map[string]*record) func(*sql.Rows) error {
 	add := collect(records)
 	return func(rows *sql.Rows) error {
@@ -359,7 +371,8 @@ func into(records map[string]*record) func(*sql.Rows) error {
 	}
 }
 
-// collect adds rows of selectRecords to records and tells whose each is.
+// collect is like into, but its callback also returns the XID of each row. Invalid data is stored in record.damage,
+// rather than returned as an error.
 func collect(records map[string]*record) func(*sql.Rows) (string, error) {
 	return func(rows *sql.Rows) (string, error) {
 		one, branch, err := scanRecord(rows)
@@ -383,16 +396,16 @@ func collect(records map[string]*record) func(*sql.Rows) (string, error) {
 	}
 }
 
-// foundBranch is a branch as a row has it.
+// foundBranch is a branch as scanned from a row of selectRecords.
 type foundBranch struct {
 	storage.Branch
 	created int64
-	// bare: another program has registered it.
+	// bare is true if another program has registered the branch, so that it has no row in qiao_branch.
 	bare bool
 }
 
-// scanRecord reads a row of selectRecords: a transaction and, if it has one, one
-// of its branches, which is nil when one of the two is damaged.
+// scanRecord scans one row of selectRecords, which holds a transaction and at most one of its branches. The branch is
+// nil if the transaction has no branches, or if the transaction or the branch is damaged.
 func scanRecord(rows *sql.Rows) (*record, *foundBranch, error) {
 	r := &record{created: make(map[int64]int64)}
 	var b foundBranch

@@ -55,7 +55,8 @@ func (s *Store) load(ctx context.Context, x string) (storage.State, error) {
 	return storage.State{}, nil
 }
 
-// known is the state of a transaction that was read.
+// known returns the state of a record that was just read. It fails if the record is damaged. If another program has
+// changed the transaction, it first stores that change with takeOver.
 func (r *record) known(ctx context.Context, s *Store) (storage.State, error) {
 	if r.damage != nil {
 		return storage.State{}, s.damages.Found(r.XID, r.damage)
@@ -70,8 +71,9 @@ func (r *record) known(ctx context.Context, s *Store) (storage.State, error) {
 	return state, nil
 }
 
-// takeOver writes down what another program has made of a transaction as a
-// revision of its own, so that what it writes next is noticed as well.
+// takeOver stores another program's change of transaction x as a new revision, with a new fingerprint, so that the
+// program's next change is detected too. If the change reversed Qiao's decision, the decision is restored. It returns
+// the resulting state.
 func (s *Store) takeOver(ctx context.Context, x string) (state storage.State, err error) {
 	var damaged error
 	var overwritten protocol.GlobalStatus
@@ -83,7 +85,7 @@ func (s *Store) takeOver(ctx context.Context, x string) (state storage.State, er
 		}
 		r := g.before[x]
 		switch {
-		case r == nil: // it was removed meanwhile
+		case r == nil: // the transaction was removed meanwhile
 			for _, t := range g.tombstones {
 				state = storage.State{XID: x, Outcome: t.Outcome}
 			}
@@ -98,7 +100,7 @@ func (s *Store) takeOver(ctx context.Context, x string) (state storage.State, er
 			w.globals(nil, []*record{r})
 		}
 		w.companions([]*record{r})
-		if commits(r.Global.Status) { // Java may have died before it deleted them
+		if commits(r.Global.Status) { // Java may have died before it deleted the locks
 			where(w, s.dialect.deletes("lock_table", s.indexes.xid)+"xid IN ", []string{x})
 		}
 		w.flush()
@@ -114,7 +116,8 @@ func (s *Store) takeOver(ctx context.Context, x string) (state storage.State, er
 	return state, nil
 }
 
-// failed wraps an error of the database.
+// failed wraps a database error with the operation that was attempted. The result matches storage.ErrUnavailable,
+// unless the store is closed or the context was canceled.
 func (s *Store) failed(attempted string, err error) error {
 	if s.closed.Load() {
 		return storage.ErrClosed
@@ -135,7 +138,8 @@ func (s *Store) CheckLocks(ctx context.Context, x string, rows []storage.RowKey)
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	// Else a fail-over may give the row back to a transaction that is rolled back then.
+	// Use confirmed, because a failover could otherwise restore the lock of a row that was reported as free, and its
+	// holder might then be rolled back.
 	return s.confirmed(ctx, func() error { return s.checkLocks(ctx, x, rows) })
 }
 
@@ -160,20 +164,20 @@ func (s *Store) checkLocks(ctx context.Context, x string, rows []storage.RowKey)
 // scanPage is how many transactions Scan reads at once.
 const scanPage = 500
 
-// idsAfter asks for the ids of a page.
+// idsAfter builds the query for the next page of transaction ids.
 func (d *dialect) idsAfter(after int64) *statement {
 	return d.statement("SELECT transaction_id FROM global_table WHERE transaction_id>").param(after).
 		add(" ORDER BY transaction_id LIMIT ").param(scanPage)
 }
 
-// recordsOf asks for the transactions with the ids.
+// recordsOf builds the query for the transactions with the given ids.
 func (d *dialect) recordsOf(ids []int64) *statement {
 	return in(d.statement(d.selectRecords("WHERE g.transaction_id IN ")), ids)
 }
 
 // Scan implements storage.Store.
 func (s *Store) Scan(ctx context.Context, after int64, f func(storage.State) bool) error {
-	var damaged error // the first one
+	var damaged error // the first damage found
 	for {
 		if err := s.open(ctx); err != nil {
 			return err
@@ -200,13 +204,14 @@ func (s *Store) Scan(ctx context.Context, after int64, f func(storage.State) boo
 			return err
 		}
 		if len(ids) < scanPage {
-			return damaged // others go on beginning transactions, and it would never end
+			return damaged // Stop at a partial page. New transactions keep beginning, so an empty page might never come.
 		}
 	}
 }
 
-// scan hands out the transactions with the ids, in their order. ErrDamaged is the answer
-// when it has had all others.
+// scan reads the transactions with the given ids, and calls f with each, in the order of their ids. more is false if f
+// returned false. Damaged transactions are skipped, and storage.ErrDamaged is returned after f has seen all other
+// transactions.
 func (s *Store) scan(ctx context.Context, ids []int64, f func(storage.State) bool) (more bool, err error) {
 	records := make(map[string]*record)
 	var order []string
@@ -235,7 +240,7 @@ func (s *Store) scan(ctx context.Context, ids []int64, f func(storage.State) boo
 			damaged = cmp.Or(damaged, err)
 		case err != nil:
 			return false, err
-		case !state.Exists() || state.Finished(): // it was removed meanwhile
+		case !state.Exists() || state.Finished(): // the transaction was removed meanwhile
 		case !f(state):
 			return false, nil
 		}
@@ -277,7 +282,7 @@ func (s *Store) ScanLocks(ctx context.Context, f func(storage.RowKey, storage.Lo
 	}
 }
 
-// LastID implements storage.Store. It counts what other programs stored as well.
+// LastID implements storage.Store. It includes the ids that other programs have stored.
 func (s *Store) LastID(ctx context.Context) (int64, error) {
 	if err := s.open(ctx); err != nil {
 		return 0, err

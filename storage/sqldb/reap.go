@@ -11,19 +11,18 @@ import (
 )
 
 const (
-	// buriedFor is how long a transaction that another program has removed answers
-	// with its outcome.
+	// buriedFor is the lifetime of the tombstone for a transaction that another program has removed.
 	buriedFor = 3 * time.Minute
-	// A late branch is younger than its transaction's end; one this old, in seconds,
-	// has been answered for.
+	// lateBranch is the age in seconds at which a branch without a transaction is repaired. A late branch is younger
+	// than the end of its transaction, and by this age its registration has been answered.
 	lateBranch = 1
-	// A row lock whose branch does not come within so many seconds belongs to nothing.
+	// lostLock is the age in seconds at which a row lock that still has no branch counts as abandoned.
 	lostLock = 60
-	// maxReaped bounds how much is repaired at once.
+	// maxReaped limits the number of rows that each repair handles at once.
 	maxReaped = 500
 )
 
-// reap repairs what other programs leave behind.
+// reap repairs the inconsistencies that other programs, mainly Java coordinators, leave in the tables.
 func (s *Store) reap(ctx context.Context) error {
 	for _, mend := range []func(context.Context) error{s.tombstoneRemoved, s.dropCompanions, s.reviveLate, s.dropLocks} {
 		if err := mend(ctx); err != nil {
@@ -33,7 +32,8 @@ func (s *Store) reap(ctx context.Context) error {
 	return nil
 }
 
-// tombstoneRemoved leaves tombstones of transactions that another program has removed.
+// tombstoneRemoved finds the transactions that another program has removed from global_table. It deletes their rows in
+// qiao_global, and writes a tombstone if the outcome is known.
 func (s *Store) tombstoneRemoved(ctx context.Context) error {
 	var gone []ended
 	st := s.dialect.statement(`SELECT q.transaction_id, q.xid, q.outcome FROM qiao_global q
@@ -53,7 +53,8 @@ func (s *Store) tombstoneRemoved(ctx context.Context) error {
 		ids[i] = e.id
 	}
 	known := slices.DeleteFunc(gone, func(e ended) bool { return e.Outcome == protocol.StatusUnKnown })
-	// Java may have finished the rollback, or a commit that overwrote it. The tables look the same afterwards.
+	// Warn about transactions that had timed out. Java may have finished the rollback, or a commit that overwrote the
+	// rollback, and the tables look the same in both cases.
 	for _, e := range known {
 		if e.Outcome == protocol.StatusTimeoutRollbacked {
 			s.logger.Warn("another coordinator removed a transaction that had timed out; if its client was told that it is committed, "+
@@ -63,14 +64,14 @@ func (s *Store) tombstoneRemoved(ctx context.Context) error {
 	return wrap("write the tombstones of removed transactions", s.inTransaction(ctx, func(tx *sql.Tx) error {
 		w := s.newChangeWriter(ctx, tx)
 		w.remove("qiao_global", "transaction_id", ids)
-		// Some are there already when a commit was not answered.
+		// Upsert, because a tombstone may already exist after a COMMIT whose response was lost.
 		w.bury(known, s.dialect.upsert("transaction_id", []string{"outcome", "expires_at"}))
 		w.flush()
 		return w.err
 	}))
 }
 
-// dropCompanions deletes what this program kept of branches that another one removed.
+// dropCompanions deletes the rows in qiao_branch of branches that another program has removed from branch_table.
 func (s *Store) dropCompanions(ctx context.Context) error {
 	var gone []int64
 	st := s.dialect.statement(`SELECT p.branch_id FROM qiao_branch p
@@ -90,22 +91,22 @@ func (s *Store) dropCompanions(ctx context.Context) error {
 	return wrap("delete the remaining rows of removed branches", w.err)
 }
 
-// lateRegistration is a branch whose transaction is not there any more: Java looked at the
-// transaction, found it open, and registered the branch after its end.
+// lateRegistration describes a branch whose transaction no longer exists. This happens when a Java coordinator finds a
+// transaction open, and inserts the branch only after the transaction has ended.
 type lateRegistration struct {
 	xid    string
 	id     int64
 	branch int64
 	typ    string
-	// outcome is that of the transaction, 0 when nobody knows.
+	// outcome is the transaction's outcome, or 0 if it is unknown.
 	outcome protocol.GlobalStatus
 }
 
-// reviveLate brings a transaction with a late branch back as it was decided, so that
-// the branch is told to do likewise.
+// reviveLate finds branches that were registered after their transaction ended. It recreates each such transaction with
+// its original decision, so that the late branch is committed or rolled back like the other branches.
 func (s *Store) reviveLate(ctx context.Context) error {
 	var all []lateRegistration
-	// Those whose outcome nobody knows stay, and so come last.
+	// Branches with an unknown outcome are never repaired, so sort them last, or they could fill the LIMIT.
 	st := s.dialect.statement(`SELECT b.xid, COALESCE(b.transaction_id,0), b.branch_id, COALESCE(b.branch_type,''), COALESCE(t.outcome,0)
 		FROM branch_table b LEFT JOIN global_table g ON g.xid=b.xid
 		LEFT JOIN qiao_tombstone t ON t.transaction_id=b.transaction_id AND t.xid=b.xid
@@ -132,7 +133,8 @@ func (s *Store) reviveLate(ctx context.Context) error {
 	return nil
 }
 
-// revive brings the transaction of some late branches back.
+// revive recreates the transaction to which all the given late branches belong. If the outcome is unknown, it only logs
+// an error.
 func (s *Store) revive(ctx context.Context, branches []lateRegistration) error {
 	l := &branches[0]
 	status := revivedAs(l.outcome, branches)
@@ -152,7 +154,7 @@ func (s *Store) revive(ctx context.Context, branches []lateRegistration) error {
 		}
 		now := time.Now()
 		r := &record{decided: status}
-		// A revision that it cannot have had before: nodes may remember that.
+		// Use a revision that the transaction cannot have had before, because nodes may have cached an old revision.
 		r.XID, r.Revision = l.xid, uint64(now.UnixMilli())
 		r.Global.ID, r.Global.Status, r.Global.Name = l.id, status, "late branch"
 		r.Global.BeganAt, r.Global.TimeoutMillis, r.Global.DueAt = now.UnixMilli(), 60_000, now.UnixMilli()
@@ -169,7 +171,8 @@ func (s *Store) revive(ctx context.Context, branches []lateRegistration) error {
 	return err
 }
 
-// revivedAs is the status of a transaction that comes back; 0: it does not.
+// revivedAs returns the phase-two status with which a transaction with the given outcome is recreated, or StatusUnKnown
+// if it cannot be recreated.
 func revivedAs(outcome protocol.GlobalStatus, branches []lateRegistration) protocol.GlobalStatus {
 	switch outcome {
 	case protocol.StatusRollbacked:
@@ -187,8 +190,8 @@ func revivedAs(outcome protocol.GlobalStatus, branches []lateRegistration) proto
 	return protocol.StatusUnKnown
 }
 
-// dropLocks deletes row locks that belong to no branch and no transaction: Java locks
-// rows before it writes the branch.
+// dropLocks deletes old row locks that have neither a branch nor a transaction. Java can leave such locks behind,
+// because it locks rows before it writes the branch.
 func (s *Store) dropLocks(ctx context.Context) error {
 	var rows []string
 	st := s.dialect.statement(`SELECT l.row_key FROM lock_table l LEFT JOIN global_table g ON g.xid=l.xid
@@ -209,6 +212,7 @@ func (s *Store) dropLocks(ctx context.Context) error {
 	return wrap("delete row locks without a transaction", err)
 }
 
+// wrap prefixes err with the operation that was attempted. It returns nil if err is nil.
 func wrap(attempted string, err error) error {
 	if err == nil {
 		return nil

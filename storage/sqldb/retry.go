@@ -26,6 +26,7 @@ func (a retryingQuerier) ExecContext(ctx context.Context, text string, args ...a
 	return withRetry(ctx, a.s, func() (sql.Result, error) { return a.s.db.ExecContext(ctx, text, args...) })
 }
 
+// withRetry calls ask until it succeeds, ctx ends, or shouldRetry gives up. ask must be idempotent.
 func withRetry[T any](ctx context.Context, s *Store, ask func() (T, error)) (T, error) {
 	for attempt := 1; ; attempt++ {
 		answer, err := ask()
@@ -35,12 +36,13 @@ func withRetry[T any](ctx context.Context, s *Store, ask func() (T, error)) (T, 
 	}
 }
 
-// shouldRetry reports whether a failed statement may succeed now: it conflicted with another, or only its connection
-// was lost.
+// shouldRetry reports whether to retry a failed statement, and prepares for the retry. A statement is retried, a
+// limited number of times, if it conflicted with another SQL transaction, reached a read-only server, or lost its
+// connection.
 func (s *Store) shouldRetry(ctx context.Context, err error, attempt int) bool {
 	switch s.dialect.failure(err) {
 	case raced:
-		_ = sleep.For(ctx, time.Duration(attempt)*time.Millisecond) // they finish first
+		_ = sleep.For(ctx, time.Duration(attempt)*time.Millisecond) // let the conflicting transaction finish
 		return attempt < maxAttempts
 	case elsewhere:
 		s.closeIdleConnections()
@@ -62,7 +64,7 @@ func (s *Store) inTransaction(ctx context.Context, f func(*sql.Tx) error) error 
 		if err != nil {
 			return struct{}{}, err
 		}
-		defer func() { _ = tx.Rollback() }() // after a commit it does nothing
+		defer func() { _ = tx.Rollback() }() // no effect after a commit
 		if err := f(tx); err != nil {
 			return struct{}{}, err
 		}
@@ -71,16 +73,17 @@ func (s *Store) inTransaction(ctx context.Context, f func(*sql.Tx) error) error 
 	return err
 }
 
-// discardBrokenConnections pings until it finds a live connection, which the next statement gets. When one connection
-// breaks, others usually have too, because the database or a proxy restarted. Closing all would cost more than was
-// lost.
+// discardBrokenConnections pings pooled connections until it finds a live connection, which the next statement then
+// gets. When one connection breaks, others have usually broken too, because the database or a proxy restarted. Closing
+// all connections would be more expensive, because some may still work.
 func (s *Store) discardBrokenConnections(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout/5)
 	defer cancel()
 	for range s.connections {
 		err := s.db.PingContext(ctx)
-		if !errors.Is(err, driver.ErrBadConn) && !errors.Is(err, mysql.ErrInvalidConn) { // the latter broke at this question
-			return // who asks next is told what is wrong, if anything is
+		if !errors.Is(err, driver.ErrBadConn) && !errors.Is(err, mysql.ErrInvalidConn) {
+			// ErrInvalidConn: the connection broke during this ping
+			return // any other error is reported by the next statement
 		}
 	}
 }

@@ -12,21 +12,23 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
-// comparison is how lock_table.row_key is compared. Rows that the database takes
-// for one are one here as well, or a lock could be lost: two transactions then
-// exclude each other that need not.
+// comparison describes how the database compares values of lock_table.row_key. Depending on the collation, different
+// strings such as "a" and "A" may be the same key.
+//
+// The store must treat such keys as equal in memory too, or a lock could be lost. The price is a false conflict between
+// two transactions whose rows really differ.
 type comparison struct {
-	// collation is "" when different texts are different keys.
+	// collation is the column's collation, or "" if different strings are always different keys.
 	collation string
-	// padded: spaces at the end do not count.
+	// padded is true if trailing spaces are ignored.
 	padded bool
-	// folded: texts count as one for other reasons than spaces, as 'A' and 'a' do.
+	// folded is true if strings can be equal for reasons other than trailing spaces, as 'A' and 'a' can.
 	folded bool
 	// characters is the length of the column.
 	characters int64
 }
 
-// compares asks the database how it compares the column.
+// compares asks the database how it compares lock_table.row_key.
 func (w widths) compares(ctx context.Context, q querier, d *dialect) (comparison, error) {
 	column := w["lock_table.row_key"]
 	if column.collation == "" {
@@ -41,13 +43,13 @@ func (w widths) compares(ctx context.Context, q querier, d *dialect) (comparison
 	return c, nil
 }
 
-// text is an expression for a text as the column has it.
+// text returns an SQL expression for text in the column's character set and collation.
 func (c comparison) text(d *dialect, text string) string {
 	charset, _, _ := strings.Cut(c.collation, "_")
 	return d.statement("CONVERT(").string(text).add(" USING " + charset + ") COLLATE " + c.collation).text.String()
 }
 
-// warning tells people what to change, or nothing.
+// warning returns advice for the operator if the collation causes false conflicts, and "" otherwise.
 func (c comparison) warning() string {
 	if !c.folded {
 		return ""
@@ -57,11 +59,11 @@ func (c comparison) warning() string {
 		c.collation, c.characters)
 }
 
-// classes maps each row to the one that stands for all that the database takes for
-// the same. nil: each for itself.
+// classes maps each row key to the representative of its equivalence class, which is the set of keys that the database
+// treats as equal. In a nil map, each key represents itself.
 type classes map[storage.RowKey]storage.RowKey
 
-// of is the row that stands for row.
+// of returns the representative of row.
 func (c classes) of(row storage.RowKey) storage.RowKey {
 	if c == nil {
 		return row
@@ -69,10 +71,11 @@ func (c classes) of(row storage.RowKey) storage.RowKey {
 	return c[row]
 }
 
-// maxWeights is how many rows one statement weighs.
+// maxWeights is the largest number of row keys that weigh sends in one statement.
 const maxWeights = 100
 
-// classes finds the classes among the rows.
+// classes groups the given row keys into equivalence classes. It sorts rows in place, and queries the database only if
+// c.folded is set.
 func (c comparison) classes(ctx context.Context, q querier, d *dialect, rows []storage.RowKey) (classes, error) {
 	if !c.folded && !c.padded {
 		return nil, nil
@@ -105,7 +108,8 @@ func (c comparison) classes(ctx context.Context, q querier, d *dialect, rows []s
 	return all, nil
 }
 
-// weigh has the database reduce rows to what it compares.
+// weigh asks the database for the WEIGHT_STRING of each row key. Two keys are equal under the collation if their
+// weights are equal.
 func (c comparison) weigh(ctx context.Context, q querier, d *dialect, rows []storage.RowKey) ([]string, error) {
 	length := ""
 	if c.padded {
@@ -135,8 +139,9 @@ func (c comparison) weigh(ctx context.Context, q querier, d *dialect, rows []sto
 	return weights, err
 }
 
-// classify makes the rows that the group has to do with comparable: those it wants,
-// those its transactions hold, and those that stand in lock_table.
+// classify computes g.classes for all row keys that concern the group: the wanted rows, the rows that its transactions
+// hold, and the rows found in lock_table. It then replaces the keys of g.holders and g.wantedRows with their
+// representatives, and sets g.found.
 func (g *group) classify(ctx context.Context, q querier, d *dialect, c comparison) error {
 	rows := g.rows()
 	for row := range g.holders {
@@ -161,7 +166,7 @@ func (g *group) classify(ctx context.Context, q querier, d *dialect, c compariso
 	return nil
 }
 
-// holders has each class's holder under the row that stands for it.
+// holders returns all with each row key replaced by its representative.
 func (c classes) holders(all map[storage.RowKey]holder) map[storage.RowKey]holder {
 	if c == nil {
 		return all

@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// statement builds the text of statements, with their values in it: there is
-// nothing to prepare, and several go in one round trip.
+// statement builds the text of one or more SQL statements, with the values inlined as literals. Nothing has to be
+// prepared, and several statements can be sent in one round trip.
 type statement struct {
 	d    *dialect
 	text strings.Builder
@@ -23,30 +23,31 @@ func (d *dialect) statement(text string) *statement {
 	return s
 }
 
-// exec runs the statements and returns what the last one did.
+// exec runs the statements, and returns the result of the last statement.
 func (s *statement) exec(ctx context.Context, q querier) (sql.Result, error) {
 	return q.ExecContext(ctx, s.text.String())
 }
 
+// add appends raw SQL, without quoting.
 func (s *statement) add(text string) *statement {
 	s.text.WriteString(text)
 	return s
 }
 
-// number adds a number.
+// number appends an integer literal.
 func (s *statement) number(n int64) *statement {
 	var digits [20]byte
 	s.text.Write(strconv.AppendInt(digits[:0], n, 10))
 	return s
 }
 
-// string adds a text.
+// string appends a quoted string literal.
 func (s *statement) string(text string) *statement {
 	s.d.literal(&s.text, text)
 	return s
 }
 
-// boolean adds a boolean.
+// boolean appends TRUE or FALSE.
 func (s *statement) boolean(is bool) *statement {
 	if is {
 		return s.add("TRUE")
@@ -54,7 +55,8 @@ func (s *statement) boolean(is bool) *statement {
 	return s.add("FALSE")
 }
 
-// param adds a value: a text, a number or a truth, or what is made of one.
+// param appends arg as a literal. Its underlying type must be a string, a signed integer or a bool; otherwise param
+// panics.
 func (s *statement) param(arg any) *statement {
 	switch v := reflect.ValueOf(arg); {
 	case v.Kind() == reflect.String:
@@ -67,7 +69,7 @@ func (s *statement) param(arg any) *statement {
 	panic(fmt.Sprintf("a statement takes no %T", arg))
 }
 
-// timestamp adds a timestamp, from microseconds since 1970.
+// timestamp appends a timestamp expression for a time in Unix microseconds.
 func (s *statement) timestamp(micros int64) *statement {
 	s.add(s.d.moment[0]).number(micros / 1_000_000).add(".")
 	var digits [8]byte
@@ -75,7 +77,7 @@ func (s *statement) timestamp(micros int64) *statement {
 	return s.add(s.d.moment[1])
 }
 
-// in adds a list of values in parentheses.
+// in appends a comma-separated list of literals in parentheses.
 func in[T any](s *statement, values []T) *statement {
 	s.add("(")
 	for i, v := range values {
@@ -87,7 +89,7 @@ func in[T any](s *statement, values []T) *statement {
 	return s.add(")")
 }
 
-// params adds values with commas between them.
+// params appends a comma-separated list of literals.
 func (s *statement) params(args ...any) *statement {
 	for i, arg := range args {
 		if i > 0 {
@@ -98,8 +100,8 @@ func (s *statement) params(args ...any) *statement {
 	return s
 }
 
-// mysqlLiteral quotes a text. What the session's sql_mode may read in one way or
-// another is written in hexadecimal.
+// mysqlLiteral appends text as a MySQL string literal. A string with quotes, backslashes or certain control characters
+// is written in hexadecimal, because the meaning of escapes depends on the session's sql_mode.
 func mysqlLiteral(dst *strings.Builder, text string) {
 	if !strings.ContainsAny(text, "\\'\x00\x1a") {
 		dst.WriteByte('\'')
@@ -112,7 +114,8 @@ func mysqlLiteral(dst *strings.Builder, text string) {
 	dst.WriteByte('\'')
 }
 
-// postgresqlLiteral quotes a text in the form that no setting changes.
+// postgresqlLiteral appends text as a PostgreSQL string literal, in a form that does not depend on
+// standard_conforming_strings.
 func postgresqlLiteral(dst *strings.Builder, text string) {
 	if !strings.ContainsAny(text, `\'`) {
 		dst.WriteByte('\'')
@@ -130,5 +133,5 @@ func postgresqlLiteral(dst *strings.Builder, text string) {
 	dst.WriteByte('\'')
 }
 
-// literalBytes is about how long a text may get in a statement.
+// literalBytes returns an upper bound on the length of the literal for text.
 func literalBytes(text string) int64 { return 2*int64(len(text)) + 16 }

@@ -18,59 +18,63 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
-// Config says where the database is.
+// Config configures a Store: how to reach the database, and how this node identifies itself.
 type Config struct {
 	// Type is mysql (MySQL 8), mariadb or postgresql.
 	Type string
-	// DSN is that of go-sql-driver/mysql, or a URL or DSN of libpq.
+	// DSN is a DSN of go-sql-driver/mysql, or a libpq URL or DSN. The function DSN builds it from a JDBC URL.
 	DSN string
-	// CreateTables has missing tables created (script/server/db). Otherwise they
-	// must be there.
+	// CreateTables makes Open create missing tables, with the scripts in script/server/db. Otherwise the tables must
+	// exist.
 	CreateTables bool
-	// Existing refuses a database without Seata's tables, of which CreateTables would make an empty store.
+	// Existing makes Open fail if the database lacks Seata's tables. Without it, CreateTables would turn a wrong
+	// database into an empty store.
 	Existing bool
-	// Connections bounds those for reading; one more writes. Default 8.
+	// Connections limits the number of connections for reading. The writer uses one more. The default is 8.
 	Connections int
-	// Timeout bounds one SQL transaction. Default 10 s.
+	// Timeout limits the duration of one SQL transaction. The default is 10 s.
 	Timeout time.Duration
-	// PasswordNow, when not nil, tells the password for each new connection, in place of the DSN's.
+	// PasswordNow, if not nil, returns the password for each new connection. It overrides the password in the DSN.
 	PasswordNow func() string
-	// Address is host:port, where clients and the other nodes reach this one.
+	// Address is the host:port at which clients and other nodes reach this node.
 	Address string
-	// Lease is how long a node that is not heard of keeps its worker id and its
-	// share of the due work. Default 6 s.
+	// Lease is how long a node keeps its worker id, and its share of timeouts and retries, without a renewal. The
+	// default is 6 s.
 	Lease time.Duration
-	// Logger is told what nobody gets as an error. Default: nothing is told.
+	// Logger receives the problems that are not returned to a caller as errors. The default discards them.
 	Logger *slog.Logger
 
-	// watch is how often it looks for Java coordinators. Default 1 s.
+	// watch is how often the node checks for Java coordinators. The default is 1 s.
 	watch time.Duration
-	// javaMemory and holdTime are for tests in which nothing ends by itself. The defaults are the constants of these names.
+	// javaMemory and holdTime override the constants of the same names, for tests in which nothing should expire.
 	javaMemory, holdTime time.Duration
 }
 
-// Store implements storage.Store on a database that other coordinators may use at
-// the same time.
+// Store implements storage.Store on an SQL database that other coordinators may use at the same time.
+//
+// Submit queues Batches for a single writer goroutine (writer.go). Reads run on the caller's goroutine (reads.go). Two
+// more goroutines renew the node's lease (node.go), and watch for Java coordinators (watch.go).
 type Store struct {
 	dialect *dialect
 	db      *sql.DB
 	timeout time.Duration
 	logger  *slog.Logger
-	// connections are kept open.
+	// connections is the size of the pool, including the writer's connection.
 	connections int
 	widths      widths
 	indexes     lockIndexes
-	// rowKeys is how lock_table.row_key is compared.
+	// rowKeys describes how the database compares lock_table.row_key.
 	rowKeys comparison
-	// ascii: qiao_global.evidence takes no other text.
+	// ascii is true if qiao_global.evidence cannot hold all of Unicode, so that only ASCII is written to it.
 	ascii bool
-	// lossy are settings of the database that it lacks to keep what it acknowledges, or "".
+	// lossy names the settings that the database needs in order to make acknowledged commits durable, or is "" if it
+	// has them.
 	lossy string
-	// splits: reads are answered by a server that takes no writes.
+	// splits is true if some reads are served by a read-only server, as behind a proxy that splits reads from writes.
 	splits bool
-	// pooled: each transaction has another session of the database.
+	// pooled is true if a pooler gives each SQL transaction a different session: see isPooled.
 	pooled bool
-	// packet is how many bytes a statement has at most; 0: any.
+	// packet is the largest size of a statement in bytes, or 0 if there is no limit.
 	packet int64
 	node   *node
 
@@ -78,28 +82,34 @@ type Store struct {
 	cache   *recordCache
 	blocked lockTimeouts
 	damages *shared.Damages
+	// writing waits for the writer goroutine.
 	writing sync.WaitGroup
+	// holding waits for the goroutines that renew the lease and watch for Java.
 	holding sync.WaitGroup
 	counts  shared.Counts
-	tries   atomic.Uint64 // SQL transactions, those that were undone as well
+	tries   atomic.Uint64 // attempted SQL transactions of the writer, including failed attempts
+	// purged is when all expired tombstones were last deleted, by the Batches' clock.
 	purged  atomic.Int64
-	reached atomic.Pointer[dueTransaction] // where listLaterDue has ended
-	doubted atomic.Int64                   // the mark of the latest commit if nobody has acknowledged that, or 0: see confirmed
+	reached atomic.Pointer[dueTransaction] // where the last call of listLaterDue stopped
+	// doubted is the key of the writer's mark while its latest COMMIT is unacknowledged, and 0 otherwise: see
+	// confirmed.
+	doubted atomic.Int64
 
-	ending  <-chan struct{} // closed by end when nothing is to be waited for any more
+	ending  <-chan struct{} // closed by end, to stop background work and retries
 	end     context.CancelFunc
 	closed  atomic.Bool
 	closing sync.Once
-	err     error
+	// err is the result of Close.
+	err error
 }
 
 var _ storage.Shared = (*Store)(nil)
 
-// ErrConfig reports a Config that cannot work, or a database without the tables.
+// ErrConfig reports an invalid Config, or a database that lacks the tables.
 var ErrConfig = shared.ErrConfig
 
-// Open connects to the database and checks its tables. The errors name the table or
-// the setting.
+// Open connects to the database, checks its tables, and leases a worker id. Its errors name the table or setting that
+// is at fault.
 func Open(ctx context.Context, cfg Config) (*Store, error) {
 	d := dialects[cfg.Type]
 	if d == nil {
@@ -137,7 +147,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	return s, nil
 }
 
-// prepare connects, looks at the tables and takes a worker id.
+// prepare connects, checks the tables and the server's settings, and leases a worker id.
 func (s *Store) prepare(ctx context.Context, cfg Config) (err error) {
 	first, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
@@ -157,7 +167,8 @@ func (s *Store) prepare(ctx context.Context, cfg Config) (err error) {
 	return err
 }
 
-// probe asks the database what it cannot be told.
+// probe detects the properties of the database that the store must adapt to or warn about: Galera, durability settings,
+// read-only replicas, index names, poolers, the collation of row keys, and the packet size.
 func (s *Store) probe(ctx context.Context) (err error) {
 	var galera bool
 	if s.dialect.galera != "" {
@@ -173,7 +184,7 @@ func (s *Store) probe(ctx context.Context) (err error) {
 	if err := s.readSetting(ctx, s.dialect.lossy, &s.lossy); err != nil {
 		return err
 	}
-	for i := 0; i < 8 && !s.splits; i++ { // a proxy may choose another server each time
+	for i := 0; i < 8 && !s.splits; i++ { // ask several times, because a proxy may choose a different server each time
 		if err := s.readSetting(ctx, s.dialect.replica, &s.splits); err != nil {
 			return err
 		}
@@ -197,8 +208,8 @@ func (s *Store) probe(ctx context.Context) (err error) {
 	return nil
 }
 
-// readSetting scans the answer to a query for a server setting into dest. If the server lacks the setting or refuses the
-// query, dest is unchanged. Only a transient failure is an error.
+// readSetting runs a query for a server setting, and scans the result into dest. If the server lacks the setting or
+// refuses the query, dest is unchanged. Only a transient failure is an error.
 func (s *Store) readSetting(ctx context.Context, text string, dest any) error {
 	err := query(ctx, s.db, s.dialect.statement(text), func(rows *sql.Rows) error { return rows.Scan(dest) })
 	if sqlerr.Transient(err) {
@@ -207,7 +218,7 @@ func (s *Store) readSetting(ctx context.Context, text string, dest any) error {
 	return nil
 }
 
-// Warning reports what of the database should be changed, or nothing.
+// Warning returns advice about database settings that the operator should change, or "" if there is none.
 func (s *Store) Warning() string {
 	warnings := []string{s.rowKeys.warning()}
 	if s.lossy != "" {
@@ -227,7 +238,8 @@ func (s *Store) Warning() string {
 	return strings.Join(slices.DeleteFunc(warnings, func(w string) bool { return w == "" }), "; ")
 }
 
-// exec runs one statement by itself and tells how many rows it changed or found.
+// exec runs one statement in autocommit mode, without retries. It returns the number of rows that the statement
+// matched, even if it left them unchanged.
 func (s *Store) exec(ctx context.Context, st *statement) (int64, error) {
 	result, err := st.exec(ctx, s.db)
 	if err != nil {
@@ -236,13 +248,14 @@ func (s *Store) exec(ctx context.Context, st *statement) (int64, error) {
 	return result.RowsAffected()
 }
 
-// closeIdleConnections closes those that nobody uses.
+// closeIdleConnections closes the pool's unused connections, so that new connections can find a new primary.
 func (s *Store) closeIdleConnections() {
 	s.db.SetMaxIdleConns(0)
 	s.db.SetMaxIdleConns(s.connections)
 }
 
-// open reports why nothing can be asked now, or nil.
+// open checks that the store can run a query now. It returns an error if the store is closed, ctx has ended, or the
+// database is known to be unreachable.
 func (s *Store) open(ctx context.Context) error {
 	if s.closed.Load() {
 		return storage.ErrClosed
@@ -269,10 +282,11 @@ func (s *Store) Submit(b *storage.Batch, done func(error)) error {
 // ReadsAtOnce implements storage.Store.
 func (s *Store) ReadsAtOnce() bool { return false }
 
-// Behind is how long the store needs for the Batches beyond those that it takes next.
+// Behind estimates how long the writer needs for the waiting Batches that do not fit into the next group. It is 0 while
+// the writer keeps up.
 func (s *Store) Behind() time.Duration { return s.queue.Behind() }
 
-// Close implements storage.Store. It may be called again.
+// Close implements storage.Store. It may be called more than once.
 func (s *Store) Close() error {
 	s.closing.Do(func() {
 		s.closed.Store(true)
@@ -287,8 +301,9 @@ func (s *Store) Close() error {
 	return s.err
 }
 
-// WorkerID is this node's part of new ids, 0 to 1023. It is nobody else's. It may
-// change: a Java coordinator takes its own without asking.
+// WorkerID returns this node's worker id, from 0 to 1023, which is part of every id that it generates. No other Qiao
+// node has the same worker id. It may change at run time, for example because a Java coordinator picks its own worker
+// id without checking for conflicts.
 func (s *Store) WorkerID() int { return s.node.WorkerID() }
 
 // Nodes implements storage.Shared.
@@ -297,11 +312,11 @@ func (s *Store) Nodes() []storage.Node { return s.node.Nodes() }
 // AfterRenewal calls done with the nodes that are alive now: see shared.Node.AfterRenewal.
 func (s *Store) AfterRenewal(done func([]storage.Node, error)) { s.node.AfterRenewal(done) }
 
-// Ready reports why the store takes nothing now, or nil.
+// Ready returns the reason why the store accepts no writes now, or nil.
 func (s *Store) Ready() error { return cmp.Or(s.node.checkWritable(), s.node.Trouble()) }
 
-// Failed is closed when this node must not go on: see ErrLeaseLost.
+// Failed returns a channel that is closed when this node must stop: see ErrLeaseLost.
 func (s *Store) Failed() <-chan struct{} { return s.node.Failed() }
 
-// Err reports why the node failed, or nil.
+// Err returns the error with which the node has failed, or nil.
 func (s *Store) Err() error { return s.node.Err() }

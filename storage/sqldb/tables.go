@@ -14,8 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// prepareTables creates the tables if it may, checks that they are there, and
-// returns how much their columns hold.
+// prepareTables creates missing tables if cfg allows it, checks that all required tables exist, and returns the widths
+// of their character columns.
 func prepareTables(ctx context.Context, db *sql.DB, d *dialect, cfg *Config) (widths, error) {
 	if cfg.Existing {
 		if w, err := readWidths(ctx, db, d); err != nil || w["global_table.xid"] == (width{}) {
@@ -51,8 +51,9 @@ func readWidths(ctx context.Context, db *sql.DB, d *dialect) (widths, error) {
 	return w, nil
 }
 
-// evidenceIsASCII reports whether qiao_global.evidence does not take any text: it had the character set of the server
-// once. If it may, it gives the column a wider one.
+// evidenceIsASCII reports whether the column qiao_global.evidence is unable to hold all of Unicode. In tables from
+// older releases, it has the server's default character set. If alter is true, the function first tries to convert the
+// column.
 func evidenceIsASCII(ctx context.Context, db *sql.DB, d *dialect, alter bool) (bool, error) {
 	var charset string
 	ask := func() error {
@@ -60,7 +61,7 @@ func evidenceIsASCII(ctx context.Context, db *sql.DB, d *dialect, alter bool) (b
 	}
 	err := ask()
 	if err == nil && charset != d.unicode && alter && d.widen != "" {
-		_, _ = db.ExecContext(ctx, d.widen) // else it goes on as it is: a user may not have the right
+		_, _ = db.ExecContext(ctx, d.widen) // the user may lack the privilege; the column is then used as it is
 		err = ask()
 	}
 	if err != nil {
@@ -69,8 +70,9 @@ func evidenceIsASCII(ctx context.Context, db *sql.DB, d *dialect, alter bool) (b
 	return charset != d.unicode, nil
 }
 
-// lockIndexes are the names of the indexes of lock_table that begin with xid and with
-// branch_id, which Seata's scripts name in different ways; "": none, or none is asked for.
+// lockIndexes holds the names of the indexes of lock_table that begin with xid and with branch_id, for use in index
+// hints. Seata's scripts name these indexes in different ways. A name is "" if the index is missing, or if the dialect
+// has no hints.
 type lockIndexes struct{ xid, branch string }
 
 func findLockIndexes(ctx context.Context, q querier, d *dialect) (i lockIndexes, err error) {
@@ -92,8 +94,8 @@ func findLockIndexes(ctx context.Context, q querier, d *dialect) (i lockIndexes,
 	return i, wrap("find the indexes of lock_table", err)
 }
 
-// createTables creates what is missing. An index that is there under another name is
-// not: Seata 2.1 renamed those of its script for PostgreSQL.
+// createTables creates the missing tables and indexes. It skips an index that exists under a different name, because
+// Seata 2.1 renamed the indexes in its script for PostgreSQL.
 func createTables(ctx context.Context, db *sql.DB, d *dialect) error {
 	indexes := make(map[string]bool)
 	if d.indexes != "" {
@@ -118,7 +120,8 @@ func createTables(ctx context.Context, db *sql.DB, d *dialect) error {
 	return nil
 }
 
-// widths tells, by table.column, what the character columns hold.
+// widths maps each character column, as lowercase "table.column", to its length and collation. The store uses it to
+// refuse or shorten strings before they reach the database.
 type widths map[string]width
 
 type width struct {
@@ -126,8 +129,8 @@ type width struct {
 	collation  string
 }
 
-// name returns a transaction's name as its column can hold it. The name is only descriptive, so neither its
-// characters nor its length prevent a begin. Java's coordinator truncates it, too.
+// name adapts a transaction's name to its column: it truncates the name, and replaces unsupported characters with "?".
+// The name is only descriptive, so it should never prevent a begin. Java's coordinator truncates it, too.
 func (w widths) name(text string) string {
 	if c, limited := w["global_table.transaction_name"]; limited && int64(utf8.RuneCountInString(text)) > c.characters {
 		text = string([]rune(text)[:c.characters])
@@ -141,7 +144,8 @@ func (w widths) name(text string) string {
 	}, text)
 }
 
-// labels returns a transaction's labels as their column can hold them. Java's coordinator leaves that column alone.
+// labels truncates a transaction's labels to fit global_table.application_data. Java's coordinator does not use that
+// column.
 func (w widths) labels(l storage.Labels) storage.Labels {
 	if c, limited := w["global_table.application_data"]; limited && int64(len(l)) > c.characters {
 		return l.Truncate(int(c.characters))
@@ -149,8 +153,7 @@ func (w widths) labels(l storage.Labels) storage.Labels {
 	return l
 }
 
-// names is the last character that the names of transactions can have, as far as their
-// character set tells.
+// names returns the highest code point that the character set of global_table.transaction_name can hold.
 func (w widths) names() rune {
 	charset, _, _ := strings.Cut(w["global_table.transaction_name"].collation, "_")
 	switch charset {
@@ -164,7 +167,7 @@ func (w widths) names() rune {
 	return utf8.MaxRune
 }
 
-// complete reports which table is missing.
+// complete returns an error that names the first missing table, or nil if all required tables exist.
 func (w widths) complete(d *dialect) error {
 	for _, column := range []string{
 		"global_table.xid", "branch_table.xid", "lock_table.row_key", "distributed_lock.lock_key",
@@ -179,16 +182,15 @@ func (w widths) complete(d *dialect) error {
 	return nil
 }
 
-// ErrTooLong reports a text that is longer than its column. Nothing was written,
-// and to try again does not help: widen the column, as script/server/db does, or
-// shorten the text.
+// ErrTooLong reports a string that is longer than its column. Nothing was written, and retrying does not help. Widen
+// the column, as the scripts in script/server/db do, or shorten the string.
 var ErrTooLong error = storage.Unfit("longer than the column of the store")
 
-// ErrBadText reports a text that is not UTF-8 or has a character that the tables do not
-// have, such as 0 in PostgreSQL. Nothing was written, and to try again does not help.
+// ErrBadText reports a string that is not valid UTF-8, or that contains a character which the tables cannot hold, such
+// as NUL in PostgreSQL. Nothing was written, and retrying does not help.
 var ErrBadText error = storage.Unfit("no text for the database")
 
-// check refuses a Batch with a text that a column does not take.
+// check returns ErrTooLong if a string in b does not fit into its column.
 func (w widths) check(b *storage.Batch) error {
 	err := w.fits("global_table.xid", b.XID)
 	if g := b.Global; g != nil {
@@ -221,7 +223,7 @@ func (w widths) branch(b *storage.Branch) error {
 	})
 }
 
-// fits checks one text against its column.
+// fits returns ErrTooLong if text has more characters than the column can hold.
 func (w widths) fits(column, text string) error {
 	c, limited := w[column]
 	if !limited || int64(len(text)) <= c.characters {
@@ -234,14 +236,14 @@ func (w widths) fits(column, text string) error {
 }
 
 const (
-	// minPacket is the least max_allowed_packet of MySQL that is enough.
+	// minPacket is the smallest value of MySQL's max_allowed_packet that the store accepts.
 	minPacket = 4 * maxScript
-	// packetRest is what a script may have besides one long row.
+	// packetRest is the part of a packet that is reserved for the rest of a script, beside one long row.
 	packetRest = 3 * maxScript
 )
 
-// fitsPacket refuses a row that no statement can carry, and texts that the database
-// does not take.
+// fitsPacket refuses a Batch with a row that is too large for one statement, or with a string that the database cannot
+// store.
 func (s *Store) fitsPacket(b *storage.Batch) error {
 	err := s.text("the transaction's name", b.XID, "")
 	if g := b.Global; g != nil {
@@ -263,7 +265,8 @@ func (s *Store) fitsPacket(b *storage.Batch) error {
 	return err
 }
 
-// text checks two texts of a row.
+// text checks that two strings of one row fit into a statement together, and contain only characters that the database
+// accepts. what describes the row in error messages.
 func (s *Store) text(what, a, b string) error {
 	if n := literalBytes(a) + literalBytes(b); s.packet > 0 && n > s.packet-packetRest {
 		return fmt.Errorf("%w: %s takes up to %d bytes of a statement, and max_allowed_packet is %d: raise it in the database", ErrTooLong, what, n, s.packet)

@@ -7,15 +7,15 @@ import (
 	"time"
 )
 
-// transaction is an SQL transaction on a connection of its own, which begins with the
-// first statement: in the same round trip where the database takes scripts.
+// transaction is an SQL transaction on a dedicated connection. Unlike sql.Tx, it starts lazily with its first
+// statement. If the dialect supports scripts, START TRANSACTION shares that statement's round trip.
 type transaction struct {
 	conn         *sql.Conn
 	d            *dialect
 	begun, ended bool
 }
 
-// transact takes a connection. The transaction must be closed.
+// transact takes a connection from the pool, and returns a transaction on it. The caller must close the transaction.
 func (s *Store) transact(ctx context.Context) (*transaction, error) {
 	conn, err := s.db.Conn(ctx)
 	if err != nil {
@@ -24,7 +24,8 @@ func (s *Store) transact(ctx context.Context) (*transaction, error) {
 	return &transaction{conn: conn, d: s.dialect}, nil
 }
 
-// begin prefixes text with what starts the transaction, if that is still needed.
+// begin starts the transaction if it has not started yet, and returns the SQL to send for text. It either prefixes text
+// with START TRANSACTION, or sends that statement separately.
 func (t *transaction) begin(ctx context.Context, text string) (string, error) {
 	if t.begun {
 		return text, nil
@@ -55,24 +56,24 @@ func (t *transaction) ExecContext(ctx context.Context, text string, args ...any)
 	return t.conn.ExecContext(ctx, text, args...)
 }
 
-// commit commits. After an error the outcome is not known.
+// commit commits the transaction. After an error, the outcome is unknown.
 func (t *transaction) commit(ctx context.Context) error {
 	_, err := t.conn.ExecContext(ctx, "COMMIT")
 	t.ended = err == nil
 	return err
 }
 
-// close gives the connection back, after a rollback if nothing was committed. It may be
-// called again.
+// close rolls the transaction back unless it was committed, and returns the connection to the pool. It may be called
+// more than once.
 func (t *transaction) close() {
 	if t.begun && !t.ended {
 		t.ended = true
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		if _, err := t.conn.ExecContext(ctx, "ROLLBACK"); err != nil {
-			// Who uses the connection next must not find it in a transaction.
+			// Discard the connection, so that its next user does not find it inside a transaction.
 			_ = t.conn.Raw(func(any) error { return driver.ErrBadConn })
 		}
 	}
-	_ = t.conn.Close() // the pool drops one that fails
+	_ = t.conn.Close() // the pool drops a broken connection
 }

@@ -18,22 +18,24 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// DSN makes the DSN of a Config from the settings that Seata's users have: the
-// database's type, its JDBC URL, the user and the password. A URL without the
-// "jdbc:" is understood as well. Of the URL's parameters those are taken over that
-// mean something to the Go driver: useSSL, sslMode, serverSslCert, sslcert, sslkey,
-// connectTimeout and socketTimeout for MySQL, sslmode and those of libpq for PostgreSQL; the others
-// are the Java driver's own.
+// DSN builds Config.DSN from the settings that Seata's users already have: the database type, the JDBC URL, the user
+// and the password. The URL's prefix "jdbc:" is optional.
 //
-// A URL of PostgreSQL may name several hosts, as in jdbc:postgresql://a:5432,b:5432/seata. The store then uses the one
-// that accepts writes, whatever targetServerType or target_session_attrs say. Java's connectTimeout is the time for each.
+// Only the URL parameters that have a meaning for the Go driver are used. The remaining parameters are specific to the
+// Java drivers, and are ignored.
+//   - For MySQL, these are useSSL, sslMode, serverSslCert, sslcert, sslkey, connectTimeout and socketTimeout.
+//   - For PostgreSQL, these are currentSchema, sslmode and other libpq parameters.
+//
+// A PostgreSQL URL may name several hosts, as in jdbc:postgresql://a:5432,b:5432/seata. The store then uses the host
+// that accepts writes, regardless of targetServerType and target_session_attrs. Java's connectTimeout applies to each
+// host.
 func DSN(kind, address, user, password string) (string, error) {
 	u, hosts, err := parseURL(strings.TrimPrefix(address, "jdbc:"))
 	switch {
 	case err != nil:
 		var parse *url.Error
 		if errors.As(err, &parse) {
-			err = parse.Err // which does not repeat the URL
+			err = parse.Err // the inner error does not repeat the URL
 		}
 		return "", fmt.Errorf("%w: the URL of the database: %w; want jdbc:%s://host:port/database", ErrConfig, err, kind)
 	case u.User != nil:
@@ -54,10 +56,11 @@ func DSN(kind, address, user, password string) (string, error) {
 	return mysqlDSN(u, user, password)
 }
 
-// authority finds the hosts of a URL, if no user precedes them.
+// authority splits a URL into its scheme, its list of hosts, and the rest. It does not match a URL that contains a
+// user.
 var authority = regexp.MustCompile(`^([^:/?#]+://)([^/?#@]*)([/?#].*)?$`)
 
-// parseURL is url.Parse for a URL that may have several hosts, with commas between them.
+// parseURL is like url.Parse, but accepts a comma-separated list of hosts, which it returns separately.
 func parseURL(address string) (u *url.URL, hosts []string, err error) {
 	single := []string{address}
 	if parts := authority.FindStringSubmatch(address); parts != nil {
@@ -97,8 +100,11 @@ func mysqlDSN(u *url.URL, user, password string) (string, error) {
 	return cfg.FormatDSN(), nil
 }
 
-// mysqlTLS reads the parameters of both Java drivers, MySQL's and MariaDB's, as a name for the Go
-// driver. Those for a certificate of our own are libpq's: Java's drivers take it in a form of Java.
+// mysqlTLS translates the TLS parameters of both Java drivers, MySQL's and MariaDB's, to the name of a TLS
+// configuration of the Go driver. It registers that configuration if necessary.
+//
+// A client certificate is given with libpq's parameters sslcert and sslkey, because the Java drivers expect it in a
+// Java-specific format.
 func mysqlTLS(query url.Values) (name string, err error) {
 	files := certs.Files{CA: strings.TrimPrefix(query.Get("serverSslCert"), "file:"), Cert: query.Get("sslcert"), Key: query.Get("sslkey")}
 	switch mode := strings.ToUpper(strings.ReplaceAll(query.Get("sslMode"), "-", "_")); mode {
@@ -131,7 +137,8 @@ func mysqlTLS(query url.Values) (name string, err error) {
 	}
 	c := source.Lasting()
 	c.InsecureSkipVerify = name == "skip-verify"
-	c.ClientSessionCache = nil // a server may refuse a session that it has not prepared for certificates
+	// a server may refuse to resume a session if it has not set up resumption for client certificates
+	c.ClientSessionCache = nil
 	name = fmt.Sprintf("%s %q", name, files)
 	return name, mysql.RegisterTLSConfig(name, c)
 }
@@ -157,6 +164,7 @@ func postgresqlDSN(u *url.URL, hosts []string, user, password string) string {
 	return dsn.String()
 }
 
+// withPort returns host as host:port, using the given port if host has none.
 func withPort(host, port string) string {
 	name, given, err := net.SplitHostPort(host)
 	if err != nil {

@@ -10,13 +10,15 @@ import (
 )
 
 const (
-	// javaPeriod is a little longer than Java's between two looks for work.
+	// javaPeriod is slightly longer than the interval at which a Java coordinator takes the rows of distributed_lock.
 	javaPeriod = 1300 * time.Millisecond
-	// With a Java coordinator what it leaves behind is looked for often.
+	// reapEvery is the interval between two calls of cleanUp. While a Java coordinator is present, reapBesideJava
+	// applies instead.
 	reapEvery, reapBesideJava = time.Minute, 3 * time.Second
 )
 
-// watch looks for Java coordinators and repairs what they leave, until life ends.
+// watch runs the node's periodic checks until life ends. It detects Java coordinators, maintains this node's rows of
+// distributed_lock, rechecks damaged transactions, and repairs the inconsistencies that other programs leave.
 func (n *node) watch(life context.Context, every time.Duration) {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
@@ -50,14 +52,14 @@ func (n *node) watch(life context.Context, every time.Duration) {
 		case err == nil:
 			failing = ""
 		case failing != err.Error():
-			failing = err.Error() // told once
+			failing = err.Error() // log a repeated error only once
 			n.s.logger.Warn("the checks for other coordinators on the same tables failed; trying again", "error", err)
 		}
 	}
 }
 
-// cleanUp looks for what no coordinator may leave: a worker id that two have, and rows
-// that belong to nothing. One node does the latter for all.
+// cleanUp resolves two problems that other coordinators can cause: a worker id that is used twice, and rows that belong
+// to no transaction. Only the live node with the lowest worker id repairs the rows.
 func (n *node) cleanUp(ctx context.Context) error {
 	if err := n.avoidClash(ctx); err != nil {
 		return err
@@ -68,8 +70,8 @@ func (n *node) cleanUp(ctx context.Context) error {
 	return n.s.reap(ctx)
 }
 
-// avoidClash takes another worker id when a coordinator that does not ask, a Java
-// one, makes ids with this node's.
+// avoidClash switches to another worker id if another coordinator generates ids with this node's worker id. A Java
+// coordinator may do that, because it takes no lease.
 func (n *node) avoidClash(ctx context.Context) error {
 	if n.address == "" {
 		return nil

@@ -15,8 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// write carries out the change. The order of the tables is the same for
-// every group.
+// write runs the statements for the change. Every group writes the tables in the same order.
 func (c *change) write(w *changeWriter) error {
 	w.globals(c.begun, c.moved)
 	w.companions(slices.Concat(c.begun, c.moved, c.touched))
@@ -29,17 +28,18 @@ func (c *change) write(w *changeWriter) error {
 	return w.err
 }
 
-// changeWriter runs statements until one fails.
+// changeWriter collects write statements into scripts, and sends each script in one round trip. After the first error
+// it sends nothing more, and keeps that error in err.
 type changeWriter struct {
 	d       *dialect
 	ascii   bool // see Store.ascii
 	widths  widths
 	indexes lockIndexes
-	now     int64 // microseconds since 1970
+	now     int64 // in Unix microseconds
 	err     error
 
 	run func(*statement) (sql.Result, error)
-	// script is what has not been run yet.
+	// script holds the statements that have not been sent yet.
 	script *statement
 }
 
@@ -47,10 +47,12 @@ func (s *Store) newChangeWriter(ctx context.Context, tx querier) *changeWriter {
 	return &changeWriter{d: s.dialect, ascii: s.ascii, widths: s.widths, indexes: s.indexes, now: time.Now().UnixMicro(), run: func(st *statement) (sql.Result, error) { return st.exec(ctx, tx) }}
 }
 
-// maxScript is how long a script gets, in bytes, when its last row is a small one.
+// maxScript is the size in bytes above which a script is sent before another statement is added. A long last statement
+// or row can make the script larger.
 const maxScript = 256 << 10
 
-// begin starts a statement.
+// begin starts a new statement with text, and returns the script for the caller to complete. It first sends the pending
+// script if that is full, or if the dialect needs each statement sent separately.
 func (w *changeWriter) begin(text string) *statement {
 	switch {
 	case w.script == nil:
@@ -65,11 +67,10 @@ func (w *changeWriter) begin(text string) *statement {
 	return w.script.add(text)
 }
 
-// long tells that the statement should end with this row.
+// long reports whether the script is so long that the current statement should take no more rows.
 func (w *changeWriter) long() bool { return w.script.text.Len() > 2*maxScript }
 
-// flush runs what has not been run yet and returns how many rows the last
-// statement changed.
+// flush sends the pending script, and returns the number of rows that its last statement changed.
 func (w *changeWriter) flush() (changed int64) {
 	s := w.script
 	w.script = nil
@@ -86,7 +87,8 @@ func (w *changeWriter) flush() (changed int64) {
 	return changed
 }
 
-// insert writes rows of values; end is what follows.
+// insert adds INSERT statements for rows, as many as their number and size require. values appends the tuple for one
+// row. end is appended to each statement, for example an upsert clause.
 func insert[T any](w *changeWriter, into string, rows []T, end string, values func(s *statement, row T)) {
 	for len(rows) > 0 {
 		s := w.begin("INSERT INTO ").add(into).add(" VALUES ")
@@ -101,7 +103,8 @@ func insert[T any](w *changeWriter, into string, rows []T, end string, values fu
 	}
 }
 
-// where writes a statement for the rows whose keys are in the list.
+// where adds statements that consist of text, which must end in "IN ", and a list of keys. A long list is split over
+// several statements.
 func where[T any](w *changeWriter, text string, keys []T) {
 	for len(keys) > 0 {
 		s := w.begin(text).add("(")
@@ -116,7 +119,7 @@ func where[T any](w *changeWriter, text string, keys []T) {
 	}
 }
 
-// tuple adds the parameters of a row.
+// tuple appends the values of one row, in parentheses.
 func (s *statement) tuple(args ...any) *statement { return in(s, args) }
 
 const (
@@ -125,6 +128,7 @@ const (
 	lockColumns   = "lock_table (row_key,xid,transaction_id,branch_id,resource_id,table_name,pk,status,gmt_create,gmt_modified)"
 )
 
+// globals writes global_table: it inserts the begun transactions, and updates the moved transactions.
 func (w *changeWriter) globals(begun, moved []*record) {
 	global := func(s *statement, r *record) {
 		g := &r.Global
@@ -142,7 +146,8 @@ func (w *changeWriter) globals(begun, moved []*record) {
 	}), global)
 }
 
-// statuses writes those that differ in their status alone, and returns the others.
+// statuses updates the transactions whose row changes only in its status, with one UPDATE for each status. It returns
+// the remaining transactions.
 func (w *changeWriter) statuses(moved []*record) (others []*record) {
 	alike := make(map[protocol.GlobalStatus][]string)
 	for _, r := range moved {
@@ -159,7 +164,8 @@ func (w *changeWriter) statuses(moved []*record) (others []*record) {
 	return others
 }
 
-// companions writes what global_table has no place for.
+// companions upserts the transactions' rows in qiao_global, which hold the data for which global_table has no columns.
+// It also updates the fingerprint in each record.
 func (w *changeWriter) companions(all []*record) {
 	insert(w, "qiao_global (transaction_id,xid,revision,due_at,attempts,evidence,seen,decided,outcome,freed)", all,
 		w.d.upsert("transaction_id", []string{"revision", "due_at", "attempts", "evidence", "seen", "decided", "outcome", "freed"}),
@@ -172,8 +178,8 @@ func (w *changeWriter) companions(all []*record) {
 		})
 }
 
-// evidence is for people: a character that the database does not take must not keep
-// a transaction from its end.
+// evidence replaces or escapes the characters that the column qiao_global.evidence cannot hold. The text is only
+// informational, so such a character must not keep a transaction from finishing.
 func (w *changeWriter) evidence(text string) string {
 	text = strings.ReplaceAll(strings.ToValidUTF8(text, "\uFFFD"), "\x00", "\uFFFD")
 	if !w.ascii {
@@ -204,12 +210,13 @@ func (w *changeWriter) branches(c *change) {
 	w.remove("qiao_branch", "branch_id", c.gone)
 }
 
-// remove deletes the rows with the primary keys.
+// remove deletes the rows with the given primary keys.
 func (w *changeWriter) remove(table, column string, keys []int64) {
 	where(w, w.d.deletes(table, "PRIMARY")+column+" IN ", keys)
 }
 
-// deletes begins a statement that deletes by an index.
+// deletes returns the start of a DELETE statement, up to WHERE, with a hint for the given index if the dialect has
+// hints.
 func (d *dialect) deletes(table, index string) string {
 	if hint := d.use(index); hint != "" {
 		return "DELETE FROM " + table + " USING " + table + hint + " WHERE "
@@ -229,8 +236,8 @@ func (w *changeWriter) locks(c *change) {
 			add(",").timestamp(w.now).add(",").timestamp(w.now).add(")")
 	}
 	w.separately(w.d.deletes("lock_table", w.indexes.branch)+"branch_id IN ", c.frees)
-	// By their owner: a Java coordinator may have let go of a row that this program
-	// believes to be locked, and another transaction may have it now.
+	// Delete locks by their owner, not by row key. A Java coordinator may have released a row that Qiao believes to be
+	// locked, and another transaction may hold it now.
 	where(w, w.d.deletes("lock_table", w.indexes.xid)+"xid IN ", c.unlocked)
 	where(w, w.d.deletes("lock_table", w.indexes.branch)+"branch_id IN ", c.unlockedBranches)
 	insert(w, lockColumns, c.taken, "", lock)
@@ -238,7 +245,7 @@ func (w *changeWriter) locks(c *change) {
 	w.separately("UPDATE lock_table"+w.d.use(w.indexes.branch)+" SET status=1 WHERE branch_id IN ", c.marks)
 }
 
-// separately has each part of the keys in a script of its own.
+// separately is like where, but sends each part of the keys in a separate round trip.
 func (w *changeWriter) separately(text string, parts [][]int64) {
 	for _, part := range parts {
 		w.flush()
@@ -247,8 +254,11 @@ func (w *changeWriter) separately(text string, parts [][]int64) {
 	}
 }
 
-// end removes transactions, whose tombstones are written, and flushes. A transaction
-// that another program has added a branch to stays: the group is decided again.
+// end deletes the rows of finished transactions, and flushes the script. Their tombstones must already be in the
+// script.
+//
+// If another program has just added a branch to one of these transactions, end fails with errRaced, and the group is
+// decided again.
 func (w *changeWriter) end(all []ended) {
 	for part := range slices.Chunk(all, maxList) {
 		var xids []string
@@ -272,12 +282,13 @@ func (w *changeWriter) end(all []ended) {
 	w.flush()
 }
 
+// bury inserts tombstones. ifThere is an optional upsert clause.
 func (w *changeWriter) bury(all []ended, ifThere string) {
 	insert(w, "qiao_tombstone (transaction_id,xid,outcome,expires_at)", all, ifThere,
 		func(s *statement, e ended) { s.tuple(e.id, e.xid, int(e.Outcome), e.ExpiresAt) })
 }
 
-// notes writes and removes notes of ours.
+// notes writes notes to qiao_note, and deletes the notes whose value is empty.
 func (w *changeWriter) notes(all []storage.Note) {
 	for _, n := range all {
 		if n.Value == "" {
@@ -289,10 +300,10 @@ func (w *changeWriter) notes(all []storage.Note) {
 	}
 }
 
-// errRaced: another program wrote what this SQL transaction reckoned with.
+// errRaced reports that another program has changed data on which this SQL transaction relied. The group is retried.
 var errRaced = errors.New("another coordinator was faster")
 
-// ids remembers the latest id of each worker.
+// ids stores the latest id of each worker in qiao_ids.
 func (w *changeWriter) ids(used map[int64]int64) {
 	insert(w, "qiao_ids (worker,last_id)", slices.Sorted(maps.Keys(used)), w.d.keepGreatest,
 		func(s *statement, worker int64) { s.tuple(worker, used[worker]) })

@@ -12,47 +12,48 @@ import (
 )
 
 const (
-	// maxGroup bounds the Batches of one SQL transaction, and maxGroupRows the rows
-	// that they lock; one Batch alone may lock more.
+	// maxGroup limits the number of Batches in one SQL transaction, and maxGroupRows limits the number of rows that
+	// they lock. A single Batch may lock more rows.
 	maxGroup     = 256
 	maxGroupRows = 4000
-	// gatherShare: an SQL transaction waits for its callers for such a part of the time
-	// that the last one took.
+	// gatherShare limits how long the writer waits for more Batches after a group. With 4, it waits for at most a
+	// quarter of the time that the group took.
 	gatherShare = 4
-	// maxAttempts is how often a group is tried that others are in the way of.
+	// maxAttempts limits the attempts for a group that conflicts with other SQL transactions.
 	maxAttempts = 20
-	// lostAttempts is how often one is tried whose connection fails.
+	// lostAttempts limits the attempts for a group whose connection fails.
 	lostAttempts = 3
 )
 
-// request is one caller's Batch.
+// request is a submitted Batch that waits for the writer.
 type request struct {
 	batch *storage.Batch
-	// done gets the outcome, on the goroutine that writes.
-	done  func(error)
+	// done is called with the outcome, on the writer's goroutine.
+	done func(error)
+	// since is when the Batch was submitted.
 	since time.Time
 }
 
-// limits are those of one SQL transaction.
+// limits bounds the size of a group.
 var limits = shared.Limits[request]{Requests: maxGroup, Size: maxGroupRows, Of: func(r request) (rows int) {
 	for i := range r.batch.Add {
-		rows += 1 + len(r.batch.Add[i].LockKey)/8 // about a row for eight bytes
+		rows += 1 + len(r.batch.Add[i].LockKey)/8 // estimate one row for every eight bytes of the lock key
 	}
 	return rows
 }}
 
-// writer carries out groups, one after the other: more at a time would be smaller ones,
-// and what an SQL transaction costs besides its rows is much of it.
+// writer writes groups of Batches, one SQL transaction at a time. A node has only one writer, because concurrent
+// writers would have smaller groups, and much of the cost of an SQL transaction is fixed.
 type writer struct {
 	s *Store
-	// mark is the row of qiao_ids that has the number of the latest SQL transaction,
-	// commits. The numbers began with first.
+	// mark is the key of this writer's row in qiao_ids (see prepareMark). commits is the number that the latest SQL
+	// transaction wrote there, and first is the number with which this writer started.
 	mark, commits, first int64
-	// keysPurged is when expired keys were last deleted, by the clock of the Batches.
+	// keysPurged is when all expired idempotency keys were last deleted, by the Batches' clock.
 	keysPurged int64
 }
 
-// write carries out what was queued together.
+// write writes the requests that the queue hands over as one group, and then waits briefly for the next group to fill.
 func (w *writer) write(requests []request) {
 	if requests = w.s.rejectStale(requests); len(requests) > 0 {
 		began := time.Now()
@@ -61,11 +62,12 @@ func (w *writer) write(requests []request) {
 	}
 }
 
-// writeAll carries out one group. When the database refuses the whole of it, which
-// may be the fault of one Batch, each is tried by itself.
+// writeAll writes one group, and calls the callbacks of its requests. If the database refuses the group, times out on a
+// lock or is full, a single Batch may be at fault. Each Batch is then tried separately.
 func (w *writer) writeAll(requests []request) { w.writeBefore(requests, false) }
 
-// writeBefore is writeAll; others reports whether more wait for its end than the queue has.
+// writeBefore implements writeAll. others is true if requests outside the queue may be waiting for this group, as they
+// are after a group was split.
 func (w *writer) writeBefore(requests []request, others bool) {
 	batches := make([]*storage.Batch, len(requests))
 	for i, r := range requests {
@@ -89,12 +91,12 @@ func (w *writer) writeBefore(requests []request, others bool) {
 	}
 }
 
-// errRefused: the database did not take a statement for what it says. It may be the fault of one Batch, or the store's user
-// lacks a right.
+// errRefused reports that the database rejected a statement itself. One Batch may be at fault, or the store's user may
+// lack a privilege.
 var errRefused error = storage.Lasting("the database refused it")
 
-// commit decides the Batches and makes what they amount to durable. It returns the
-// result of each, or the error of all.
+// commit decides the Batches and makes the result durable, retrying after conflicts and lost connections. It returns
+// either one result for each Batch, or an error that applies to all of them.
 func (w *writer) commit(batches []*storage.Batch, others bool) ([]error, error) {
 	s := w.s
 	started := time.Now()
@@ -119,8 +121,8 @@ func (w *writer) commit(batches []*storage.Batch, others bool) ([]error, error) 
 	}
 }
 
-// classifyFailure reports whether to retry a group that failed without writing anything, and returns the error for its
-// callers otherwise.
+// classifyFailure reports whether to retry a group whose attempt has failed. It also returns the error to give to the
+// callers if there is no retry. A group with an unknown outcome is never retried.
 func (s *Store) classifyFailure(err error, attempt int) (again bool, told error) {
 	if errors.Is(err, storage.ErrUnknown) {
 		return false, err
@@ -129,7 +131,7 @@ func (s *Store) classifyFailure(err error, attempt int) (again bool, told error)
 	case raced:
 	case lockTimedOut:
 		return true, fmt.Errorf("%w: %w: %w", storage.ErrUnavailable, errLockTimeout, err)
-	case elsewhere: // after a fail-over: the next connections find the new primary
+	case elsewhere: // after a failover, new connections find the new primary
 		s.closeIdleConnections()
 		return false, fmt.Errorf("%w: this database server is read-only: %w", storage.ErrUnavailable, err)
 	case full:
@@ -140,7 +142,7 @@ func (s *Store) classifyFailure(err error, attempt int) (again bool, told error)
 		return false, fmt.Errorf("%w: %w: %w; give the tables the character set %s", ErrBadText, errRefused, err, s.dialect.unicode)
 	default:
 		if !errors.Is(err, errRaced) {
-			// The connection may be the only thing that was lost.
+			// Perhaps only the connection was lost, so retry on another connection.
 			again = attempt < lostAttempts && !errors.Is(err, context.DeadlineExceeded)
 			if again {
 				s.discardBrokenConnections(context.Background())
@@ -151,8 +153,8 @@ func (s *Store) classifyFailure(err error, attempt int) (again bool, told error)
 	return attempt < maxAttempts, fmt.Errorf("%w: %d conflicts with other writers: %w", storage.ErrUnavailable, attempt, err)
 }
 
-// try carries the group out in one SQL transaction. Unless the error wraps
-// storage.ErrUnknown, nothing was written.
+// try makes one attempt to read, decide and write the group in one SQL transaction. wrote is false if all Batches were
+// refused. After an error, nothing was written, unless the error wraps storage.ErrUnknown.
 func (w *writer) try(g *group) (wrote bool, err error) {
 	s := w.s
 	s.tries.Add(1)
@@ -196,7 +198,7 @@ func (w *writer) try(g *group) (wrote bool, err error) {
 		s.doubted.Store(0)
 	} else {
 		s.doubted.Store(w.mark)
-		tx.close() // or settle would wait for its locks
+		tx.close() // otherwise resolveCommit would wait for the locks of tx
 		committed, err := w.resolveCommit()
 		switch {
 		case err != nil:
@@ -213,28 +215,31 @@ func (w *writer) try(g *group) (wrote bool, err error) {
 }
 
 const (
-	// purgeEvery is how often tombstones that have expired are deleted, in milliseconds by the clock of the Batches; purgeMany is how
-	// many go with one group. If there are more, the next groups delete them.
+	// purgeEvery is the interval at which expired tombstones and idempotency keys are deleted, in milliseconds by the
+	// Batches' clock. purgeMany is the largest number that one group deletes. If there are more, the following groups
+	// continue.
 	purgeEvery = 5000
 	purgeMany  = 1000
 )
 
-// purge deletes tombstones that have expired, if it is time to, and reports whether those were all.
+// purge deletes up to purgeMany expired tombstones, if purgeEvery has passed. It returns true if it ran, and no expired
+// tombstones are left.
 func (s *Store) purge(w *changeWriter, clock int64) bool {
-	if since := clock - s.purged.Load(); -purgeEvery < since && since < purgeEvery { // it may have been put back
+	if since := clock - s.purged.Load(); -purgeEvery < since && since < purgeEvery {
+		// since is negative if the clock was set back
 		return false
 	}
-	// By this node's clock and the database's: one that is fast must not take what
-	// others left.
+	// A tombstone must have expired by both this node's clock and the database's clock, so that a fast clock does not
+	// delete other nodes' tombstones too early.
 	expired := fmt.Sprintf("expires_at<=%d AND expires_at<=%s ORDER BY expires_at LIMIT %d", clock, s.dialect.clock, purgeMany)
-	if s.dialect == postgresqlDialect { // whose DELETE has no limit
+	if s.dialect == postgresqlDialect { // PostgreSQL's DELETE has no LIMIT
 		expired = "transaction_id IN (SELECT transaction_id FROM qiao_tombstone WHERE " + expired + ")"
 	}
 	w.begin("DELETE FROM qiao_tombstone WHERE " + expired)
 	return w.flush() < purgeMany
 }
 
-// count counts the Batches that were applied.
+// count adds a finished group to the store's statistics.
 func (s *Store) count(g *group, wrote bool) {
 	if !wrote {
 		return

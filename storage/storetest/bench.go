@@ -16,8 +16,9 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Life is what a committed transaction with two branches applies, from begin to tombstone. It takes the
-// ids up to id+2.
+// Life returns the five Batches of a committed transaction with two branches: the begin, two registrations, the commit
+// decision, and the end, which leaves a tombstone. The transaction gets the given id, and its branches get id+1 and
+// id+2.
 func Life(id int64) []*storage.Batch {
 	x := xid.New("127.0.0.1:8091", id)
 	began := &storage.Global{
@@ -39,8 +40,9 @@ func Life(id int64) []*storage.Batch {
 	}
 }
 
-// Benchmark takes transactions with two branches through a store, five batches each, from so many callers
-// at once, each waiting for its own.
+// Benchmark measures the throughput, latency and CPU cost of a store with 1 to 1024 concurrent callers. Each caller
+// applies the Batches of [Life], and waits for one Batch before it sends the next. One benchmark operation is one
+// Batch.
 func Benchmark(b *testing.B, open func(b *testing.B) storage.Store) {
 	for _, callers := range []int{1, 64, 256, 1024} {
 		b.Run(fmt.Sprintf("callers=%d", callers), func(b *testing.B) {

@@ -32,8 +32,8 @@ func (w *world) together(f func(worker int) error) {
 	require.NoError(w, errors.Join(errs...))
 }
 
-// testConcurrentRevisions: of batches computed from one revision exactly one
-// wins, and none of the winners is lost.
+// testConcurrentRevisions checks optimistic concurrency control. Of the Batches computed from the same revision,
+// exactly one succeeds, and no successful Batch is lost.
 func testConcurrentRevisions(w *world) {
 	s := w.begin()
 	var won atomic.Int64
@@ -61,7 +61,7 @@ func testConcurrentRevisions(w *world) {
 	})
 }
 
-// testConcurrentLocks: a row has one holder at any moment.
+// testConcurrentLocks checks that at most one transaction holds the lock on a row at any moment.
 func testConcurrentLocks(w *world) {
 	var holding atomic.Int64
 	var acquired atomic.Int64
@@ -94,9 +94,9 @@ func testConcurrentLocks(w *world) {
 	w.twice(func() { require.Empty(w, w.holders()) })
 }
 
-// testConcurrentTransactions lets each worker take transactions of its own
-// through random lives over shared rows. Afterwards, and after reopening, each
-// is exactly what was acknowledged, and the locks are those of the branches.
+// testConcurrentTransactions has each worker apply random Batches to separate transactions that compete for the same
+// rows. Afterwards, and again after a reopen, each transaction must be in the state that the store acknowledged, and
+// the held locks must be exactly the locks of the remaining branches.
 func testConcurrentTransactions(w *world) {
 	expected := make([][]storage.State, workers)
 	w.together(func(worker int) (err error) {
@@ -131,6 +131,7 @@ func testConcurrentTransactions(w *world) {
 	})
 }
 
+// lockedRows returns the rows that the branches of s hold locks on.
 func lockedRows(w *world, s storage.State) []storage.RowKey {
 	var all []storage.RowKey
 	for _, branch := range s.Branches {
@@ -143,8 +144,8 @@ func lockedRows(w *world, s storage.State) []storage.RowKey {
 	return all
 }
 
-// live takes a few transactions through rounds random batches and returns their
-// states by what was acknowledged.
+// live begins a few transactions and applies up to rounds random Batches to them. It returns the states that the store
+// must then have, computed from the acknowledged Batches. A Batch that fails on another transaction's lock is skipped.
 func (w *world) live(ctx context.Context, random *rand.Rand) ([]storage.State, error) {
 	states := make([]storage.State, 0, rounds)
 	for range rounds {
@@ -177,6 +178,7 @@ func (w *world) live(ctx context.Context, random *rand.Rand) ([]storage.State, e
 	return states, nil
 }
 
+// randomBatch returns a random valid next step for s, or nil if s has finished.
 func (w *world) randomBatch(random *rand.Rand, s storage.State) *storage.Batch {
 	if s.Finished() {
 		return nil

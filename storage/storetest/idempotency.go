@@ -11,7 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// beginWithKey is a batch that begins a transaction with an idempotency key.
+// beginWithKey returns a Batch that begins a transaction with an idempotency key. The key expires lasts after at, which
+// is in Unix milliseconds.
 func (w *world) beginWithKey(key byte, at int64, lasts time.Duration) *storage.Batch {
 	b := w.begun()
 	b.At, b.Global.BeganAt = at, at
@@ -20,6 +21,8 @@ func (w *world) beginWithKey(key byte, at int64, lasts time.Duration) *storage.B
 	return b
 }
 
+// testIdempotency checks that only one of several concurrent begins with the same idempotency key succeeds. The key
+// stays taken after the transaction ends, until the key expires.
 func testIdempotency(w *world) {
 	var racing sync.WaitGroup
 	batches, results := make([]*storage.Batch, 8), make([]error, 8)
@@ -47,7 +50,7 @@ func testIdempotency(w *world) {
 	w.apply(storage.State{}, w.beginWithKey(2, startMillis, time.Millisecond))
 	const later = startMillis + 60_000
 	w.apply(storage.State{}, w.beginWithKey(3, later, time.Hour))
-	require.Eventually(w, func() bool { // Redis goes by its own clock
+	require.Eventually(w, func() bool { // Redis expires keys by its real clock, not by Batch.At
 		return w.store.Apply(w.Context(), w.beginWithKey(2, later, time.Hour)) == nil
 	}, time.Minute, time.Millisecond, "an expired key is free")
 

@@ -28,7 +28,8 @@ func testLockConflict(w *world) {
 	}()}})
 }
 
-// testLockConflictStatus: the holder's status is the one it has now.
+// testLockConflictStatus checks that a lock conflict reports the holder's current status, not the status that it had
+// when it took the lock.
 func testLockConflictStatus(w *world) {
 	holder := w.begin("t:1")
 	global := holder.Global
@@ -68,8 +69,8 @@ func testLockConflictWritesNothing(w *world) {
 	})
 }
 
-// testLocksAreReentrant: a row is free when the last branch that names it has
-// let go, whichever came first.
+// testLocksAreReentrant checks that several branches of one transaction can lock the same row. The row is free only
+// when all of them have released it, in whichever order.
 func testLocksAreReentrant(w *world) {
 	row := storage.NewRowKey(resource, "t", "1")
 	other := w.begin()
@@ -81,7 +82,7 @@ func testLocksAreReentrant(w *world) {
 			w.requireHeld(w.store.CheckLocks(w.Context(), other.XID, []storage.RowKey{row}), row, s, s.Branches[1-first].ID)
 			require.Len(w, w.holders(), 2)
 		})
-		// Unlocking again releases nothing that others hold.
+		// Unlocking a branch twice must not release rows that another branch still holds.
 		s = w.apply(s, &storage.Batch{Unlock: []int64{s.Branches[first].ID}})
 		require.Len(w, w.holders(), 2)
 		w.apply(s, &storage.Batch{Remove: []int64{s.Branches[1-first].ID}})
@@ -118,8 +119,8 @@ func testUnlockedBranchesLockNothing(w *world) {
 	w.begin("t:1")
 }
 
-// testStraySeparators: what a lock key has beside its rows is no row, and a table
-// without a name has some.
+// testStraySeparators checks unusual lock keys. Extra separators, as in "t:1,,2;u:", do not count as rows. A table with
+// an empty name, as in ":1", does have rows that can be locked.
 func testStraySeparators(w *world) {
 	s := w.begin("t:;", "t:1,,2;u:", ":1")
 	w.twice(func() {

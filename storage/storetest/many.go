@@ -13,7 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Stores take shortcuts in large transactions. A row still belongs to the first branch that names it.
+// testManyBranches checks the locks of a transaction with many branches, for which stores use optimized code. The
+// reported holder of a row must still be the first branch whose lock key includes the row.
 func testManyBranches(w *world) {
 	random := rand.New(rand.NewPCG(1, 2))
 	lockKey := func() string { return fmt.Sprintf("t:%d,%d", random.IntN(70), random.IntN(70)) }
@@ -52,13 +53,13 @@ func testManyBranches(w *world) {
 	require.Empty(w, w.holders())
 }
 
-// Meters are running totals, by the name of what they count.
+// Meters maps the name of a cost, such as allocations, to a function that returns its running total.
 type Meters map[string]func() uint64
 
-// Allocations counts the allocations of the process.
+// Allocations returns the number of heap allocations that the process has made. It can be used in [Meters].
 func Allocations() uint64 { return memStats().Mallocs }
 
-// AllocatedBytes counts their bytes.
+// AllocatedBytes returns the number of heap bytes that the process has allocated. It can be used in [Meters].
 func AllocatedBytes() uint64 { return memStats().TotalAlloc }
 
 func memStats() (m runtime.MemStats) {
@@ -66,8 +67,8 @@ func memStats() (m runtime.MemStats) {
 	return m
 }
 
-// PhaseTwoIsLinear checks that committing or rolling back ten times the branches, one by one, costs about ten times
-// as much. The store must be empty.
+// PhaseTwoIsLinear checks that the cost of committing or rolling back branches one by one grows linearly with their
+// number. By each of the meters, 400 branches may cost at most twenty times as much as 40. The store must be empty.
 func PhaseTwoIsLinear(t *testing.T, store storage.Store, meters Meters) {
 	w := &world{T: t, store: store}
 	for _, status := range []protocol.GlobalStatus{protocol.StatusCommitting, protocol.StatusRollbacking} {
@@ -81,7 +82,8 @@ func PhaseTwoIsLinear(t *testing.T, store storage.Store, meters Meters) {
 	}
 }
 
-// phaseTwo ends a transaction with n branches as the coordinator does, and returns the cost.
+// phaseTwo begins a transaction with n branches, and ends it one branch at a time, as the coordinator does. It returns
+// the cost of ending it, for each meter.
 func (w *world) phaseTwo(status protocol.GlobalStatus, n int, meters Meters) map[string]uint64 {
 	keys := make([]string, n)
 	for i := range keys {

@@ -9,6 +9,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// movable returns the store as a storage.Movable, and fails the test if it does not implement that interface.
 func (w *world) movable() storage.Movable {
 	w.Helper()
 	m, ok := w.store.(storage.Movable)
@@ -18,8 +19,8 @@ func (w *world) movable() storage.Movable {
 	return m
 }
 
-// testWhole: a transaction that comes whole, from another store, is what it was
-// there, and goes on.
+// testWhole checks the import of an open transaction from another store with storage.Whole. The transaction must keep
+// its revision, branches and locks, and accept further Batches.
 func testWhole(w *world) {
 	w.movable()
 	s := storage.State{XID: "10.1.2.3:8091:4503599627370497", Revision: 17, Global: storage.Global{
@@ -29,7 +30,7 @@ func testWhole(w *world) {
 	}}
 	first, second := w.branch("t:1,2"), w.branch("t:3")
 	first.ID, second.ID, second.Locked = s.Global.ID+9, s.Global.ID+4, false
-	first.RegisteredAt = second.RegisteredAt // the order is that of the list all the same
+	first.RegisteredAt = second.RegisteredAt // branches keep the order of the slice, even with equal times and descending ids
 	s.Branches = []storage.Branch{first, second}
 	require.NoError(w, w.store.Apply(w.Context(), storage.Whole(&s)))
 	w.twice(func() {
@@ -60,7 +61,7 @@ func testWhole(w *world) {
 	require.ErrorIs(w, w.store.Apply(w.Context(), again), storage.ErrInvalidBatch)
 }
 
-// testOutcomes: finished transactions are listed, and can be put into another store.
+// testOutcomes checks that the outcomes of finished transactions can be listed, and imported from another store.
 func testOutcomes(w *world) {
 	list := func() map[int64]protocol.GlobalStatus {
 		found := make(map[int64]protocol.GlobalStatus)
@@ -92,7 +93,8 @@ func testOutcomes(w *world) {
 	require.Equal(w, 1, seen)
 }
 
-// testNotes: notes stay, each in its kind, until they are taken back.
+// testNotes checks that notes (small durable records beside the transactions) are listed by kind, and persist until an
+// empty value deletes them.
 func testNotes(w *world) {
 	put := func(n storage.Note) { require.NoError(w, w.movable().PutNote(w.Context(), n)) }
 	notes := func(kind string) []storage.Note {
@@ -139,7 +141,7 @@ func testNotes(w *world) {
 	require.Empty(w, others, "nobody else has it open")
 }
 
-// testNotesOfSteps: the notes of a step are written with it, or not at all.
+// testNotesOfSteps checks that the notes in a Batch are written atomically with the rest of the Batch.
 func testNotesOfSteps(w *world) {
 	notes := func() []storage.Note {
 		list, err := w.movable().Notes(w.Context(), storage.NoteAudit)
@@ -168,7 +170,8 @@ func testNotesOfSteps(w *world) {
 	w.twice(func() { require.Equal(w, []storage.Note{want[1], note("4", "ended")}, notes()) })
 }
 
-// testSwapNotes: a note is replaced only by who knows its value, and by one of several at once.
+// testSwapNotes checks that SwapNote is a compare-and-swap. It replaces a note only if the caller passes the current
+// value, and only one of several concurrent writers succeeds.
 func testSwapNotes(w *world) {
 	swap := func(old, value string) error {
 		return w.movable().SwapNote(w.Context(), old, storage.Note{Kind: storage.NoteMove, Key: "k", Value: value})

@@ -68,8 +68,7 @@ func testScan(w *world) {
 		require.Empty(w, scan(live[len(live)-1].Global.ID, 100))
 		require.Empty(w, scan(math.MaxInt64, 100))
 	})
-	// It ends while others begin transactions one after the other: a node that starts
-	// waits for it.
+	// Scan must finish even while new transactions keep beginning, because a node waits for a scan when it starts.
 	calls := 0
 	require.NoError(w, w.store.Scan(w.Context(), 0, func(storage.State) bool {
 		calls++
@@ -94,8 +93,8 @@ func testScanLocks(w *world) {
 	require.Equal(w, 1, calls)
 }
 
-// testLastID: ids that were ever applied are never given again, whatever became
-// of their transactions.
+// testLastID checks that LastID covers every transaction id and branch id that was ever applied, even after the
+// transaction has finished. This keeps the coordinator from reusing an id.
 func testLastID(w *world) {
 	last := func() int64 {
 		id, err := w.store.LastID(w.Context())
@@ -117,7 +116,7 @@ func testLastID(w *world) {
 }
 
 func testStats(w *world) {
-	before := w.store.Stats() // a store may have batches of its own, at any time
+	before := w.store.Stats() // the store may apply internal Batches at any time
 	one, two := w.begin("t:1,2", "t:2"), w.begin("t:3", "")
 	w.apply(one, finishing(protocol.StatusCommitted))
 	stats := w.store.Stats()
@@ -133,7 +132,8 @@ func testStats(w *world) {
 	require.EqualValues(w, len(two.Branches), w.store.Stats().Branches)
 }
 
-// testLongTimeout: a time-out that does not fit Seata's column is kept, and nothing is due before it.
+// testLongTimeout checks that the store preserves a timeout that is too large for Seata's 32-bit column, and that the
+// transaction does not become due early.
 func testLongTimeout(w *world) {
 	const tenYears = 3653 * 24 * 3600 * 1000
 	b := w.begun()

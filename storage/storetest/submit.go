@@ -9,8 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// testSubmit: a store answers every Batch once, conflicts and moves included, and what
-// it acknowledged is there.
+// testSubmit checks that Submit reports the result of every Batch exactly once, including lock conflicts and ErrMoved,
+// and that acknowledged Batches survive a reopen.
 func testSubmit(w *world) {
 	s := w.store
 	holder := w.begin("t:1")
@@ -32,13 +32,13 @@ func testSubmit(w *world) {
 				open.Done()
 			}
 		})
-		if err != nil { // refused at once: done is not called
+		if err != nil { // Submit refused the Batch, so it will not run the callback
 			errs[i] = err
 			open.Done()
 		}
 	}
 	open.Wait()
-	require.NoError(w, s.Close()) // a second answer would have come by now
+	require.NoError(w, s.Close()) // after Close, any duplicate callback has already run
 	w.closed = true
 	for i := range batches {
 		require.LessOrEqual(w, answers[i].Load(), int64(1))
@@ -61,7 +61,8 @@ func testSubmit(w *world) {
 	}
 }
 
-// testSubmitClosed: Close answers what is under way, and nothing comes after it.
+// testSubmitClosed checks that Close runs the callbacks of all pending Batches before it returns, and that Submit
+// refuses Batches afterwards.
 func testSubmitClosed(w *world) {
 	s := w.store
 	const batches = 100

@@ -12,18 +12,20 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Factory opens one store, empty at first.
+// Factory describes how to open one instance of the store under test. The store must be empty when it is first opened.
 type Factory struct {
-	// Open opens the store, and the same store again after it was closed. The
-	// suite closes what it opened.
+	// Open opens the store. If it is called again after Close, it must reopen the same store. The suite closes every
+	// store that it opens.
 	Open func(t *testing.T) storage.Store
-	// Durable says that what was acknowledged is there after Close and Open.
+	// Durable is true if acknowledged Batches survive Close and Open.
 	Durable bool
 }
 
-// Parts of the suite, for a second way to run a store that passes all of it in the first:
-// Locks are the subtests in which transactions meet on rows, and EachMethod some that
-// together call every method of a store.
+// Subsets of the suite, to pass to [Run]. They save time on an additional configuration of a store that already passes
+// the whole suite in its main configuration.
+//
+// Locks lists the subtests in which transactions compete for rows. EachMethod lists subtests that together call every
+// method of a store.
 var (
 	Locks = []string{
 		"LockConflict", "LockConflictStatus", "LockConflictWritesNothing", "LocksAreReentrant", "LocksAreReleased", "StraySeparators",
@@ -35,8 +37,8 @@ var (
 	}
 )
 
-// Run checks the stores that open makes, a new one for each subtest: in all subtests, or
-// in those that are named.
+// Run runs the conformance suite. It calls open once for each subtest, to get a new, empty store. If only is not empty,
+// Run runs just the subtests with those names.
 func Run(t *testing.T, open func(t *testing.T) Factory, only ...string) {
 	ran := 0
 	for _, test := range []struct {
@@ -101,7 +103,7 @@ func Run(t *testing.T, open func(t *testing.T) Factory, only ...string) {
 	}
 }
 
-// world is one store under test.
+// world is the fixture of a subtest. It holds the store under test, and has helpers that build and apply Batches.
 type world struct {
 	*testing.T
 	factory Factory
@@ -115,7 +117,7 @@ func (w *world) open() {
 	w.closed = false
 }
 
-// reopen closes and opens a durable store; on another it does nothing.
+// reopen closes a durable store and opens it again. It does nothing if the store is not durable.
 func (w *world) reopen() {
 	w.Helper()
 	if !w.factory.Durable {
@@ -125,7 +127,7 @@ func (w *world) reopen() {
 	w.open()
 }
 
-// twice runs check now and again after the store was reopened.
+// twice runs check. If the store is durable, it then reopens the store and runs check again.
 func (w *world) twice(check func()) {
 	w.Helper()
 	check()
@@ -143,7 +145,7 @@ const (
 
 func (w *world) newID() int64 { return w.lastID.Add(1) }
 
-// begun is a batch that begins a transaction under a new id.
+// begun returns a Batch that begins a transaction with a new id. It does not apply the Batch.
 func (w *world) begun() *storage.Batch {
 	id := w.newID()
 	return &storage.Batch{XID: xid.New("127.0.0.1:8091", id), At: startMillis, Global: &storage.Global{
@@ -152,7 +154,7 @@ func (w *world) begun() *storage.Batch {
 	}}
 }
 
-// branch is a new AT branch that locks the rows of lockKey.
+// branch returns a new AT branch that locks the rows of lockKey.
 func (w *world) branch(lockKey string) storage.Branch {
 	return storage.Branch{
 		ID: w.newID(), Type: protocol.TypeAT, Status: protocol.BranchRegistered, ResourceID: resource,
@@ -160,7 +162,7 @@ func (w *world) branch(lockKey string) storage.Branch {
 	}
 }
 
-// begin applies a transaction with a branch for each lock key.
+// begin stores a new transaction with one branch for each lock key, and returns its state.
 func (w *world) begin(lockKeys ...string) storage.State {
 	w.Helper()
 	b := w.begun()
@@ -170,7 +172,8 @@ func (w *world) begin(lockKeys ...string) storage.State {
 	return w.apply(storage.State{}, b)
 }
 
-// apply applies b to s, which must succeed, and returns the state after.
+// apply applies b to the store as the next step of s, and fails the test on an error. It fills in the revision of b,
+// and the XID if that is empty. It returns the expected new state, computed by State.Apply.
 func (w *world) apply(s storage.State, b *storage.Batch) storage.State {
 	w.Helper()
 	b.Revision = s.Revision
@@ -183,6 +186,7 @@ func (w *world) apply(s storage.State, b *storage.Batch) storage.State {
 	return next
 }
 
+// finishing returns a Batch that ends a transaction and leaves a tombstone with the given outcome.
 func finishing(outcome protocol.GlobalStatus) *storage.Batch {
 	return &storage.Batch{At: startMillis, Finish: &storage.Tombstone{Outcome: outcome, ExpiresAt: startMillis + retention}}
 }
@@ -194,7 +198,7 @@ func (w *world) load(x string) storage.State {
 	return s
 }
 
-// holders lists all held locks.
+// holders returns the holder of every locked row.
 func (w *world) holders() map[storage.RowKey]storage.Lock {
 	w.Helper()
 	held := make(map[storage.RowKey]storage.Lock)
@@ -206,7 +210,7 @@ func (w *world) holders() map[storage.RowKey]storage.Lock {
 	return held
 }
 
-// requireHeld checks that err names row's holder.
+// requireHeld checks that err is a lock conflict on row, which names the given transaction and branch as the holder.
 func (w *world) requireHeld(err error, row storage.RowKey, holder storage.State, branch int64) {
 	w.Helper()
 	var held *storage.LockHeld

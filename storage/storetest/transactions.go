@@ -61,7 +61,7 @@ func testInvalidBatch(w *world) {
 	require.Len(w, w.holders(), 1)
 }
 
-// testWholeState takes every field through every kind of change.
+// testWholeState checks that every field of a transaction survives every kind of change.
 func testWholeState(w *world) {
 	b := w.begun()
 	b.Global.TimeoutMillis = 1_234
@@ -99,7 +99,8 @@ func testWholeState(w *world) {
 	w.twice(func() { require.Equal(w, s, w.load(s.XID)) })
 }
 
-// testTexts: what applications hand over comes back to the byte.
+// testTexts checks that strings from applications are returned byte for byte, including quotes, escapes and non-ASCII
+// text.
 func testTexts(w *world) {
 	b := w.begun()
 	b.Global.Name, b.Global.Evidence = "下单 🌉", "it's \\ \"over\""
@@ -119,7 +120,7 @@ func testTexts(w *world) {
 	})
 }
 
-// testStateIsShared: a loaded State stays what it was.
+// testStateIsShared checks that later Batches do not modify a State that Load has already returned.
 func testStateIsShared(w *world) {
 	s := w.begin("t:1", "t:2")
 	loaded := w.load(s.XID)
@@ -149,15 +150,16 @@ func testFinish(w *world) {
 	}
 }
 
-// testTombstoneExpires: tombstones go by the clock in the batches. A store may
-// keep one up to a minute longer.
+// testTombstoneExpires checks that tombstones expire by the times in the Batches (Batch.At), not by the wall clock. A
+// store may keep a tombstone up to a minute past its expiry.
 func testTombstoneExpires(w *world) {
 	s := w.begin()
 	w.apply(s, finishing(protocol.StatusCommitted))
 	later := w.begin()
 	later = w.apply(later, &storage.Batch{At: startMillis + retention - 1, Global: &later.Global})
 	w.twice(func() { require.Equal(w, protocol.StatusCommitted, w.load(s.XID).Outcome) })
-	// A clock that was set back brings nothing to an end, and nothing back.
+	// Let the tombstone expire, then set the clock back. That must neither expire anything nor bring the tombstone
+	// back.
 	later = w.apply(later, &storage.Batch{At: startMillis + retention + 60_000, Global: &later.Global})
 	w.apply(later, &storage.Batch{At: startMillis, Global: &later.Global})
 	w.twice(func() {

@@ -1,7 +1,7 @@
-// Package compat holds this project's coordinator against Seata's own, as Java
-// clients of many versions see both.
+// Package compat compares Qiao's coordinator with Seata's, from the point of view of Java clients of many versions.
 //
-// Its job is to drive unmodified Java clients, each version from Maven, through one scripted scenario on `qiao
-// server` and on the Java coordinator; keep what each client saw under testdata/; explain every difference; print the
-// table test/compat/README.md. make compat runs it in full, make integration a short form.
+// The tests fetch each version of the client from Maven, and run it unmodified through one scripted scenario, both on
+// `qiao server` and on the Java coordinator. Each client's observations are stored under testdata/, and every
+// difference must have an explanation. The tests also generate the table in test/compat/README.md. "make compat" runs
+// them in full, and "make integration" runs a short form.
 package compat

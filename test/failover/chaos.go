@@ -21,25 +21,27 @@ import (
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
-// chaos is a run in which a plan strikes a cluster while shops of all modes keep books on their databases.
+// chaos configures a chaos run. A random sequence of faults, called strikes, hits a cluster while sample shops take
+// orders, one shop for each transaction mode. The run takes place in a "lab": a child process with private network and
+// mount namespaces. The fields are exported because the child receives them as JSON.
 type chaos struct {
 	Seed           uint64
 	Nodes, Strikes int
 	Modes          []string
-	// Program is qiao: the servers, and the services of the shops.
+	// Program is the path of the qiao binary, which runs both the servers and the shops' services.
 	Program string
-	// Dir keeps the logs, and after a failure all that the run had.
+	// Dir is the directory for logs. After a failure it also gets a copy of all data of the run.
 	Dir string
-	// Slow can make disks slow.
+	// Slow is the cgroup that throttles disk writes.
 	Slow slowness
 }
 
-// labVariable has the description of a run for the process that carries it out, in networks of its own.
+// labVariable is the environment variable that passes the JSON-encoded chaos to the child process in the lab.
 const labVariable = "FAILOVER_LAB"
 
-// run carries the plan out in a lab: each node in a network of its own, all of them behind one bridge, and each with a
-// small disk in memory. Nothing in the lab reaches anything outside, and all of it is gone with its last process, however
-// that ends.
+// run creates the lab and runs this program again inside it, where inLab takes over. Each node gets a network
+// namespace, connected to a shared bridge, and a small disk in memory. Nothing in the lab can reach the outside. The
+// lab disappears with its last process, however that process ends.
 func (c chaos) run(ctx context.Context, out io.Writer) (err error) {
 	if c.Nodes < 2 || c.Nodes > len(names) {
 		return fmt.Errorf("-nodes %d: want 2 to %d", c.Nodes, len(names))
@@ -60,22 +62,23 @@ func (c chaos) run(ctx context.Context, out io.Writer) (err error) {
 		return err
 	}
 	cmd := exec.CommandContext(ctx, program)
-	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // so that it ends what it has started
+	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // lets the child stop the processes that it started
 	cmd.WaitDelay = patience
 	cmd.Env = append(os.Environ(), labVariable+"="+string(text), "TMPDIR="+c.disks())
 	cmd.Stdout, cmd.Stderr = out, out
 	return child.IsolatedBy(c.lab(), cmd)
 }
 
-// disks has the data of all programs of the lab.
+// disks returns the directory that holds the data of all programs in the lab.
 func (c chaos) disks() string { return filepath.Join(c.Dir, "disks") }
 
+// addressOf returns the IP address, in the lab, of the node with the given index.
 func addressOf(node int) string { return fmt.Sprint("192.0.2.", 11+node) }
 
-// customers is the address of all that is no node.
+// customers is the IP address of everything in the lab that is not a node, such as the shops.
 const customers = "192.0.2.1"
 
-// lab is a shell script that makes the lab.
+// lab returns a shell script that sets up the lab's networks and disks, and then executes its arguments.
 func (c chaos) lab() string {
 	var script strings.Builder
 	add := func(format string, args ...any) { fmt.Fprintf(&script, format+" || exit 125\n", args...) }
@@ -89,7 +92,8 @@ func (c chaos) lab() string {
 	for i := range c.Nodes {
 		name := names[i]
 		add("mkdir '%[1]s/%[2]s'", c.disks(), name)
-		// A disk of its own, whose writes can be slow; or memory, where there are no such devices.
+		// Give the node a loop device, whose writes can be throttled. Fall back to tmpfs if loop devices are not
+		// available.
 		add("{ truncate -s %[3]dM /run/%[2]s.disk && mkfs.ext4 -q -m 0 /run/%[2]s.disk && mount -o loop,discard /run/%[2]s.disk '%[1]s/%[2]s' && chmod 700 '%[1]s/%[2]s'; } 2>/dev/null || "+
 			"mount -t tmpfs -o mode=700,size=%[3]dm tmpfs '%[1]s/%[2]s'", c.disks(), name, diskMiB)
 		add("ip netns add %[1]s && ip link add to-%[1]s type veth peer name eth0 netns %[1]s && ip link set to-%[1]s master hub up", name)
@@ -104,7 +108,8 @@ func (c chaos) lab() string {
 // diskMiB is the size of a node's disk.
 const diskMiB = 512
 
-// inLab is the life of the process in the lab.
+// inLab is the main function of the child process in the lab. text is the value of labVariable, and the result is the
+// exit code. After a failure it copies the data out of the in-memory disks, for debugging.
 func inLab(text string) (code int) {
 	var c chaos
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -124,7 +129,8 @@ func inLab(text string) (code int) {
 	return 1
 }
 
-// strikeAll starts the cluster and the shops, carries out the plan, and checks the books.
+// strikeAll starts the cluster and the shops, and injects the planned faults one after another. It then lets the shops
+// check their accounts, and waits until all transactions have ended.
 func (c chaos) strikeAll(ctx context.Context) (err error) {
 	began := time.Now()
 	var telling sync.Mutex
@@ -154,7 +160,7 @@ func (c chaos) strikeAll(ctx context.Context) (err error) {
 		opening.Add(1)
 		opened := sync.OnceFunc(opening.Done)
 		shops.Go(func() {
-			defer opened() // also after a failure
+			defer opened() // unblocks opening.Wait if the shop fails to open
 			failures[i] = play.RunCrowd(ctx, play.Crowd{
 				Orders: maxOrders, Customers: 2, Pause: 50 * time.Millisecond, Mode: service.Mode(mode), Coordinators: f.addresses(), Until: closing, Opened: opened,
 				Programs: play.Programs{Go: []string{c.Program, "child", "shop"}}, Out: &books[i],
@@ -185,10 +191,10 @@ func (c chaos) strikeAll(ctx context.Context) (err error) {
 	return f.awaitEmpty(ctx)
 }
 
-// maxOrders bounds what a shop sells.
+// maxOrders is the most orders that one shop takes.
 const maxOrders = 100_000
 
-// lastAccount is what a shop says at the end.
+// lastAccount returns the final summary from a shop's output, or the whole output if it has no summary.
 func lastAccount(said string) string {
 	if i := strings.LastIndex(said, "\n\n  orders"); i >= 0 {
 		return said[i+1:]

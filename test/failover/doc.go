@@ -1,7 +1,13 @@
-// Failover has the nodes of a cluster fail, again and again, while clients work.
+// Command failover repeatedly makes the nodes of a Qiao cluster fail while clients are running transactions.
 //
-// Its job is to start servers and keep callers busy on all of them. Kill the leader and say how long nobody could
-// begin a transaction (make failover); or replace the program of an earlier commit, without a failed request (make
-// upgrade); or have all kinds of failures befall nodes, links and disks in networks of their own, while shops of all
-// modes keep books (make chaos). Check each time that nothing acknowledged was lost and that every transaction ended.
+// It starts real server processes and keeps them under load. Start reading at runIn in main.go, which selects one of
+// these modes:
+//
+//   - "make failover" kills the leader, and measures how long no transaction could begin.
+//   - "make upgrade" replaces the binary of an earlier commit with the current one. No request may fail.
+//   - "make chaos" injects faults into nodes, network links and disks, with each node in a separate network namespace.
+//     Meanwhile, sample shops take orders in every transaction mode, and check their accounts at the end.
+//   - The flag "-how members" adds and removes nodes. No request may fail.
+//
+// Every mode checks that nothing acknowledged was lost, and that every transaction ended.
 package main

@@ -17,14 +17,14 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
-// patience bounds each wait.
+// patience is the timeout of every wait in this program.
 const patience = 4 * time.Minute
 
-// fleet is the servers of one cluster.
+// fleet manages the server processes of one cluster.
 type fleet struct {
 	nodes []*node
 	ports child.Ports
-	slow  slowness // of disks in a lab
+	slow  slowness // throttles the nodes' disks; only set in a chaos run
 }
 
 type node struct {
@@ -32,13 +32,14 @@ type node struct {
 	process *child.Process
 }
 
-// standing is what a node tells at /cluster.
+// standing is the part of a node's /cluster response that this program uses: the node's name, the leader's name, and
+// how far the node has applied the log.
 type standing struct {
 	Node, Leader string
 	Applied      uint64
 }
 
-// startFleet starts three nodes on the loopback.
+// startFleet starts a cluster of three nodes on the loopback interface.
 func startFleet(ctx context.Context, program, dir string, flags ...string) (*fleet, error) {
 	f := &fleet{}
 	for _, name := range []string{"a", "b", "c"} {
@@ -51,6 +52,7 @@ func startFleet(ctx context.Context, program, dir string, flags ...string) (*fle
 	return f, f.start(ctx, program, dir, flags...)
 }
 
+// add adds a node without starting it. logs is the directory for its log file.
 func (f *fleet) add(name, address, logs string) *node {
 	n := &node{name, &child.Process{
 		Name: name, Address: address, Health: "/health", Log: filepath.Join(logs, name+".log"), Signal: syscall.SIGTERM,
@@ -59,8 +61,8 @@ func (f *fleet) add(name, address, logs string) *node {
 	return n
 }
 
-// start starts the program on all nodes, each with its data in a directory of dir. The command of a node, if it has
-// one, runs the program.
+// start runs program on all nodes, and waits until they have a leader. Each node keeps its data in a subdirectory of
+// dir. If a node already has a command, such as "ip netns exec a", that command is used as a prefix.
 func (f *fleet) start(ctx context.Context, program, dir string, flags ...string) error {
 	var list []string
 	for _, n := range f.nodes {
@@ -96,6 +98,7 @@ func (f *fleet) stop() error {
 	return errors.Join(errs...)
 }
 
+// standing fetches the node's view of the cluster.
 func (n *node) standing(ctx context.Context) (s standing, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -111,7 +114,7 @@ func (n *node) standing(ctx context.Context) (s standing, err error) {
 	return s, json.NewDecoder(answer.Body).Decode(&s)
 }
 
-// leader waits until a node says of itself that it leads.
+// leader waits until some node reports that it is the leader, and returns that node.
 func (f *fleet) leader(ctx context.Context) (*node, error) {
 	var leads *node
 	err := await(ctx, "no node leads", func() bool {
@@ -125,7 +128,8 @@ func (f *fleet) leader(ctx context.Context) (*node, error) {
 	return leads, err
 }
 
-// lose takes a node away; back brings it back.
+// lose takes the node out of service in the way that the -how flag names. It returns a function that brings the node
+// back.
 func (n *node) lose(how string) (back func(context.Context) error, err error) {
 	switch how {
 	case "kill":
@@ -140,7 +144,7 @@ func (n *node) lose(how string) (back func(context.Context) error, err error) {
 	}
 }
 
-// catchUp waits until a node has what the leader has now.
+// catchUp waits until n has applied all log entries that the leader had applied at the time of the call.
 func (f *fleet) catchUp(ctx context.Context, n *node) error {
 	var goal uint64
 	err := await(ctx, "no node leads", func() bool {
@@ -160,7 +164,7 @@ func (f *fleet) catchUp(ctx context.Context, n *node) error {
 	})
 }
 
-// awaitEmpty waits until every node has forgotten every transaction and lock.
+// awaitEmpty waits until no node has an open transaction or a lock.
 func (f *fleet) awaitEmpty(ctx context.Context) error {
 	left := ""
 	err := await(ctx, "transactions or locks are left", func() bool {
@@ -180,7 +184,8 @@ func (f *fleet) awaitEmpty(ctx context.Context) error {
 	return nil
 }
 
-// await waits until done, or says what is missing.
+// await polls done until it returns true. If patience runs out or ctx ends first, it returns an error that starts with
+// the text missing.
 func await(ctx context.Context, missing string, done func() bool) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()

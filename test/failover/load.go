@@ -18,39 +18,44 @@ import (
 
 const (
 	resource = "jdbc:mysql://failover:3306/db"
-	// lost is how long a transaction lasts that its caller lost sight of.
+	// lost is the transaction timeout for runs in which requests may fail. It ends the transactions that callers
+	// abandon.
 	lost = 10 * time.Second
-	// unhurried is how long one may last where no request is to fail, on a busy machine, too. A test waits as long for one
-	// whose beginning was not answered.
+	// unhurried is the transaction timeout for runs in which no request may fail. It is long enough for a busy machine.
+	// If the reply to a begin is lost, a test has to wait this long for that transaction to end.
 	unhurried = time.Minute
-	// rollbackShare of the transactions are rolled back, in percent.
+	// rollbackShare is the percentage of transactions that the callers roll back.
 	rollbackShare = 10
 )
 
-// load is callers that begin transactions, register a branch with a lock, and decide.
+// load generates traffic for a cluster. Each of its callers repeatedly begins a transaction, registers a branch with a
+// row lock, and commits or rolls back. load records the acknowledged decisions and the phase-two requests (called
+// "orders" here), so that check can compare them.
 type load struct {
 	client  *client.Client
 	timeout time.Duration // of the transactions
 	cancel  context.CancelFunc
 	all     sync.WaitGroup
-	begun   chan time.Time // begins that succeeded, by when they were asked for
-	last    atomic.Int64   // row that was locked last
+	begun   chan time.Time // for each successful begin, the time when it was requested
+	last    atomic.Int64   // primary key of the last locked row; each transaction takes a new one
 
-	mu      sync.Mutex
-	wanted  map[string]decision // by XID
+	mu     sync.Mutex
+	wanted map[string]decision // acknowledged decision, by XID
+	// ordered holds the phase-two request that the branch received, by XID.
 	ordered map[string]decision
-	failed  map[string]int // errors, by text
-	mixed   []string       // XIDs with both orders
-	// lastBegun is when the last transaction was begun, and longest the longest time without one since pause was asked.
+	failed  map[string]int // number of failed requests, by step and by error text
+	mixed   []string       // XIDs whose branch was told both to commit and to roll back
+	// lastBegun is the time of the last successful begin.
 	lastBegun time.Time
-	longest   time.Duration
+	// longest is the longest gap between two successful begins since the last call of pause.
+	longest time.Duration
 }
 
-// decision is how a transaction is to end, and the orders of its branch.
+// decision is the outcome of a transaction, as acknowledged to its caller or as sent to its branch in phase two.
 type decision int
 
 const (
-	open decision = iota // unknown: an answer is missing
+	open decision = iota // unknown, because no reply or phase-two request has arrived
 	committed
 	rolledBack
 )
@@ -85,7 +90,7 @@ func startLoad(ctx context.Context, addresses []string, callers int, timeout tim
 	return l, nil
 }
 
-// end lets each caller finish its transaction.
+// end stops the callers, and waits until each has finished its current transaction.
 func (l *load) end() {
 	if l.cancel != nil {
 		l.cancel()
@@ -93,6 +98,7 @@ func (l *load) end() {
 	l.all.Wait()
 }
 
+// stop stops the callers and closes the client.
 func (l *load) stop() error {
 	l.end()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -100,8 +106,8 @@ func (l *load) stop() error {
 	return l.client.Close(ctx)
 }
 
-// begunAfter waits for a begin that was asked for after a moment, and returns when
-// its answer came.
+// begunAfter waits until a begin that was requested after moment has succeeded. It returns the time at which it saw
+// that success.
 func (l *load) begunAfter(ctx context.Context, moment time.Time) (time.Time, error) {
 	timer := time.NewTimer(patience)
 	defer timer.Stop()
@@ -119,7 +125,7 @@ func (l *load) begunAfter(ctx context.Context, moment time.Time) (time.Time, err
 	}
 }
 
-// transaction carries one out and notes how it is to end.
+// transaction runs one transaction, and records the decision that the coordinator acknowledged.
 func (l *load) transaction(ctx context.Context) {
 	asked := time.Now()
 	t, err := l.client.TM().Begin(ctx, tm.Options{Name: "failover", Timeout: l.timeout})
@@ -138,7 +144,7 @@ func (l *load) transaction(ctx context.Context) {
 		XID: t.XID(), Type: protocol.TypeAT, ResourceID: resource, LockKey: fmt.Sprint("account:", row), RequestKey: t.XID(),
 	}); err != nil {
 		l.fail("register", err)
-		return // the time-out ends it
+		return // the timeout will roll the transaction back
 	}
 	goal, decide := committed, t.Commit
 	if rand.IntN(100) < rollbackShare {
@@ -161,7 +167,7 @@ func (l *load) noteBegin() {
 	l.lastBegun = now
 }
 
-// pause returns the longest time without a begin since it was called last.
+// pause returns the longest gap between successful begins since the previous call, and resets the measurement.
 func (l *load) pause() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -176,6 +182,7 @@ func (l *load) want(xid string, d decision) {
 	l.wanted[xid] = d
 }
 
+// fail counts a failed request under its step. While the map is small, it also counts the request under its error text.
 func (l *load) fail(step string, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -185,7 +192,7 @@ func (l *load) fail(step string, err error) {
 	}
 }
 
-// table is the database of the branches: it remembers the orders.
+// table is a fake database resource for the branches. It only records the phase-two requests that it receives.
 type table struct{ load *load }
 
 func (t table) ID() string                      { return resource }
@@ -201,6 +208,7 @@ func (t table) Rollback(_ context.Context, b rm.Branch) (protocol.BranchStatus, 
 	return protocol.BranchPhaseTwoRollbacked, nil
 }
 
+// order records a phase-two request, and notes if it contradicts an earlier request for the same transaction.
 func (t table) order(xid string, d decision) {
 	t.load.mu.Lock()
 	defer t.load.mu.Unlock()
@@ -210,7 +218,7 @@ func (t table) order(xid string, d decision) {
 	t.load.ordered[xid] = d
 }
 
-// tallied is what became of the transactions.
+// tallied counts the transactions of a run by outcome, and the failed requests.
 type tallied struct {
 	committed, rolledBack, unknown int
 	failed                         map[string]int
@@ -221,8 +229,8 @@ func (t tallied) String() string {
 		t.committed, t.rolledBack, t.unknown, t.failed["begin"], t.failed["register"], t.failed["decide"])
 }
 
-// check compares how transactions were to end with the orders that came. All have
-// ended.
+// check verifies that the phase-two request of each transaction matches its acknowledged decision, and that no branch
+// was told both to commit and to roll back. Call it after all transactions have ended.
 func (l *load) check(context.Context) (tallied, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -44,7 +44,7 @@ func main() {
 	}
 }
 
-// options are what a run is told.
+// options configures a run. The flags in main describe the fields.
 type options struct {
 	kills, callers int
 	how            string
@@ -52,10 +52,11 @@ type options struct {
 	program        string
 	from           string
 	chaos          chaos
-	settings       []string // further flags of the servers
+	settings       []string // additional flags for the servers
 }
 
-// runIn runs in a new directory, which goes when all is well.
+// runIn runs the mode that o selects, in a new temporary directory. It removes the directory after a successful run,
+// and keeps it after a failure.
 func runIn(ctx context.Context, o options) error {
 	dir, err := os.MkdirTemp("", "failover-")
 	if err != nil {
@@ -102,13 +103,12 @@ func runIn(ctx context.Context, o options) error {
 	return os.RemoveAll(dir)
 }
 
-// report is what a run showed.
+// report holds the measurements of a failover run.
 type report struct {
 	callers int
-	// away is for each kill how long it took until a transaction was begun that no
-	// caller had asked for before the kill.
+	// away holds the downtime for each kill: the time until a begin that was requested after the kill succeeded.
 	away []time.Duration
-	// ended is for each stop how long the process took.
+	// ended holds, for each kill, how long it took to stop the process.
 	ended []time.Duration
 	tally tallied
 }
@@ -124,7 +124,8 @@ func (r *report) String() string {
 		slices.Max(r.ended).Round(time.Millisecond), r.tally)
 }
 
-// run kills, measures and checks.
+// run starts a cluster under load, takes a node down o.kills times, and measures each downtime. At the end it checks
+// the outcomes of all transactions.
 func run(ctx context.Context, o options, dir string, say func(string, ...any)) (r *report, err error) {
 	f, err := startFleet(ctx, o.program, dir, o.settings...)
 	if err != nil {
@@ -163,7 +164,8 @@ func run(ctx context.Context, o options, dir string, say func(string, ...any)) (
 	return r, err
 }
 
-// loseOne takes a node away and brings it back.
+// loseOne takes one node down, records the downtime, and brings the node back. The node is the leader, or with "-how
+// roll" the next node in turn.
 func (r *report) loseOne(ctx context.Context, o options, f *fleet, l *load, say func(string, ...any)) error {
 	lost, err := f.leader(ctx)
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/child"
 )
 
-// changeMembers makes three nodes of one, and one of three, with the commands that operators use, while callers work. No
-// request may fail.
+// changeMembers grows a cluster from one node to three and shrinks it to one again, under load. It uses the same
+// commands as an operator. No request may fail.
 func changeMembers(ctx context.Context, o options, dir string, say func(string, ...any)) (t tallied, err error) {
 	f, err := startFirst(ctx, o.program, dir, o.settings)
 	if err != nil {
@@ -67,7 +67,8 @@ func changeMembers(ctx context.Context, o options, dir string, say func(string, 
 	return t, err
 }
 
-// startFirst starts the first of three nodes. The others have the settings to join it, and do not run.
+// startFirst configures three nodes and starts only the first, as a cluster of one. The other two are configured to
+// join it later.
 func startFirst(ctx context.Context, program, dir string, flags []string) (*fleet, error) {
 	f := &fleet{}
 	var list []string
@@ -89,7 +90,7 @@ func startFirst(ctx context.Context, program, dir string, flags []string) (*flee
 	return f, nil
 }
 
-// cluster runs a command of qiao cluster against this node.
+// cluster runs "qiao cluster" with the given arguments against this node.
 func (n *node) cluster(ctx context.Context, args ...string) error {
 	cmd := exec.CommandContext(ctx, n.process.Command[0], append(append([]string{"cluster"}, args...), "--server", n.process.Address)...)
 	if out, err := cmd.CombinedOutput(); err != nil {

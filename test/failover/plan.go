@@ -6,32 +6,33 @@ import (
 	"time"
 )
 
-// strike is what happens to a cluster for a while.
+// strike describes one temporary fault in a chaos run.
 type strike struct {
 	kind kind
-	// node is struck, or the leader if that is set; other is the other end of a link.
+	// node is the index of the affected node, unless leader is set, in which case the fault hits the current leader.
+	// other is the node at the far end of the link, for faults that cut one link.
 	node, other int
 	leader      bool
 	lasts       time.Duration
 }
 
-// kind is a kind of strike.
+// kind identifies a type of fault.
 type kind int
 
 const (
 	killed kind = iota
 	killedAll
 	frozen
-	alone     // no other node hears it, and it hears none; clients reach it
-	unreached // nor do clients
-	unlinked  // from one other node: the third is their bridge
-	deaf      // it hears no other node
-	unheard   // no other node hears it
+	alone     // cut off from the other nodes in both directions, but clients can reach it
+	unreached // cut off from the other nodes and from clients
+	unlinked  // cut off from one node; both can still reach the remaining nodes
+	deaf      // receives no packets from the other nodes
+	unheard   // the other nodes receive no packets from it
 	losesPackets
 	slowLink
 	slowDisk
-	fullDisk // and it is killed and starts again while that lasts
-	lostDisk // it is killed, and comes back with an empty directory
+	fullDisk // the disk is full, and the node is killed and restarted meanwhile
+	lostDisk // the node is killed, and restarts with an empty data directory
 	kinds
 )
 
@@ -49,10 +50,11 @@ func (s strike) String() string {
 	return fmt.Sprintf("%s, %s, for %v", who, kindNames[s.kind], s.lasts.Round(time.Millisecond))
 }
 
-// names are those of nodes.
+// names holds the node names, by index.
 var names = [...]string{"a", "b", "c", "d", "e"}
 
-// planOf is what happens, which follows from the seed: each kind once before one comes again.
+// planOf returns the sequence of faults for a chaos run. The same seed gives the same plan. Every kind of fault occurs
+// once before any kind repeats.
 func planOf(seed uint64, nodes, strikes int) (plan []strike) {
 	random := rand.New(rand.NewPCG(seed, 0))
 	for len(plan) < strikes {

@@ -10,7 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// slowLink delays what the node sends. Where the kernel has no netem, the link gets so narrow that messages queue.
+// slowLink delays the packets that the node sends. If the kernel lacks netem, it limits the bandwidth instead, so that
+// packets queue up.
 func (n *node) slowLink() error {
 	if n.queue("netem", "delay", "60ms", "40ms") == nil {
 		return nil
@@ -18,22 +19,22 @@ func (n *node) slowLink() error {
 	return n.queue("tbf", "rate", "500kbit", "burst", "8kb", "latency", "300ms")
 }
 
-// queue says how packets leave the node.
+// queue sets the queueing discipline (qdisc) for the node's outgoing packets.
 func (n *node) queue(discipline ...string) error {
 	return n.run("tc", append([]string{"qdisc", "replace", "dev", "eth0", "root"}, discipline...)...)
 }
 
-// slowness is a control group of the kernel with all processes of a lab, which bounds how often they write to a disk. It is
-// empty where there is none for disks, and in the lab disks are never slow then.
+// slowness is the path of a cgroup that contains all processes of the lab, and can limit their rate of disk writes. It
+// is empty if no cgroup with an I/O controller is available. The slow-disk fault then has no effect.
 type slowness string
 
-// Writes a second. Each sync of the log is one, or two.
+// Limits on disk writes per second, where 0 means no limit. Each sync of the log takes one or two writes.
 const (
 	anyWrites  = 0
 	slowWrites = 25
 )
 
-// newSlowness makes the group, in the first or the second version of the kernel's hierarchy.
+// newSlowness creates the cgroup, under cgroup v1 or v2. It returns "" if neither can throttle writes.
 func newSlowness() slowness {
 	for _, root := range []string{"/sys/fs/cgroup/blkio", "/sys/fs/cgroup"} {
 		group := filepath.Join(root, fmt.Sprint("qiao-chaos-", os.Getpid()))
@@ -45,12 +46,12 @@ func newSlowness() slowness {
 				return slowness(group)
 			}
 		}
-		_ = os.Remove(group) // it is empty
+		_ = os.Remove(group) // the new group has no processes yet
 	}
 	return ""
 }
 
-// end removes the group when its last process has ended, which was killed with the lab.
+// end removes the cgroup. It retries until the lab's processes, which are killed with the lab, have exited.
 func (s slowness) end(ctx context.Context) error {
 	if s == "" {
 		return nil
@@ -58,10 +59,12 @@ func (s slowness) end(ctx context.Context) error {
 	return await(ctx, "the control group "+string(s)+" has processes", func() bool { return os.Remove(string(s)) == nil })
 }
 
-// disk bounds the writes a second to the disk with a directory.
+// disk limits the writes per second to the device that holds dir. It does nothing without a cgroup, or if dir is in
+// memory.
 func (s slowness) disk(dir string, writes int) error {
 	var stat syscall.Stat_t
-	if err := syscall.Stat(dir, &stat); err != nil || s == "" || unix.Major(uint64(stat.Dev)) == 0 { // the last is memory
+	if err := syscall.Stat(dir, &stat); err != nil || s == "" || unix.Major(uint64(stat.Dev)) == 0 {
+		// major number 0 means tmpfs
 		return err
 	}
 	device := fmt.Sprintf("%d:%d", unix.Major(uint64(stat.Dev)), unix.Minor(uint64(stat.Dev)))

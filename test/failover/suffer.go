@@ -15,7 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/storage/disk"
 )
 
-// suffer has a strike happen, ends it, and returns when all nodes have what the leader has.
+// suffer injects the fault s, waits for its duration, and repairs it. It returns when all nodes have caught up with the
+// leader.
 func (f *fleet) suffer(ctx context.Context, s strike, disks string) error {
 	struck := f.nodes[s.node]
 	if s.leader {
@@ -43,6 +44,7 @@ func (f *fleet) suffer(ctx context.Context, s strike, disks string) error {
 	return nil
 }
 
+// strike injects a fault of kind k into the node struck. Only the kind unlinked uses other.
 func (f *fleet) strike(ctx context.Context, k kind, struck, other *node, disks string) error {
 	var errs []error
 	note := func(err error) { errs = append(errs, err) }
@@ -88,7 +90,7 @@ func (f *fleet) strike(ctx context.Context, k kind, struck, other *node, disks s
 	return errors.Join(errs...)
 }
 
-// heal ends all strikes, and starts what has ended.
+// heal removes all injected faults, and restarts the nodes that are not running.
 func (f *fleet) heal(ctx context.Context, disks string) error {
 	var errs []error
 	for _, n := range f.nodes {
@@ -120,15 +122,15 @@ func (n *node) host() string {
 	return host
 }
 
-// ignore has the node's network drop what comes from an address.
+// ignore makes the node drop all packets from address.
 func (n *node) ignore(address string) error {
 	return n.filter("add", "element", "inet", "faults", "cut", "{", address, "}")
 }
 
-// filter changes the packet filter of the node's network.
+// filter runs nft in the node's network namespace, to change its packet filter.
 func (n *node) filter(arguments ...string) error { return n.run("nft", arguments...) }
 
-// run runs a command in the node's network.
+// run runs a command in the node's network namespace.
 func (n *node) run(command string, arguments ...string) error {
 	cmd := exec.Command("ip", append([]string{"netns", "exec", n.name, command}, arguments...)...)
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -137,15 +139,16 @@ func (n *node) run(command string, arguments ...string) error {
 	return nil
 }
 
-// filler is the file that fills a disk.
+// filler is the name of the file that fills a disk.
 const filler = "filler"
 
-// zeros are without end.
+// zeros is an endless io.Reader. It leaves the buffer unchanged, so a new buffer reads as zeros.
 type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { return len(p), nil }
 
-// fill makes a file that takes all room of its disk. Most of it need not be written.
+// fill creates a file that takes up all free space on its disk. It preallocates most of the space, and writes only the
+// last 4 MiB.
 func fill(path string) error {
 	file, err := os.Create(path)
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/child"
 )
 
-// upgradeAll replaces the program of an earlier commit by this one, while callers work: in a
-// cluster on one node after the other, and on a server alone. No request may fail.
+// upgradeAll tests an upgrade under load from the version o.from to the current binary. It first upgrades a cluster,
+// one node at a time, and then a standalone server. No request may fail.
 func upgradeAll(ctx context.Context, o options, dir string, say func(string, ...any)) error {
 	old, err := buildCommit(ctx, o.from, dir)
 	if err != nil {
@@ -35,7 +35,8 @@ func upgradeAll(ctx context.Context, o options, dir string, say func(string, ...
 	return nil
 }
 
-// buildCommit builds the program of a commit. The name of a program stays as it is.
+// buildCommit builds qiao at a git commit, and returns the path of the binary. If commit is already the path of a file,
+// it returns that path.
 func buildCommit(ctx context.Context, commit, dir string) (program string, err error) {
 	if info, err := os.Stat(commit); err == nil && !info.IsDir() {
 		return commit, nil
@@ -60,7 +61,7 @@ func buildCommit(ctx context.Context, commit, dir string) (program string, err e
 	return program, nil
 }
 
-// startAlone starts one server that is no node of a cluster.
+// startAlone starts a standalone server, as a fleet of one.
 func startAlone(ctx context.Context, program, dir string, flags ...string) (*fleet, error) {
 	f := &fleet{}
 	address, err := f.ports.Free("127.0.0.1")
@@ -78,6 +79,8 @@ func startAlone(ctx context.Context, program, dir string, flags ...string) (*fle
 	return f, nil
 }
 
+// upgrade starts a deployment with the binary old, and restarts each node in turn with o.program while callers are
+// running.
 func upgrade(ctx context.Context, o options, old, dir string, start func(ctx context.Context, program, dir string, flags ...string) (*fleet, error), say func(string, ...any)) (t tallied, err error) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return t, err
@@ -123,7 +126,7 @@ func upgrade(ctx context.Context, o options, old, dir string, start func(ctx con
 	return t, err
 }
 
-// goOn waits until some transactions more were begun, so that all callers are in the middle of one.
+// goOn waits until at least 200 more transactions have begun, so that all callers are busy with a transaction.
 func (l *load) goOn(ctx context.Context) error {
 	for range 200 {
 		if _, err := l.begunAfter(ctx, time.Now()); err != nil {
@@ -133,7 +136,8 @@ func (l *load) goOn(ctx context.Context) error {
 	return nil
 }
 
-// ready reports whether the next node may be stopped.
+// ready reports whether the node's /ready endpoint returns 200. In a rolling restart, the next node may then be
+// stopped.
 func (n *node) ready(ctx context.Context) bool {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.process.Address+"/ready", nil)
 	if err != nil {

@@ -1,6 +1,7 @@
 // Package faults kills real processes in the middle of real transactions.
 //
-// Its job is to run a bank of a coordinator, a transaction manager and two resource managers, each a process of its
-// own, on two databases; kill or stop one of them, or a database, at a named step; and check that the money is
-// conserved, that every transaction ended, and that nobody was told the opposite.
+// The tests run a bank on two databases, with a coordinator, a transaction manager and two resource managers as
+// separate processes. They kill or stop one of the processes, or a database, at a named step of a transaction. They
+// then check that the total amount of money is unchanged, that every transaction ended, and that no caller was told the
+// opposite of the actual outcome.
 package faults

@@ -6,15 +6,15 @@ import (
 	"slices"
 )
 
-// Check returns every anomaly of a history in which global transactions lock what they
-// change until they end:
+// Check returns every anomaly in h. It assumes that global transactions lock the rows they change until they end, and
+// checks these properties:
 //
-//   - no change is lost or doubled, and each transaction took effect as a whole or not at all;
-//   - nobody changes a row between the change of another transaction and the decision on it;
-//   - payments into an account may be pending together, and so may those out of it, but not both;
-//   - a plain read shows what is committed, and perhaps changes of one open transaction;
-//   - a locked read shows only what was committed before the read returned;
-//   - with kept reads alone, transactions are strictly serializable.
+//   - No change is lost or applied twice, and each transaction takes effect completely or not at all.
+//   - After a transaction has changed a row, no other transaction changes it until the first is decided.
+//   - An account may have several pending credits, or several pending debits, but not both at once.
+//   - A plain read returns committed data, and possibly the changes of one open transaction.
+//   - A locked read returns only data that was committed before the read returned.
+//   - Transactions whose reads are all of kind [KeptRead] are strictly serializable.
 func Check(h History) []Anomaly {
 	c := &checker{history: h, writers: map[int64]writer{}}
 	if !c.index() {
@@ -29,16 +29,18 @@ func Check(h History) []Anomaly {
 	return c.found
 }
 
-// writer is the place in the history where a number is appended.
+// writer identifies a step by its indexes in History.Transactions and Transaction.Steps. It usually refers to an
+// append, but is also used for reads and payments.
 type writer struct{ transaction, step int }
 
+// checker holds the state of one call of Check.
 type checker struct {
 	history History
-	// writers are the steps that appended each number.
+	// writers maps each number to the step that appended it.
 	writers map[int64]writer
-	// committed tells for each transaction whether it took effect.
+	// committed records whether each transaction took effect, by index.
 	committed []bool
-	// positions are those of the numbers in the final lists.
+	// positions maps each number in a final list to its index in that list.
 	positions map[int64]int
 	order     order
 	found     []Anomaly
@@ -50,7 +52,8 @@ func (c *checker) report(name, text string, args ...any) {
 
 func (c *checker) transaction(i int) *Transaction { return &c.history.Transactions[i] }
 
-// index finds out which step appended each number, and where it ended up.
+// index fills in writers and positions. It returns false if a number is duplicated or has no matching append, in which
+// case Check stops.
 func (c *checker) index() bool {
 	for i, t := range c.history.Transactions {
 		for j, s := range t.Steps {
@@ -81,8 +84,8 @@ func (c *checker) index() bool {
 
 func (c *checker) step(w writer) *Step { return &c.transaction(w.transaction).Steps[w.step] }
 
-// decide compares what is left of each transaction with what its client was told. What the
-// client was not told, the lists tell.
+// decide determines which transactions took effect, and reports those whose appends contradict the outcome that the
+// client received. If the client received no outcome, the final lists show whether the transaction committed.
 func (c *checker) decide() {
 	c.committed = make([]bool, len(c.history.Transactions))
 	for i, t := range c.history.Transactions {
@@ -114,7 +117,8 @@ func (c *checker) decide() {
 	c.order = newOrder(c.history.Transactions, c.committed)
 }
 
-// lists adds the order in which the lists grew.
+// lists adds the write-write dependencies to the order graph. Of two adjacent numbers in a final list, the writer of
+// the first must have been decided before the second was appended.
 func (c *checker) lists() {
 	for _, row := range slices.Sorted(maps.Keys(c.history.Lists)) {
 		list := c.history.Lists[row]
@@ -134,6 +138,7 @@ func (c *checker) lists() {
 	}
 }
 
+// balances checks that each account has changed by the sum of its committed payments.
 func (c *checker) balances() {
 	want := map[string]int64{}
 	for i, t := range c.history.Transactions {
@@ -155,6 +160,7 @@ func (c *checker) balances() {
 	}
 }
 
+// reads checks every read step that completed.
 func (c *checker) reads() {
 	for i, t := range c.history.Transactions {
 		for j, s := range t.Steps {
@@ -165,7 +171,7 @@ func (c *checker) reads() {
 	}
 }
 
-// read judges what one step read, and adds what it says about the order.
+// read checks the result of one read step, and adds the dependencies that it implies to the order graph.
 func (c *checker) read(reader writer, s Step) {
 	t, list := c.transaction(reader.transaction), c.history.Lists[s.Row]
 	seen := 0
@@ -202,10 +208,12 @@ func (c *checker) read(reader writer, s Step) {
 	}
 }
 
-// undecided judges the end of a list that was read and did not stay: it may only be what one
-// transaction had appended to it, which was rolled back later, and a locked read shows that to
-// nobody else. Behind it may be what the reader itself has appended in a local transaction,
-// because that learns of the lock only at its end.
+// undecided checks rest, the suffix of a read result that differs from the final list. It returns false if it reports
+// an anomaly.
+//
+// The suffix may only contain the appends of a single transaction that was later rolled back, and only a plain read may
+// see another transaction's uncommitted appends. The reader's own appends may follow them, because a local transaction
+// does not notice the other transaction's global lock until it commits.
 func (c *checker) undecided(reader writer, s Step, rest []int64) bool {
 	for len(rest) > 0 {
 		if w, known := c.writers[rest[len(rest)-1]]; !known || w.transaction != reader.transaction {
@@ -246,11 +254,12 @@ func (c *checker) undecided(reader writer, s Step, rest []int64) bool {
 	return true
 }
 
-// ownAppends wants a committed transaction to read what it has appended itself, and nothing
-// that it appended later.
+// ownAppends checks that a read by a committed transaction includes that transaction's earlier appends, and none of its
+// later ones. seen is the length of the common prefix of the read result and the final list. It returns false if it
+// reports an anomaly.
 func (c *checker) ownAppends(reader writer, s Step, seen int) bool {
 	if !c.committed[reader.transaction] {
-		return true // from its time-out on, the coordinator may have taken back what it did
+		return true // after a timeout, the coordinator may already have undone its appends
 	}
 	t := c.transaction(reader.transaction)
 	for j, own := range t.Steps {
@@ -266,8 +275,9 @@ func (c *checker) ownAppends(reader writer, s Step, seen int) bool {
 	return true
 }
 
-// directions finds payments that were made while an opposite one was pending. Only a transaction that committed is known
-// to have held its locks until it asked for that.
+// directions reports payments that were made while another transaction had a pending payment in the opposite direction
+// on the same account. Only the payments of committed transactions count as pending, because only these are known to
+// have held their locks until the commit request.
 func (c *checker) directions() {
 	payments := map[string][]writer{}
 	for i, t := range c.history.Transactions {

@@ -2,68 +2,66 @@ package history
 
 import "fmt"
 
-// History is what the clients of a run saw, and what was in the databases after its last
-// transaction had ended.
+// History holds the observations of all clients in a test run, and the contents of the databases after the last
+// transaction ended.
 type History struct {
 	Transactions []Transaction
-	// Lists are the final contents of all lists, by the names of their rows.
+	// Lists holds the final contents of each list, by row name.
 	Lists map[string][]int64
-	// Balances are what each account has gained or lost in the whole run.
+	// Balances holds the net change of each account over the whole run, by row name.
 	Balances map[string]int64
 }
 
-// Transaction is one transaction as its client saw it. All times are of one clock.
+// Transaction records one transaction as its client saw it. All times in a History come from the same clock.
 type Transaction struct {
 	ID      int64
 	Outcome Outcome
-	// Begin is the time before it began, Asked the time before its client asked for the
-	// commit, and End the time after the client was told of the outcome. Asked and End are 0
-	// if the client did not get that far.
+	// Begin is taken just before the transaction began, Asked just before the client requested the commit, and End just
+	// after the client received the outcome. Asked and End are 0 if the client did not get that far.
 	Begin, Asked, End int64
 	Steps             []Step
 }
 
-// Outcome is what the client of a transaction was told.
+// Outcome is the result of a transaction as reported to its client.
 type Outcome uint8
 
-// The outcomes. A client that is killed, or loses its connection, is not told.
+// The possible outcomes. The outcome is Unknown if the client was killed or lost its connection.
 const (
 	Unknown Outcome = iota
 	Committed
 	RolledBack
 )
 
-// Step is one thing that a transaction did. Steps that failed are left out, unless they may
-// have taken effect.
+// Step records one read or write of a transaction. Failed steps are left out, unless they may have taken effect.
 type Step struct {
 	Kind Kind
 	// Row names the list or account.
 	Row string
-	// Number is the number appended, which no other step appends, or the amount paid.
+	// Number is the appended number, which is unique in the history, or the amount paid.
 	Number int64 `json:",omitempty"`
 	// Read is the content of the list that was read.
 	Read []int64 `json:",omitempty"`
-	// Begin is the time before the step, End the time after it; for a change, after the local
-	// transaction that made it was committed. For a plain read, Begin is the time before its
-	// local transaction began, because that may read from a snapshot. End is 0 for a step
-	// whose end was not seen.
+	// Begin and End are taken just before and after the step. For a write, End is taken after its local transaction has
+	// committed. For a plain read, Begin is taken before its local transaction began, because the read may use a
+	// snapshot from that time. End is 0 if the end of the step was not observed.
 	Begin, End int64
 }
 
-// Kind says what a step did, and so what it promises.
+// Kind is the type of a step. It determines which guarantees Check expects.
 type Kind uint8
 
 const (
-	// Append added a number at the end of a list.
+	// Append adds a number to the end of a list.
 	Append Kind = iota
-	// Pay changed the balance of an account.
+	// Pay changes the balance of an account.
 	Pay
-	// PlainRead may show what is not decided yet.
+	// PlainRead is an ordinary SELECT. It may return changes of an undecided global transaction.
 	PlainRead
-	// LockedRead shows only what is committed (SELECT … FOR UPDATE).
+	// LockedRead is a SELECT … FOR UPDATE. It returns only committed data.
 	LockedRead
-	// KeptRead is a LockedRead under LockReads, or one whose row the same local transaction changed, so that nobody
-	// else changes the row until the global transaction has ended.
+	// KeptRead is a LockedRead after which no other transaction can change the row until the reader's global
+	// transaction has ended. That is the case under datasource.LockReads, or if the same local transaction also changed
+	// the row.
 	KeptRead
 )
 
@@ -76,18 +74,18 @@ func (k Kind) String() string {
 	return kindNames[k]
 }
 
-// Anomaly is something that must not happen.
+// Anomaly describes a violation of atomicity or isolation that Check has found.
 type Anomaly struct {
 	Name string
-	// Text says how it shows.
+	// Text describes the evidence in the history.
 	Text string
 }
 
 func (a Anomaly) String() string { return a.Name + ": " + a.Text }
 
-// The names of anomalies, with those of Adya's thesis.
+// The values of Anomaly.Name. Labels such as G1a are those used in Adya's thesis on isolation levels.
 const (
-	// What is left does not fit what the clients were told.
+	// The final data contradicts the steps and outcomes that the clients recorded.
 	LostAppend    = "lost append"
 	DoubledAppend = "doubled append"
 	Survivor      = "survivor of a rollback"
@@ -98,13 +96,13 @@ const (
 	// An account had pending payments in both directions.
 	OppositePayments = "opposite payments"
 
-	// What was read shows it.
+	// A single read returned a result that it must not return.
 	AbortedRead      = "aborted read (G1a)"
 	IntermediateRead = "intermediate read (G1b)"
 	ForgottenAppend  = "own append not read"
 	ImpossibleRead   = "impossible read"
 
-	// The order of what took effect is a circle.
+	// The dependencies between transactions form a cycle.
 	DirtyWrite      = "dirty write (G0)"
 	UncommittedRead = "uncommitted read (G1c)"
 	StaleRead       = "stale read"

@@ -7,46 +7,51 @@ import (
 	"strings"
 )
 
-// order says which decisions came before which. Its nodes are the decisions of the
-// transactions that took effect, and the times at which clients saw something; each time is
-// before the next. If the relations form a circle, no order of the decisions explains what
-// the clients saw.
+// order is a happens-before graph. Its nodes are the commit decisions of transactions, and the points in time at which
+// clients observed something. Each time node has an edge to the next time node. If the graph has a cycle (called a
+// "circle" here), no order of the decisions can explain the clients' observations.
 type order struct {
-	// transactions is how many of the nodes are decisions: node i is that of transaction i.
+	// transactions is the number of decision nodes. Node i is the decision of transaction i, and the time nodes follow
+	// them.
 	transactions int
 	edges        [][]edge
 	bounds       []bound
 }
 
-// edge leads to a later node.
+// edge points to a node that happened later.
 type edge struct {
 	to  int
 	why reason
 }
 
-// reason is why one decision, or a time, came before another: what a transaction did to a row.
+// reason records the evidence for an edge, usually a transaction's read or write of a row. It is used to name and
+// explain anomalies.
 type reason struct {
 	relation relation
-	// by is the transaction's number in the history.
+	// by is the index in the history of the transaction that read or wrote.
 	by     int
 	row    string
 	number int64
 }
 
+// relation is the kind of dependency that an edge represents.
 type relation uint8
 
 const (
-	// clock: two times, or a decision and what its client saw.
+	// clock is real-time order: between two times, or between a decision and a time that its client recorded.
 	clock relation = iota
-	// written: by appended the number to what the earlier one had appended.
+	// written is a write-write dependency: reason.by appended the number after an append of the earlier transaction.
 	written
-	// shown: by read, under lock, the number that the earlier one had appended.
+	// shown is a write-read dependency: a locked read of reason.by returned the number that the earlier transaction
+	// appended.
 	shown
-	// missed: by read the list without the number that the later one appended.
+	// missed is a read-write anti-dependency: reason.by read the list without the number that the later transaction
+	// appended.
 	missed
 )
 
-// bound is a decision that came before a time, or after it.
+// bound records that a decision happened before a point in time, or after it. addTimes turns bounds into nodes and
+// edges.
 type bound struct {
 	time     int64
 	decision int
@@ -54,6 +59,8 @@ type bound struct {
 	why      reason
 }
 
+// newOrder returns a graph in which each committed transaction is decided after its commit request, and before its
+// client learned of the commit.
 func newOrder(transactions []Transaction, committed []bool) order {
 	o := order{transactions: len(transactions), edges: make([][]edge, len(transactions))}
 	for i, t := range transactions {
@@ -68,31 +75,32 @@ func newOrder(transactions []Transaction, committed []bool) order {
 	return o
 }
 
-// after: transaction i was decided before transaction j.
+// after records that transaction j was decided after transaction i.
 func (o *order) after(i, j int, why reason) {
 	o.edges[i] = append(o.edges[i], edge{j, why})
 }
 
-// decidedBefore and decidedAfter compare a decision with a time; 0 is an unknown time.
+// decidedBefore records that transaction i was decided before time. It ignores a time of 0, which means unknown.
 func (o *order) decidedBefore(i int, time int64, why reason) {
 	if time != 0 {
 		o.bounds = append(o.bounds, bound{time, i, true, why})
 	}
 }
 
+// decidedAfter records that transaction i was decided after time. It ignores a time of 0, which means unknown.
 func (o *order) decidedAfter(i int, time int64, why reason) {
 	if time != 0 {
 		o.bounds = append(o.bounds, bound{time, i, false, why})
 	}
 }
 
-// addTimes makes a node of each bound, in the order of time.
+// addTimes adds a time node for each bound, and chains these nodes in chronological order.
 func (o *order) addTimes() {
 	slices.SortFunc(o.bounds, func(a, b bound) int {
 		if c := cmp.Compare(a.time, b.time); c != 0 || a.before == b.before {
 			return c
 		}
-		if a.before { // what happened at one time is in no order
+		if a.before { // at equal times, sort "before" bounds last, so that they imply no order between decisions
 			return 1
 		}
 		return -1
@@ -112,7 +120,7 @@ func (o *order) addTimes() {
 	o.bounds = nil
 }
 
-// circles returns an anomaly for each group of transactions that came before each other.
+// circles returns one anomaly for each group of transactions whose dependencies form a cycle.
 func (o *order) circles(transactions []Transaction) (found []Anomaly) {
 	o.addTimes()
 	for _, group := range o.groups() {
@@ -122,8 +130,8 @@ func (o *order) circles(transactions []Transaction) (found []Anomaly) {
 	return found
 }
 
-// groups returns the strongly connected components with more than one node (Tarjan's
-// algorithm, with a stack of its own, because the graph is deep).
+// groups returns the strongly connected components that have more than one node. It uses Tarjan's algorithm with an
+// explicit stack instead of recursion, because the graph is deep.
 func (o *order) groups() (groups [][]int) {
 	const unseen = -1
 	n := len(o.edges)
@@ -181,17 +189,17 @@ func (o *order) groups() (groups [][]int) {
 	return groups
 }
 
-// link is one relation of a circle.
+// link is one edge of a cycle, together with the node where the edge starts.
 type link struct {
 	from int
 	edge
 }
 
-// maxStarts is from how many transactions of a group the shortest circle is looked for.
+// maxStarts limits the number of transactions in a group from which shortest starts a search.
 const maxStarts = 100
 
-// shortest returns a circle in a group with few transactions. The way from one time to a
-// later one costs nothing.
+// shortest returns a cycle within group that involves few transactions, so that the report is easy to read. Edges
+// between two time nodes do not count towards the length.
 func (o *order) shortest(group []int) (best []link) {
 	within := make(map[int]bool, len(group))
 	for _, node := range group {
@@ -213,7 +221,8 @@ func (o *order) shortest(group []int) (best []link) {
 	return best
 }
 
-// circleFrom searches breadth first; what costs nothing is looked at before the rest.
+// circleFrom returns a short cycle through start that uses only nodes in within, and the length of the cycle. The
+// search is breadth-first. Edges between two time nodes have length 0, so they are followed first.
 func (o *order) circleFrom(start int, within map[int]bool) (circle []link, cost int) {
 	came := map[int]link{}
 	now, later := []int{start}, []int(nil)
@@ -240,6 +249,7 @@ func (o *order) circleFrom(start int, within map[int]bool) (circle []link, cost 
 	return nil, len(within) + 1
 }
 
+// trace reconstructs the cycle through start. came holds the edge by which the search reached each node.
 func trace(came map[int]link, start int) (circle []link) {
 	for node := start; ; {
 		l := came[node]
@@ -251,7 +261,7 @@ func trace(came map[int]link, start int) (circle []link) {
 	}
 }
 
-// nameOf tells which anomaly a circle is.
+// nameOf classifies a cycle by its kinds of dependency, and returns the name of the anomaly.
 func (o *order) nameOf(circle []link) string {
 	count := map[relation]int{}
 	rows := map[string]bool{}
@@ -276,7 +286,7 @@ func (o *order) nameOf(circle []link) string {
 	return AntiDependency
 }
 
-// explain tells the relations of a circle, one after the other.
+// explain describes the dependencies of a cycle in words, in order.
 func (o *order) explain(circle []link, transactions []Transaction) string {
 	var parts []string
 	say := func(text string, args ...any) { parts = append(parts, fmt.Sprintf(text, args...)) }

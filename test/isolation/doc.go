@@ -1,5 +1,5 @@
-// Package isolation tests what concurrent global transactions under AT see of each other.
+// Package isolation tests the isolation between concurrent global transactions in AT mode.
 //
-// Its job is to run transactions over several databases at once, through the SDK and a real coordinator, and check
-// what they read and left against the promised isolation level.
+// The tests run concurrent transactions over several databases, through the SDK and a real coordinator. They check the
+// values that were read, and the final data, against the promised isolation level.
 package isolation

@@ -1,5 +1,5 @@
-// Package jaeger tests that transactions are seen in a real Jaeger.
+// Package jaeger tests that traces of global transactions show up in a real Jaeger server.
 //
-// Its job is to send the SDK's spans over OTLP, and look for the whole trace. make neighbours runs it, and compiles
-// Jaeger the first time.
+// The test sends the SDK's spans over OTLP, and checks that Jaeger has the whole trace. "make neighbours" runs it, and
+// compiles Jaeger on the first run.
 package jaeger

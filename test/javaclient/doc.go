@@ -1,3 +1,3 @@
-// Package javaclient tests unmodified Java Seata clients, one of them a Spring Boot service, on our coordinator and beside
-// our SDK. It also tests and measures the lock queue of our Spring Boot starter.
+// Package javaclient tests unmodified Java Seata clients, including a Spring Boot service, against Qiao's coordinator
+// and together with Qiao's SDK. It also tests and measures the lock queue of Qiao's Spring Boot starter.
 package javaclient

@@ -1,6 +1,6 @@
-// Package javatc runs the SDK from end to end on an unmodified Java coordinator.
+// Package javatc tests the SDK end to end against an unmodified Java transaction coordinator (TC).
 //
-// Its job is to tell the same stories (AT, TCC with the fence, time-outs, lost messages, a killed coordinator) to
-// Apache Seata's coordinator and to ours, with the same expected outcomes; where the two differ, the story says so
-// and why.
+// The same scenarios run against Apache Seata's coordinator and against Qiao's, and expect the same outcomes. They
+// cover AT, TCC with the fence, timeouts, lost messages and a killed coordinator. Where the two coordinators differ,
+// the scenario documents the difference and its reason.
 package javatc

@@ -1,6 +1,6 @@
-// Package seatago tests that services of seata-go work with our coordinator, and beside
-// our own services on one database. Its benchmark compares Qiao with seata-go and Java Seata.
+// Package seatago tests that services built on seata-go work with Qiao's coordinator, and can share a database with
+// services built on Qiao's SDK. Its benchmark compares Qiao with seata-go and Java Seata.
 //
-// Its job is to run such a service, with seata-go as its release is, in a process of its own. It is a module of its
-// own, as seata-go needs many others.
+// The tests run such a service in a separate process, with an unmodified release of seata-go. The package is a separate
+// Go module because seata-go has many dependencies.
 package seatago

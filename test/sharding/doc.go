@@ -1,3 +1,3 @@
-// Package sharding tests the SDK behind Arana, Vitess and ShardingSphere-Proxy: quickly with stand-ins, and in make
-// neighbours with the proxies themselves. TiDB has only a stand-in.
+// Package sharding tests the SDK behind the database proxies Arana, Vitess and ShardingSphere-Proxy. The quick tests
+// use fakes of the proxies, and "make neighbours" uses the real ones. TiDB is only tested with a fake.
 package sharding

@@ -1,7 +1,7 @@
-// Package sidebyside runs this project's coordinator and an unmodified Java one on
-// the same tables, for the same clients.
+// Package sidebyside runs Qiao's coordinator and an unmodified Java coordinator side by side, on the same database
+// tables and for the same clients.
 //
-// Its job is to transactions begun on one are finished on the other, in every way, also when either is killed; a
-// fleet moves from one to the other and back under load; and where Java's own races lose something, the scenario that
-// shows it.
+// The tests check that a transaction begun on one coordinator can be finished on the other in every way, even if either
+// coordinator is killed. They also move a fleet of clients from one coordinator to the other and back under load. Where
+// a race in the Java coordinator loses data, a scenario demonstrates the race.
 package sidebyside

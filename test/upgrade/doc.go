@@ -1,5 +1,6 @@
-// Package upgrade holds this version to what earlier releases promised.
-// Its job is to compare the packages, commands, settings and metrics that users were offered with those of this
-// version, and open what earlier releases stored. testdata has a directory for each format of stored data, and
-// stored-by-COMMIT for what a later release wrote in one. testdata/releases has what each release offered.
+// Package upgrade checks that the current version is backward compatible with earlier releases.
+//
+// The tests compare the packages, commands, settings and metrics of each release, as recorded in testdata/releases,
+// with those of the current version. They also open data that earlier releases stored. testdata has a directory for
+// each storage format, and a directory stored-by-COMMIT for data that a later release wrote in an existing format.
 package upgrade

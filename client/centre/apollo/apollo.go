@@ -26,13 +26,14 @@ import (
 )
 
 const (
-	// pollFor is longer than a config service holds an answer back: 60 s, unless it is told otherwise.
+	// pollFor is the timeout of a long poll. It must be longer than the time for which a config service holds the
+	// request, which is 60 s by default.
 	pollFor = 90 * time.Second
-	// contentKey is the only item of a namespace that is one text.
+	// contentKey is the key of the only item in a text namespace (see source.isText).
 	contentKey = "content"
 )
 
-// App is an application in Apollo. It is safe for concurrent use.
+// App is a client for one application's configuration in Apollo. It is safe for concurrent use.
 type App struct {
 	cfg     Config
 	servers []*webapi.Server
@@ -56,14 +57,17 @@ func (a *App) Close() error {
 	return nil
 }
 
-// Centre returns Seata's configuration centre in a namespace of the application, Java's config.apollo.namespace; empty is
-// DefaultNamespace. Each item is a setting. A namespace whose name ends in .yml, .yaml, .json, .xml or .txt is one text,
-// such as a document with settings or with the rules of Sentinel. The centre works as long as the App is not closed.
+// Centre returns the configuration centre that is stored in one of the application's namespaces. namespace corresponds
+// to Java's config.apollo.namespace, and "" means DefaultNamespace. The centre can be used until the App is closed.
+//
+// Normally, each item of the namespace is one setting. If the name ends in .yml, .yaml, .json, .xml or .txt, the
+// namespace is a single text instead, such as a settings document or Sentinel's rules.
 func (a *App) Centre(namespace string) centre.Complete {
 	return &source{app: a, namespace: cmp.Or(namespace, DefaultNamespace)}
 }
 
-// call asks a config service, with a signature if the application has an access key.
+// call sends a request to a config service, and decodes the response into answer. It signs the request if the
+// application has an access key.
 func (a *App) call(ctx context.Context, s *webapi.Server, q webapi.Question, answer any) error {
 	if a.cfg.Secret != "" {
 		q.Header = signature(a.cfg.AppID, a.cfg.Secret, q.Target(), time.Now())
@@ -78,7 +82,8 @@ func (a *App) call(ctx context.Context, s *webapi.Server, q webapi.Question, ans
 	return nil
 }
 
-// signature is the header of a request for a path with its query, as Apollo's clients sign it.
+// signature returns the headers that authenticate a request, in the same way as Apollo's own clients. target is the
+// request's path and query.
 func signature(appID, secret, target string, now time.Time) http.Header {
 	at := strconv.FormatInt(now.UnixMilli(), 10)
 	sum := hmac.New(sha1.New, []byte(secret))
@@ -89,11 +94,12 @@ func signature(appID, secret, target string, now time.Time) http.Header {
 	}
 }
 
-// source is one namespace.
+// source implements centre.Complete for one namespace.
 type source struct {
 	app       *App
 	namespace string
-	// lastChange is Apollo's latest notification. A config service that has not seen it reads its database again.
+	// lastChange holds the messages of Apollo's latest change notification, and is sent with each read. A config
+	// service that has not seen that change then reloads from its database, instead of returning stale data.
 	lastChange atomic.Pointer[json.RawMessage]
 }
 
@@ -103,12 +109,12 @@ func (s *source) String() string {
 	return fmt.Sprintf("Apollo %s %s/%s/%s", strings.Join(cfg.Servers, ","), cfg.AppID, cfg.Cluster, s.namespace)
 }
 
-// isText reports whether the namespace is one text.
+// isText reports whether the namespace holds a single text instead of key-value items.
 func (s *source) isText() bool {
 	return slices.Contains([]string{".yml", ".yaml", ".json", ".xml", ".txt"}, path.Ext(s.namespace))
 }
 
-// items returns what the namespace has, from one config service.
+// items reads the namespace's items from one config service.
 func (s *source) items(ctx context.Context, from *webapi.Server) (map[string]string, error) {
 	if !validName.MatchString(s.namespace) {
 		return nil, errors.New("the name of a namespace has letters, digits and - _ . only")
@@ -121,13 +127,13 @@ func (s *source) items(ctx context.Context, from *webapi.Server) (map[string]str
 		Configurations map[string]string `json:"configurations"`
 	}
 	err := s.app.call(ctx, from, q, &a)
-	if webapi.Refused(err, http.StatusNotFound) { // nothing has been released there
+	if webapi.Refused(err, http.StatusNotFound) { // The namespace has no published release.
 		return nil, nil
 	}
 	return a.Configurations, err
 }
 
-// all returns what the namespace has, from any config service.
+// all reads the namespace's items. It tries the config services in random order until one succeeds.
 func (s *source) all(ctx context.Context) (map[string]string, error) {
 	var trouble error
 	for _, n := range rand.Perm(len(s.app.servers)) {
@@ -172,19 +178,23 @@ func (s *source) Watch(ctx context.Context, changed func()) {
 	}
 }
 
-// notification is what Apollo says of a namespace, or what is known of it.
+// notification identifies a version of a namespace. In a long poll, the request has the last known version, and the
+// response has the new version.
 type notification struct {
 	Namespace string          `json:"namespaceName"`
 	ID        int64           `json:"notificationId"`
 	Messages  json.RawMessage `json:"messages,omitempty"`
 }
 
-// watch asks one config service until something goes wrong. It reports whether it had begun.
+// watch long-polls one config service for changes, until a request fails. It returns false if the service could not be
+// read at all.
 func (s *source) watch(ctx context.Context, from *webapi.Server, changed func()) (begun bool) {
-	if _, err := s.items(ctx, from); err != nil { // who asks for news waits, also if there is nothing yet
-		return false // Read says why
+	if _, err := s.items(ctx, from); err != nil {
+		// Check the service with a read first. A long poll cannot do that, because it blocks even if the namespace does
+		// not exist yet.
+		return false // Read reports the error.
 	}
-	changed() // for what happened before
+	changed() // Changes may have been missed before the watch began.
 	for known := int64(-1); ; {
 		about, err := json.Marshal([]notification{{Namespace: s.namespace, ID: known}})
 		if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/webapi"
 )
 
-// Defaults are those of Java Seata and of Apollo.
+// These defaults are the same as in Java Seata and Apollo.
 const (
 	DefaultAppID     = "seata-server"
 	DefaultCluster   = "default"
@@ -21,22 +21,23 @@ const (
 
 // Config locates Apollo and the application in it. Only Servers is required.
 type Config struct {
-	// Servers are Apollo's config services, each host:port or a URL such as https://apollo.internal. The address of a
-	// meta server will do, as each config service is one.
+	// Servers lists Apollo's config services, each as host:port or as a URL such as https://apollo.internal. The
+	// address of a meta server works too, because every config service is also a meta server.
 	Servers []string
 	// AppID is the application in Apollo to which the settings belong. Default "seata-server", as in Java.
 	AppID string
 	// Cluster is the application's cluster in Apollo, which has nothing to do with clusters of coordinators. Default
 	// "default".
 	Cluster string
-	// Secret is that of the application's access key, if it has one.
+	// Secret is the secret of the application's access key, if it has one.
 	Secret string
-	// TLS is for config services with TLS. Nil with https:// uses the system's authorities.
+	// TLS configures the connections to config services that use TLS. If it is nil, an https:// address is verified
+	// with the system's certificate authorities.
 	TLS *tls.Config
 }
 
-// CentreFromFile returns the Config with which Seata's own configuration file reaches the configuration centre
-// (config.type apollo), and the namespace for App.Centre. See package file for the file formats.
+// CentreFromFile reads Apollo's settings from one of Seata's configuration files, which must have the config.type
+// apollo. It returns the Config for New, and the namespace for App.Centre. See package file for the file formats.
 func CentreFromFile(path string) (cfg Config, namespace string, err error) {
 	get, err := file.CentreSettingsAt(path, "apollo", "apolloConfigService", "apolloMeta")
 	return Config{
@@ -45,10 +46,11 @@ func CentreFromFile(path string) (cfg Config, namespace string, err error) {
 	}, get("namespace"), err
 }
 
-// validName is what Apollo allows as a name.
+// validName matches the names that Apollo allows for applications, clusters and namespaces.
 var validName = regexp.MustCompile(`^[0-9a-zA-Z_-][0-9a-zA-Z_.-]*$`)
 
-// withDefaults returns a checked copy of cfg without zero values, and the config services.
+// withDefaults validates cfg. It returns a copy in which unset fields have their defaults, and a client for each config
+// service.
 func (cfg Config) withDefaults() (Config, []*webapi.Server, error) {
 	cfg.AppID, cfg.Cluster = cmp.Or(cfg.AppID, DefaultAppID), cmp.Or(cfg.Cluster, DefaultCluster)
 	for _, name := range []string{cfg.AppID, cfg.Cluster} {

@@ -22,28 +22,30 @@ import (
 	"github.com/qiao-tx/qiao/client/naming"
 )
 
-// Server is the centre's server, of one test alone.
+// Server controls a running server of the configuration centre. Each test has its own.
 type Server interface {
 	Address() string
 	Kill()
-	// Restart starts the killed server on its address and data.
+	// Restart starts the killed server again, with the same address and data.
 	Restart()
 	// Forget removes the data of the killed server.
 	Forget()
 }
 
-// System is a kind of configuration centre.
+// System adapts one kind of configuration centre, such as Nacos or Apollo, to the suite.
 type System struct {
 	Start func(t *testing.T) Server
-	// Open returns the centre of a server; the test closes what has to be closed.
+	// Open returns a Source for the server at address. It must arrange for anything that it opens to be closed when the
+	// test ends.
 	Open func(t *testing.T, address string) centre.Source
-	// Put writes the document; Set, if the system has single settings beside it, writes one of them, and removes
-	// it if the value is empty.
+	// Put writes the settings document.
 	Put func(t *testing.T, s Server, document string)
+	// Set writes a setting under an individual key, or removes the key if value is empty. It is nil if the system has
+	// no such keys.
 	Set func(t *testing.T, s Server, key, value string)
 }
 
-// patience bounds what must happen but may take long on a busy machine.
+// patience is the timeout for expected events, which may take long on a busy machine.
 const patience = 60 * time.Second
 
 // Run runs the suite.
@@ -60,13 +62,14 @@ func (s System) Run(t *testing.T) {
 	}
 }
 
+// world is the fixture of one test.
 type world struct {
 	t      *testing.T
 	system System
 	server Server
 }
 
-// follower is a Follower that runs, and what it did.
+// follower wraps a centre.Follower, and records the settings that it applies and the messages that it logs.
 type follower struct {
 	centre.Follower
 	t *testing.T
@@ -77,7 +80,7 @@ type follower struct {
 	taken int
 }
 
-// Write takes what is logged.
+// Write appends to the recorded log.
 func (f *follower) Write(text []byte) (int, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -122,7 +125,7 @@ func (f *follower) run() {
 	})
 }
 
-// await returns when the settings are in force, each "key=value".
+// await waits until exactly the given settings are in effect. Each has the form "key=value".
 func (f *follower) await(want ...string) {
 	f.t.Helper()
 	settings := make(map[string]string)
@@ -142,7 +145,8 @@ func (f *follower) awaitLog(text string) {
 	require.Eventually(f.t, func() bool { return strings.Contains(f.logged(), text) }, patience, 5*time.Millisecond, "%s", text)
 }
 
-// answered makes a request that must succeed, and repeats it only after a time-out, which a busy machine can cause.
+// answered makes a request, and fails the test if the request fails. It retries only after a timeout, which a busy
+// machine can cause.
 func answered(t *testing.T, request func(context.Context) error) {
 	t.Helper()
 	for first := time.Now(); ; {
@@ -157,7 +161,7 @@ func answered(t *testing.T, request func(context.Context) error) {
 
 func settingsChange(t *testing.T, w *world) {
 	f := w.follower("")
-	answered(t, f.Start) // no setting is no error
+	answered(t, f.Start) // An empty centre is not an error.
 	document, ok := f.Source.(centre.Document)
 	require.True(t, ok, "a centre lends its document to others")
 	var text string
@@ -226,10 +230,10 @@ func comesBackEmpty(t *testing.T, w *world) {
 	w.server.Restart()
 	reader := w.system.Open(t, w.server.Address())
 	require.Eventually(t, func() bool {
-		_, _ = f.Source.Read(t.Context()) // as Run does each minute
+		_, _ = f.Source.Read(t.Context()) // Run does the same once a minute.
 		settings, err := reader.Read(t.Context())
 		return err == nil && len(settings) == 0 && strings.Contains(f.logged(), "no settings left")
-	}, time.Minute+patience, 20*time.Millisecond, "%s", f.logged()) // a watch may miss so quick a restart; Run looks each minute
+	}, time.Minute+patience, 20*time.Millisecond, "%s", f.logged()) // A watch may miss this restart, but Run polls each minute.
 	f.await("server.a=1")
 	w.system.Put(t, w.server, "server.a=2\n")
 	f.await("server.a=2")

@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/saga"
 )
 
-// Names that errors go by.
+// These Java class names are given to errors, so that a state's Catch, Retry and Status can match them.
 const (
 	illegalArgument  = "java.lang.IllegalArgumentException"
 	rpcException     = "org.apache.dubbo.rpc.RpcException"
@@ -22,16 +22,18 @@ const (
 	ioException      = "java.io.IOException"
 )
 
+// wrong returns the error for a call that is invalid, for example because of its arguments.
 func wrong(err error) error {
 	return &saga.Exception{Class: illegalArgument, Message: err.Error(), Cause: err}
 }
 
-// notSent is the error of a call that has certainly reached nobody.
+// notSent returns the error for a call that has certainly not reached a provider.
 func notSent(err error) error {
 	return &saga.Exception{Class: connectException, Also: []string{rpcException, ioException}, Message: err.Error(), NotSent: true, Cause: err}
 }
 
-// refusal is the error of a call that failed.
+// refusal converts the error of a failed call to a *saga.Exception. The exception also records whether the call was
+// never sent, or got no reply and so may have run.
 func refusal(r saga.Request, err error) error {
 	message := r.Service + "." + r.Method + ": "
 	if thrown, ok := hessian2.ToGenericException(err); ok {
@@ -53,16 +55,16 @@ func refusal(r saga.Request, err error) error {
 	return e
 }
 
-// neverLeft knows, by their texts, errors that dubbo-go gives before it sends
-// anything: it does not export them.
+// neverLeft reports whether text belongs to an error that dubbo-go returns before it has sent anything. It compares
+// texts because dubbo-go does not export these errors.
 func neverLeft(text string) bool {
 	return text == "session not exist" || text == "client have been closed" ||
 		strings.HasPrefix(text, "Failed to connect server ") ||
 		strings.Contains(text, "No provider available for the service")
 }
 
-// ofTriple is an error over triple. It has no class, but that of a provider in Go
-// may say one in its text.
+// ofTriple converts a triple status error to a *saga.Exception. A status has no exception class, so the class is
+// derived from its code, unless a Go provider has named a class in the error's text.
 func ofTriple(message string, status *triple_protocol.Error) error {
 	text := status.Message()
 	if said, ok := strings.CutPrefix(text, "java exception: "); ok {
@@ -74,7 +76,8 @@ func ofTriple(message string, status *triple_protocol.Error) error {
 	e := &saga.Exception{Class: "gRPC " + code.String(), Also: []string{rpcException}, Message: message + text, Cause: status}
 	switch code {
 	case codes.Unavailable:
-		// A provider that was reached may hand on the error of one that it could not reach itself.
+		// An error from the wire does not prove that the call was not sent. The provider may be passing on the error of
+		// a call that it made itself.
 		e.NotSent = !triple_protocol.IsWireError(status) && strings.Contains(text, "connection refused")
 		e.NoAnswer = !e.NotSent
 	case codes.DeadlineExceeded:
@@ -83,7 +86,8 @@ func ofTriple(message string, status *triple_protocol.Error) error {
 	case codes.Canceled, codes.Internal:
 		e.NoAnswer = true
 	case codes.Unknown, codes.InvalidArgument, codes.ResourceExhausted:
-		if !triple_protocol.IsWireError(status) { // dubbo-go could not read the answer, which may tell of success: no refusal
+		if !triple_protocol.IsWireError(status) {
+			// dubbo-go could not decode the reply. The call may have succeeded, so its outcome is unknown.
 			e.Class, e.Also, e.NoAnswer = rpcException, []string{ioException}, true
 		}
 	}

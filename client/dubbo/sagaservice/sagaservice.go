@@ -35,49 +35,48 @@ import (
 	"github.com/qiao-tx/qiao/saga"
 )
 
-// Attachments that every call has beside the XID.
+// These attachments are sent with each call, in addition to the XID.
 const (
-	// AttachmentKey is saga.Call.Key: equal for all calls of one run of a state.
+	// AttachmentKey holds saga.Call.Key, an idempotency key that is the same for all calls in one run of a state.
 	AttachmentKey = "idempotency-key"
-	// AttachmentInstance, AttachmentState and AttachmentCompensates are the fields
-	// of saga.Call; the state's name is escaped as in a URL's path.
+	// AttachmentInstance, AttachmentState and AttachmentCompensates hold the corresponding fields of saga.Call. The
+	// state's name is escaped like a segment of a URL path.
 	AttachmentInstance    = "qiao-saga"
 	AttachmentState       = "qiao-saga-state"
 	AttachmentCompensates = "qiao-saga-compensates"
 )
 
-// Config says how services are reached.
+// Config holds the Dubbo options with which an Invoker connects to each service.
 type Config struct {
-	// NewClient makes a client of dubbo-go; it is called once for each service, as
-	// dubbo-go's clients keep the options of one reference for the next. Default:
-	// client.NewClient without options.
+	// NewClient creates a dubbo-go client. It is called once for each service, because a dubbo-go client would carry
+	// the options of one reference over to the next. Default: client.NewClient without options.
 	NewClient func() (*client.Client, error)
-	// Services are the references by the ServiceName of states, such as
-	// client.WithURL, WithVersion and WithProtocolDubbo. A ServiceName that
-	// client.WithInterface does not replace is the interface's name.
+	// Services maps the ServiceName of a state to the options of its Dubbo reference, such as client.WithURL,
+	// WithVersion and WithProtocolDubbo. The ServiceName is also the name of the interface, unless client.WithInterface
+	// sets another.
 	Services map[string][]client.ReferenceOption
-	// Others are the options of services that Services does not list. If it is nil
-	// these are refused.
+	// Others holds the options for services that are not in Services. If it is nil, calls to such services fail.
 	Others []client.ReferenceOption
 }
 
-// Invoker calls services by generic calls. ServiceMethod is the method,
-// ParameterTypes are its parameters' types as Java writes them, Input is the
-// arguments. Providers in Go need no ParameterTypes. It is safe for concurrent use.
+// Invoker implements saga.Invoker with Dubbo's generic calls. A state's ServiceMethod names the method, its
+// ParameterTypes list the Java types of the parameters, and its Input holds the arguments. Go providers need no
+// ParameterTypes. An Invoker is safe for concurrent use.
 //
-// A call is sent once, also outside of a transaction: a state's Retry repeats it. Its
-// time-out is the context's, which the engine takes from saga.Config.InvokeTimeout.
+// Each call is sent only once, even outside of a transaction. Use the state's Retry to repeat it. The call's timeout
+// comes from its context, where the engine sets it from saga.Config.InvokeTimeout.
 type Invoker struct {
 	cfg Config
-	// made are the services by name, *generic.GenericService.
+	// made caches the references. It maps service names to *generic.GenericService.
 	made sync.Map
-	// making is held by who makes a reference: dubbo-go has no lock there.
+	// making is a lock that is held while a reference is created, because dubbo-go does not synchronize that.
 	making chan struct{}
 }
 
-// New returns an Invoker. Call dubbo.Register before its first call. References are
-// made when they are first needed, and live as long as the process: dubbo-go ends
-// them with its protocols.
+// New returns an Invoker. Call dubbo.Register before the Invoker's first call.
+//
+// The Invoker creates each Dubbo reference on first use. References live as long as the process, because dubbo-go
+// destroys them only when it shuts down its protocols.
 func New(cfg Config) *Invoker {
 	if cfg.NewClient == nil {
 		cfg.NewClient = func() (*client.Client, error) { return client.NewClient() }
@@ -102,10 +101,10 @@ func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, notSent(fmt.Errorf("service %q: %w", r.Service, err))
 	}
-	types := append([]string{}, r.ParameterTypes...) // triple takes no nil
+	types := append([]string{}, r.ParameterTypes...) // triple does not accept a nil slice.
 	answer, err := service.Invoke(withCall(ctx, r.Call), r.Method, types, args)
 	if thrown, ok := answer.(java_exception.Throwabler); ok && err == nil {
-		err = thrown // over triple an exception of Java's comes as the result
+		err = thrown // Over triple, a Java exception arrives as the result.
 	}
 	if err != nil {
 		return nil, refusal(r, err)
@@ -113,7 +112,7 @@ func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 	return plain(answer, 0)
 }
 
-// service returns the reference, and makes it if it is not there.
+// service returns the reference to the named service, and creates it on first use.
 func (i *Invoker) service(ctx context.Context, name string) (*generic.GenericService, error) {
 	if s, ok := i.made.Load(name); ok {
 		return s.(*generic.GenericService), nil
@@ -142,8 +141,8 @@ func (i *Invoker) service(ctx context.Context, name string) (*generic.GenericSer
 	return s, nil
 }
 
-// refer makes a reference. dubbo-go panics where nobody answers at a reference's URL,
-// and where a part of it is not imported.
+// refer creates a reference, with retries turned off. It recovers from panics, because dubbo-go panics if no provider
+// responds at the reference's URL, or if a required dubbo-go package is not imported.
 func (i *Invoker) refer(name string, options []client.ReferenceOption) (s *generic.GenericService, err error) {
 	defer func() {
 		if v := recover(); v != nil {
@@ -161,7 +160,7 @@ func (i *Invoker) refer(name string, options []client.ReferenceOption) (s *gener
 	return s, nil
 }
 
-// withFilter adds the filter that sends the transaction along to those of a reference.
+// withFilter adds dubbo.ConsumerFilter to a reference's filters, unless they already include it.
 func withFilter(o *client.ReferenceOptions) {
 	switch names := strings.Split(o.Reference.Filter, ","); {
 	case o.Reference.Filter == "":
@@ -171,8 +170,8 @@ func withFilter(o *client.ReferenceOptions) {
 	}
 }
 
-// withCall adds what the provider is told, and the time-out, which the protocol dubbo
-// does not take from a context. Attachments that ctx has already stay.
+// withCall returns a context whose attachments also hold the fields of c, and the call's timeout. The timeout must be
+// an attachment, because the protocol dubbo ignores the context's deadline. Existing attachments of ctx are kept.
 func withCall(ctx context.Context, c saga.Call) context.Context {
 	all := map[string]any{}
 	switch before := ctx.Value(constant.AttachmentKey).(type) {
@@ -195,7 +194,7 @@ func withCall(ctx context.Context, c saga.Call) context.Context {
 	return context.WithValue(ctx, constant.AttachmentKey, all)
 }
 
-// arguments are the inputs in types that Hessian has.
+// arguments converts a state's inputs to types that Hessian can encode.
 func arguments(input []any) ([]hessian.Object, error) {
 	args := make([]hessian.Object, len(input))
 	for n, v := range input {

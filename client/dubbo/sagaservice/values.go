@@ -12,12 +12,12 @@ import (
 	"github.com/qiao-tx/qiao/internal/exactjson"
 )
 
-// maxDepth bounds values in values, also in one that contains itself.
+// maxDepth limits the nesting of a value. It also ends the conversion of a cyclic value.
 const maxDepth = 200
 
-// plain turns what Hessian has read, or JSON, into maps with texts as keys, lists and
-// simple values. Java's class of an object stays in its key "class", so that it can be
-// an argument again. A date becomes a text as JSON writes it.
+// plain converts a value that was decoded from Hessian or JSON to JSON-like data: maps with string keys, slices and
+// scalars. A Java object keeps its class name under the key "class", so that it can be passed as an argument again. A
+// date becomes an RFC 3339 string, as in JSON.
 func plain(v any, depth int) (any, error) {
 	if depth > maxDepth {
 		return nil, fmt.Errorf("a value nested more than %d deep", maxDepth)
@@ -37,6 +37,7 @@ func plain(v any, depth int) (any, error) {
 	return plainOf(reflect.ValueOf(v), depth)
 }
 
+// plainOf implements plain for the types that need reflection.
 func plainOf(r reflect.Value, depth int) (any, error) {
 	switch r.Kind() {
 	case reflect.Pointer, reflect.Interface:
@@ -64,7 +65,7 @@ func plainOf(r reflect.Value, depth int) (any, error) {
 		}
 		return list, nil
 	}
-	text, err := json.Marshal(r.Interface()) // a class that the process has registered
+	text, err := json.Marshal(r.Interface()) // For example, a struct that is registered as a Java class.
 	if err != nil {
 		return nil, err
 	}

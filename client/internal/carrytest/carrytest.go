@@ -1,4 +1,9 @@
-// Package carrytest tests the receipts of a framework's filters, without a coordinator.
+// Package carrytest is the shared test suite for the filters that pass a global transaction through an RPC framework,
+// such as client/http and client/grpc. It needs no coordinator.
+//
+// The suite mainly checks receipts. A receipt lists the work that a called service has done, and returns to the caller
+// with the reply (see package carry). Start with [Run], which every framework should pass. [HiddenErrors], [Abandoned]
+// and [Faults] test further features.
 package carrytest
 
 import (
@@ -21,26 +26,30 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// Func is a handler, or a call of one.
+// Func is the signature of both a test handler and the function that calls it through the framework.
 type Func = func(context.Context) error
 
-// Tx stands for a transaction and its branches.
+// Tx is a fake global transaction. It records the branches that handlers add, so that a test can compare them with the
+// caller's receipt.
 type Tx struct {
+	// scope is the initiator's scope, which collects the receipts of its calls.
 	scope *inflight.Scope
 	mu    sync.Mutex
+	// marks has one element for each branch: the mark that identifies the scope (the handler run) that added it.
 	marks []string
 }
 
 var lastID atomic.Int64
 
-// Begin returns the caller's context in a new transaction.
+// Begin starts a fake transaction, and returns the context in which to make calls. If checked is true, the transaction
+// is a checked one, whose commit would require a matching receipt.
 func Begin(t *testing.T, checked bool) (context.Context, *Tx) {
 	x := xid.New("carrytest:8091", lastID.Add(1))
 	ctx, scope := inflight.Enter(xid.NewContext(t.Context(), x), ext.Call{XID: x, Path: "1.", Checked: checked})
 	return ctx, &Tx{scope: scope}
 }
 
-// Write adds a branch in the scope of ctx.
+// Write simulates a database write by adding a branch in the scope of ctx. It can be used directly as a handler.
 func (tx *Tx) Write(ctx context.Context) error {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
@@ -50,7 +59,11 @@ func (tx *Tx) Write(ctx context.Context) error {
 	return nil
 }
 
-// Branches says of each branch, in order, whether the caller's receipt leaves it "known", "unverified" or an "orphan".
+// Branches compares the branches with the caller's receipt. It returns one word for each branch, in order, for example
+// "orphan known":
+//   - "known" means that the receipt lists the scope that added the branch.
+//   - "unverified" means that the branch has no mark, or comes from a call that returned no receipt.
+//   - "orphan" means that the receipt does not account for the branch.
 func (tx *Tx) Branches() string {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
@@ -69,7 +82,8 @@ func (tx *Tx) Branches() string {
 	return strings.Join(words, " ")
 }
 
-// UnverifiedCalls makes a call in a new transaction, and returns the names that are reported for lack of a receipt.
+// UnverifiedCalls runs call in a new checked transaction. It returns the names of the calls that were reported as
+// unverified because their replies had no receipt.
 func UnverifiedCalls(t *testing.T, call Func) (names []string) {
 	ctx, _ := Begin(t, true)
 	client := &hazard.Client{Logger: slog.New(slog.DiscardHandler)}
@@ -81,7 +95,8 @@ func UnverifiedCalls(t *testing.T, call Func) (names []string) {
 	return names
 }
 
-// HiddenError returns the hidden error that has reached the caller.
+// HiddenError returns the hidden error that has reached the caller, or the zero value. A hidden error is an exception
+// that a handler threw although its reply has a success status.
 func (tx *Tx) HiddenError() ext.HiddenError { return tx.scope.HiddenError() }
 
 // CallThatHidesAnError simulates a call to a Java service whose handler throws, and whose reply has a success status.
@@ -91,10 +106,14 @@ func CallThatHidesAnError(ctx context.Context) error {
 	return call.Done(nil, map[string][]string{carry.KeyReceipt: {value}})
 }
 
-// ErrRefused is a handler's error.
+// ErrRefused is the error that the suite's failing handlers return.
 var ErrRefused = errors.New("refused by the handler")
 
-// Run tests what all frameworks have in common. serve starts a service with the handler, and returns a call of it.
+// Run tests the handling of receipts that all frameworks must support: nested calls, failed calls, accepted errors and
+// background tasks.
+//
+// serve must start a service that runs handler behind the framework's filters, and return a function that calls this
+// service.
 func Run(t *testing.T, serve func(handler Func) Func) {
 	handlers := make(chan Func, 1)
 	remote := serve(func(ctx context.Context) error { return (<-handlers)(ctx) })
@@ -122,7 +141,8 @@ func Run(t *testing.T, serve func(handler Func) Func) {
 		require.Error(t, call(inflight.AcceptErrors(ctx), refuse))
 		require.Contains(t, []string{"known", "unverified"}, tx.Branches(), "an accepted error")
 
-		// The task makes a call, so that it takes longer than the reply would.
+		// The background task makes a call of its own. This makes it slow enough that a reply which did not wait for
+		// the task would arrive first.
 		inBackground := func(task Func) Func {
 			return func(ctx context.Context) error {
 				return inflight.ScopeOf(ctx).Go(ctx, func(ctx context.Context) error { return call(ctx, task) })
@@ -136,7 +156,8 @@ func Run(t *testing.T, serve func(handler Func) Func) {
 	}
 }
 
-// HiddenErrors tests that a hidden error passes through two services of a framework. serve is as for Run.
+// HiddenErrors tests that a hidden error (see [Tx.HiddenError]) reaches the caller through two services of a framework.
+// See [Run] for serve.
 func HiddenErrors(t *testing.T, serve func(handler Func) Func) {
 	handlers := make(chan Func, 1)
 	remote := serve(func(ctx context.Context) error { return (<-handlers)(ctx) })

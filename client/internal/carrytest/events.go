@@ -14,17 +14,20 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// Events stands for a coordinator that is told the events of one transaction's calls.
+// Events is a fake coordinator that records the call events of one transaction. A call event is a handler's report to
+// the coordinator, for example that its caller has given up.
 type Events struct {
+	// XID identifies the transaction whose events are recorded.
 	XID string
-	// Told gets a value with the first event.
+	// Told receives a value when the first event arrives.
 	Told chan struct{}
 
 	mu    sync.Mutex
 	kinds []string
 }
 
-// Listen begins a transaction whose events get the answer err.
+// Listen creates a new XID and records its call events until the test ends. The fake coordinator responds to each event
+// with err, which is nil for success.
 func Listen(t *testing.T, err error) *Events {
 	e := &Events{XID: xid.New("carrytest:8091", lastID.Add(1)), Told: make(chan struct{}, 1)}
 	claim.Serve(t.Context(), func(_ context.Context, r claim.Request, _ string) (bool, error) {
@@ -50,7 +53,9 @@ func (e *Events) String() string {
 	return strings.Join(e.kinds, " ")
 }
 
-// Abandoned tests a framework whose handlers learn that their caller has given up. That caller takes no receipts.
+// Abandoned tests that a service reports to the coordinator when its caller hangs up or times out while the handler is
+// running. It applies to frameworks that notify the service when a caller gives up. The test's caller does not ask for
+// receipts, because only such callers are watched. See [Run] for serve.
 func Abandoned(t *testing.T, serve func(handler Func) Func) {
 	handlers := make(chan Func, 1)
 	remote := serve(func(ctx context.Context) error { return (<-handlers)(ctx) })

@@ -13,7 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// Faults tests that server/txtest can lose, repeat and delay a framework's unary calls. serve is as for Run.
+// Faults tests that server/txtest can inject faults into a framework's unary calls: a repeated call, a lost reply and a
+// delayed call. See [Run] for serve.
 func Faults(t *testing.T, serve func(handler Func) Func) {
 	const coordinator = "faults:8091"
 	x := xid.New(coordinator, lastID.Add(1))

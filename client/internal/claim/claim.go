@@ -1,7 +1,10 @@
-// Package claim lets the coordinator choose the one delivery of a request that runs in a global transaction.
+// Package claim deduplicates requests within a global transaction. A message broker may deliver a request several
+// times, possibly to different processes. Each process calls [First] before it runs the request, and the coordinator
+// lets only one delivery run. The coordinator's record of that delivery is called a claim.
 //
-// It uses the clients that the process has open, because a transport such as client/dubbomq is created by its
-// framework, which cannot pass one.
+// Claims are sent through the clients that the process has open, which register themselves with [Serve]. The list of
+// clients is global because a transport such as client/dubbomq is created by its framework, which cannot pass a client
+// to it.
 package claim
 
 import (
@@ -14,27 +17,30 @@ import (
 // Request identifies a request to a service within a global transaction.
 type Request struct{ XID, Service, ID string }
 
-// Func asks a coordinator whether delivery is the first one of r. Asking again gives the same answer.
+// Func asks a coordinator whether delivery is the first delivery of r. It is idempotent: repeating the call with the
+// same delivery gives the same result.
 type Func func(ctx context.Context, r Request, delivery string) (first bool, err error)
 
-// ErrDecided means that the transaction takes no more claims.
+// ErrDecided means that the transaction accepts no more claims, because its commit or rollback has been decided.
 var ErrDecided = errors.New("it is too late for a claim")
 
-var clients sync.Map // set of *Func
+var clients sync.Map // clients is the set of *Func that Serve has registered.
 
-// Serve offers a client's coordinator to First until ctx ends.
+// Serve registers f, so that First sends claims through it until ctx ends. Each client calls Serve when it is opened.
 func Serve(ctx context.Context, f Func) {
 	clients.Store(&f, nil)
 	context.AfterFunc(ctx, func() { clients.Delete(&f) })
 }
 
-// First reports whether no process has claimed r before. A claim lasts until the transaction is decided, and after
-// that First fails. With an error, the request must not run.
+// First claims r, and reports whether this is its first claim by any process. If First returns false or an error, the
+// request must not run.
+//
+// A claim lasts until the transaction is decided. After that, First returns an error.
 func First(ctx context.Context, r Request) (bool, error) {
 	return FirstAs(ctx, r, rand.Text())
 }
 
-// FirstAs is First for a delivery with a given name.
+// FirstAs is like First, but the caller chooses the ID of the delivery, which is random in First.
 func FirstAs(ctx context.Context, r Request, delivery string) (bool, error) {
 	type answer struct {
 		first bool
@@ -45,7 +51,8 @@ func FirstAs(ctx context.Context, r Request, delivery string) (bool, error) {
 	answers, done := make(chan answer), make(chan struct{})
 	defer close(done)
 	asked := 0
-	for f := range clients.Range { // they may belong to different clusters, of which only one knows the XID
+	for f := range clients.Range {
+		// Ask all clients at once. They may be connected to different clusters, and only one cluster knows the XID.
 		asked++
 		go func() {
 			first, err := (*f.(*Func))(ctx, r, delivery)

@@ -9,26 +9,30 @@ import (
 )
 
 const (
-	// proxyBuffer is what nginx takes of a reply's head by default. It answers 502 to more.
+	// proxyBuffer is nginx's default size limit for the status line and headers of a reply, in bytes. nginx responds
+	// with 502 if they are larger.
 	proxyBuffer = 4 << 10
-	// addedLater is kept free for the status line, the headers that net/http adds, and the receipt's name.
+	// addedLater is the number of bytes reserved for the status line, the headers that net/http adds, and the name of
+	// the receipt header.
 	addedLater = 160
 )
 
-// Fit shortens a receipt so that it does not make the head of a reply with these headers too long for a proxy.
+// Fit shortens a receipt if necessary, so that it fits into a proxy's buffer together with the other headers of the
+// reply. If those headers alone exceed the buffer, Fit returns the receipt unchanged.
 func Fit(receipt string, headers ...http.Header) string {
 	used := 0
 	for _, header := range headers {
 		for key, values := range header {
 			for _, value := range values {
-				if key != carry.KeyReceipt { // a provisional one is replaced
+				if key != carry.KeyReceipt { // A provisional receipt does not count: it will be replaced.
 					used += len(key) + len(": \r\n") + len(value)
 				}
 			}
 		}
 	}
 	room := proxyBuffer - addedLater - used
-	if len(receipt) <= room || used > proxyBuffer { // such a reply does not pass that proxy anyway
+	if len(receipt) <= room || used > proxyBuffer {
+		// If the other headers already exceed the buffer, a shorter receipt would not get the reply through the proxy.
 		return receipt
 	}
 	first, note, _ := strings.Cut(receipt, ",")
@@ -36,8 +40,9 @@ func Fit(receipt string, headers ...http.Header) string {
 	if !ok {
 		return receipt
 	}
-	// A hidden error takes its room before the scopes, which can be folded. If it does not fit, it loses the name of
-	// its call, and then that of its exception. It is dropped only if the proxy would otherwise refuse the reply.
+	// A note about a hidden error (an exception behind a success status) may follow the receipt. The note has priority
+	// over the list of scopes, which can be compacted. If the note does not fit, we first omit the name of the call,
+	// and then the name of the exception. The note is dropped only if the proxy would otherwise refuse the reply.
 	if hidden, ok := ext.ParseHiddenError(note, parsed.Transaction); ok {
 		for _, e := range []ext.HiddenError{hidden, {Exception: hidden.Exception}, {Exception: "Exception"}} {
 			noteLength := len(e.AppendTo(first)) - len(first)

@@ -1,4 +1,13 @@
-// Package httpreply adds the receipt to the reply of an HTTP handler.
+// Package httpreply adds a receipt to the reply of an HTTP handler that runs in a global transaction. The receipt lists
+// the work that the handler has done, so that the caller's commit can check it (see package carry). The middleware for
+// net/http, gin and Connect uses this package.
+//
+// The receipt is complete only when the handler has returned, but HTTP sends the headers before the body. [Serve]
+// therefore buffers the reply. If the reply has to start earlier, because it is large or the handler flushes it, the
+// header carries a provisional receipt and the final receipt follows in a trailer.
+//
+// Start with [Serve] and the type writer. [ServeUnwrapped] is the fallback for a ResponseWriter that must not be
+// wrapped.
 package httpreply
 
 import (
@@ -20,9 +29,14 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
+// trailerKey is the header key that makes net/http send the receipt as a trailer.
 const trailerKey = http.TrailerPrefix + carry.KeyReceipt
 
-// Serve calls next for the call in, whose context r has.
+// Serve runs the handler next, waits for the tasks that it has started with tm.Go, and adds the receipt to its reply. r
+// must have the context that carry.Policy.Serve returned together with in.
+//
+// If the call fails although the handler has not set an error status, the caller must not see a success. Serve then
+// replaces the reply with status 500, or aborts the reply if it has already started.
 func Serve(base http.ResponseWriter, r *http.Request, in *carry.Incoming, next http.HandlerFunc) {
 	w := &writer{base: base, in: in, scope: inflight.ScopeOf(r.Context()), head: r.Method == http.MethodHead}
 	w.unframed = !r.ProtoAtLeast(1, 1) && !IsSafe(r.Method)
@@ -52,15 +66,18 @@ func Serve(base http.ResponseWriter, r *http.Request, in *carry.Incoming, next h
 		clear(base.Header())
 		maps.Copy(base.Header(), before)
 		http.Error(base, errdoc.Strip(err.Error()), http.StatusInternalServerError)
-	case w.status == 0: // outer middleware may still write the reply, as Echo does with errors
+	case w.status == 0:
+		// The handler wrote nothing. Outer middleware may still write the reply, as Echo does for errors, so only set
+		// the header.
 		setReceipt(base.Header(), carry.KeyReceipt, receipt)
 	default:
 		_ = w.send(receipt)
 	}
 }
 
-// serve calls next. Whoever recovers from its panic must find what it has written, so that is passed on then. This
-// precedes the end of the scope, which revokes the receipt of such a reply.
+// serve calls next with the buffering writer. If next panics, serve releases the buffered output, because middleware
+// that recovers from the panic must see everything that the handler wrote. The release happens before the scope ends.
+// Ending the scope then revokes the provisional receipt that was sent with the reply.
 func (w *writer) serve(next http.HandlerFunc, r *http.Request) {
 	returned := false
 	defer func() {
@@ -75,6 +92,8 @@ func (w *writer) serve(next http.HandlerFunc, r *http.Request) {
 	returned = true
 }
 
+// setReceipt stores a non-empty receipt under key. A receipt in a header is shortened to fit a proxy's buffer; a
+// trailer is not.
 func setReceipt(header http.Header, key, receipt string) {
 	if key != trailerKey {
 		receipt = Fit(receipt, header)
@@ -84,7 +103,8 @@ func setReceipt(header http.Header, key, receipt string) {
 	}
 }
 
-// watchForwarding notices if the handler sends the request's headers on without Qiao's transport.
+// watchForwarding returns a copy of r that detects whether the handler forwards the transaction's headers to another
+// service without using Qiao's transport, as a reverse proxy does. The call is then marked as relayed.
 func (w *writer) watchForwarding(r *http.Request) *http.Request {
 	watched := carry.KeyCall
 	if r.Header[watched] == nil {
@@ -100,7 +120,8 @@ func (w *writer) watchForwarding(r *http.Request) *http.Request {
 	}))
 }
 
-// adoptReceipt takes over a receipt that the handler has copied from another service's reply.
+// adoptReceipt looks for a receipt that the handler has copied from another service's reply, as a reverse proxy does,
+// and merges it into the handler's own receipt.
 func (w *writer) adoptReceipt() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -111,10 +132,12 @@ func (w *writer) adoptReceipt() {
 	}
 }
 
+// adopt merges the copied receipts into the handler's own receipt, if one of them belongs to the current transaction.
 func (w *writer) adopt(receipts []string) {
-	// Any other receipt is from a cache, and must not make the call unverified.
+	// A receipt of another transaction comes from a cached reply. It is ignored, because it must not cause the call to
+	// be treated as unverified.
 	isOwn := func(value string) bool {
-		receipt, _, _ := strings.Cut(value, ",") // notes may follow
+		receipt, _, _ := strings.Cut(value, ",") // Notes may follow the receipt after a comma.
 		return strings.HasPrefix(receipt+" ", w.prefix)
 	}
 	if slices.ContainsFunc(receipts, isOwn) {
@@ -122,8 +145,9 @@ func (w *writer) adopt(receipts []string) {
 	}
 }
 
-// NoteLateStatus handles a status that comes after a successful one, so that the caller does not see it. That is all
-// that Qiao learns of a panic which an inner middleware recovers from.
+// NoteLateStatus handles a status that the handler sets after it has already set a successful one. The caller never
+// sees the second status. If it is 500 or higher and the safeguard FinishedCalls is on, NoteLateStatus fails the scope.
+// When an inner middleware recovers from a panic, this late status is the only sign of the panic that Qiao gets.
 func NoteLateStatus(scope *inflight.Scope, status int) {
 	if status >= http.StatusInternalServerError && scope.Has(preset.FinishedCalls) {
 		scope.Fail(fmt.Errorf("the handler has set status %d after its reply had begun", status))
@@ -139,11 +163,14 @@ func IsSafe(method string) bool {
 	return false
 }
 
-// checkAccepted reports a handler that promises work for later, when the transaction may have ended. In the reply to a
-// safe method, the status only says that earlier work goes on.
+// checkAccepted reports a hazard if the handler replied 202 Accepted without having done any work. The handler then
+// promises to do the work later, when the transaction may have ended. In a checked transaction, the call also fails.
+//
+// Safe methods such as GET are exempt, because their 202 only means that earlier work is still in progress.
 func (w *writer) checkAccepted(r *http.Request) {
 	ctx := r.Context()
-	// Under other branch types, writes are no branches, so the scope does not see them.
+	// The check applies only to the branch type AT. With other types, writes do not register branches, so the scope
+	// looks idle even if the handler has written.
 	if !w.scope.Idle() || w.status != http.StatusAccepted || IsSafe(r.Method) || xid.BranchType(ctx) != xid.TypeAT {
 		return
 	}

@@ -10,8 +10,11 @@ import (
 	"github.com/qiao-tx/qiao/internal/inflight"
 )
 
-// MayWrap reports whether the handler may get a wrapper in place of w. Handlers assert the types of their own middleware's
-// writers, and only a checked transaction may change how a program behaves.
+// MayWrap reports whether the handler may be given a wrapper in place of w, as Serve does.
+//
+// A handler may use a type assertion to reach the ResponseWriter of its own middleware, and a wrapper would break that
+// assertion. So only well-known writer types are wrapped. The exception is a checked transaction, which is allowed to
+// change how a program behaves.
 func MayWrap(ctx context.Context, w http.ResponseWriter) bool {
 	t := reflect.TypeOf(w)
 	if t.Kind() == reflect.Pointer {
@@ -25,8 +28,9 @@ func MayWrap(ctx context.Context, w http.ResponseWriter) bool {
 	return inflight.ScopeOf(ctx).Checked()
 }
 
-// ServeUnwrapped is Serve for a handler that writes to w directly. Its reply may begin at any time, so the receipt is
-// provisional unless it writes nothing.
+// ServeUnwrapped is like Serve, but lets the handler write to w directly. The reply may then start at any time, so a
+// provisional receipt is set before the handler runs. The final receipt replaces it only if the handler writes nothing.
+// If the call fails, the reply is aborted.
 func ServeUnwrapped(ctx context.Context, w http.ResponseWriter, in *carry.Incoming, next func()) {
 	setReceipt(w.Header(), carry.KeyReceipt, in.Provisional())
 	receipt, err := in.Run(ctx, func() error { next(); return nil })
@@ -36,8 +40,9 @@ func ServeUnwrapped(ctx context.Context, w http.ResponseWriter, in *carry.Incomi
 	}
 }
 
-// abort breaks a reply whose status may already have been sent.
+// abort breaks off a reply whose status may already have been sent, so that the caller sees an error. It always panics.
 func abort(w http.ResponseWriter) {
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Unix(1, 0)) // in case the panic is recovered
+	// The expired deadline makes further writes fail even if some middleware recovers from the panic.
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Unix(1, 0))
 	panic(http.ErrAbortHandler)
 }

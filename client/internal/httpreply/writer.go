@@ -16,39 +16,49 @@ import (
 	"github.com/qiao-tx/qiao/internal/preset"
 )
 
-// How much of a body is held back, in bytes.
+// Limits on the buffered part of a reply's body, in bytes.
 const (
-	// holdDefault is what net/http buffers anyway.
+	// holdDefault is the amount that net/http buffers anyway.
 	holdDefault = 4 << 10
-	// holdChecked applies in checked transactions and after tm.Go. Proxies drop trailers, and decoders stop before them.
+	// holdChecked applies in checked transactions, and after the handler has called tm.Go. It is larger so that the
+	// final receipt usually goes into a header. Trailers are unreliable: proxies drop them, and decoders stop reading
+	// before them.
 	holdChecked = 1 << 20
 )
 
-// writer holds a reply back until its receipt is known.
+// writer is the http.ResponseWriter that Serve passes to the handler. It buffers the status, headers and body until the
+// handler returns, so that the final receipt can be added to the headers. If the buffer overflows or the handler
+// flushes, writer starts the reply early with a provisional receipt.
 type writer struct {
-	base   http.ResponseWriter
+	base http.ResponseWriter
+	// in is the incoming call, and scope tracks the work of its handler.
 	in     *carry.Incoming
 	scope  *inflight.Scope
-	prefix string // of the transaction's receipts
-	head   bool   // the request's method is HEAD
-	// unframed: the request may write and came over HTTP/1.0, where the reply of a process that dies looks complete.
+	prefix string // prefix is the transaction's numeric ID and a space. All receipts of this transaction start with it.
+	head   bool   // head is true if the request's method is HEAD.
+	// unframed is true if the request has an unsafe method, such as POST, and came over HTTP/1.0. That protocol can end
+	// a reply by closing the connection, so the partial reply of a crashed process looks complete.
 	unframed bool
 
-	// mu is needed because a task of tm.Go may write while the handler returns.
+	// mu guards the fields below. It is needed because a task started with tm.Go may write while the handler returns.
 	mu       sync.Mutex
-	status   int         // 0 until the handler writes
-	explicit bool        // the status is from WriteHeader
-	header   http.Header // as it was when the status was set
-	length   int64       // its Content-Length, or -1
-	written  int64
-	held     []byte
+	status   int         // status is 0 until the handler sets a status, writes or flushes.
+	explicit bool        // explicit is true if the handler set the status with WriteHeader.
+	header   http.Header // header is a snapshot of the headers, taken when the status was set.
+	length   int64       // length is the Content-Length in that snapshot, or -1.
+	// written counts the body bytes that the handler has written.
+	written int64
+	// held is the part of the body that has not been passed to base yet.
+	held []byte
 
+	// sent is true once the status and headers have been passed to base. hijacked is true once the handler has taken
+	// over the connection. finished is true once the handler has ended; later writes go directly to base.
 	sent, hijacked, finished bool
 }
 
 func (w *writer) Header() http.Header { return w.base.Header() }
 
-// Unwrap is for http.ResponseController.
+// Unwrap returns the underlying writer, for http.ResponseController.
 func (w *writer) Unwrap() http.ResponseWriter { return w.base }
 
 func (w *writer) WriteHeader(status int) {
@@ -60,17 +70,18 @@ func (w *writer) WriteHeader(status int) {
 	switch {
 	case w.sent || w.finished:
 		w.base.WriteHeader(status)
-	case w.status != 0: // superfluous
+	case w.status != 0: // The status is already set, so ignore this call.
 	case status == http.StatusSwitchingProtocols:
 		w.begin(status, true)
 		_ = w.release()
-	case status < http.StatusOK || status > 999: // informational or invalid
+	case status < http.StatusOK || status > 999: // Pass an informational or invalid status straight to base.
 		w.base.WriteHeader(status)
 	default:
 		w.begin(status, true)
 	}
 }
 
+// begin records the status and takes a snapshot of the headers. Only the first call has an effect.
 func (w *writer) begin(status int, explicit bool) {
 	if w.status != 0 {
 		return
@@ -81,6 +92,7 @@ func (w *writer) begin(status int, explicit bool) {
 	}
 }
 
+// bodyless reports whether the status forbids a body.
 func (w *writer) bodyless() bool {
 	return w.status == http.StatusNoContent || w.status == http.StatusNotModified
 }
@@ -98,7 +110,8 @@ func (w *writer) Write(p []byte) (int, error) {
 	w.written += int64(len(p))
 	tasks, room := w.scope.HasTasks(), 0
 	switch {
-	case w.length >= 0 && w.written > w.length: // for base to refuse
+	case w.length >= 0 && w.written > w.length:
+		// The body exceeds Content-Length. Do not buffer it, so that base returns the error.
 		tasks = false
 	case w.sent:
 	case tasks || w.scope.Checked():
@@ -110,7 +123,9 @@ func (w *writer) Write(p []byte) (int, error) {
 		if err := w.release(); err != nil {
 			return 0, err
 		}
-		if !tasks { // otherwise the last write waits for them
+		if !tasks {
+			// Without tasks, write through. With tasks, the latest write stays in the buffer, so that the reply cannot
+			// complete before the tasks do.
 			return w.base.Write(p)
 		}
 	}
@@ -130,7 +145,7 @@ func (w *writer) FlushError() error {
 	if !w.finished {
 		w.begin(http.StatusOK, false)
 		if complete := w.head || w.bodyless() || w.written == w.length; complete && w.scope.HasTasks() {
-			return nil // the caller would go on without them
+			return nil // A flush would complete the reply, and the caller would continue while the tasks still run.
 		}
 		if w.ignoresFlush() {
 			return nil
@@ -142,14 +157,16 @@ func (w *writer) FlushError() error {
 	return http.NewResponseController(w.base).Flush()
 }
 
-// ignoresFlush reports whether an unframed reply waits for its handler. nginx, which speaks HTTP/1.0 by default, would
-// buffer it anyway, unless the handler declares a stream.
+// ignoresFlush reports whether to ignore a flush and keep an unframed (HTTP/1.0) reply buffered until the handler
+// returns. This applies with the safeguard FinishedCalls, unless the handler declares that the reply is a stream.
+// nginx, which uses HTTP/1.0 by default, would buffer such a reply anyway.
 func (w *writer) ignoresFlush() bool {
 	declared := strings.HasPrefix(w.header.Get("Content-Type"), "text/event-stream") || w.header.Get("X-Accel-Buffering") == "no"
 	return w.unframed && !w.sent && !declared && w.scope.Has(preset.FinishedCalls)
 }
 
-// release passes on what the handler has written so far.
+// release passes everything that the handler has written so far to base. If this starts the reply, the headers carry a
+// provisional receipt. w.mu must be held.
 func (w *writer) release() error {
 	if w.sent || w.status == 0 {
 		return w.writeHeld()
@@ -158,8 +175,10 @@ func (w *writer) release() error {
 	return w.send(w.in.Provisional())
 }
 
-// send passes on the status and the held body. Headers that were changed after the status must not leave with it, but
-// must be there afterwards, since they may be trailers.
+// send passes the status, the headers with the receipt, and the buffered body to base. w.mu must be held.
+//
+// Headers that the handler changed after setting the status must not be sent with the status. send removes them
+// temporarily and restores them afterwards, because they may be trailers.
 func (w *writer) send(receipt string) error {
 	w.sent = true
 	live, late := w.base.Header(), http.Header{}
@@ -186,7 +205,7 @@ func (w *writer) writeHeld() (err error) {
 	return err
 }
 
-// CloseNotify is deprecated in net/http, but gin asserts it.
+// CloseNotify implements http.CloseNotifier. That interface is deprecated, but gin has a type assertion for it.
 func (w *writer) CloseNotify() <-chan bool {
 	if n, ok := find[interface{ CloseNotify() <-chan bool }](w.base); ok {
 		return n.CloseNotify()
@@ -194,6 +213,7 @@ func (w *writer) CloseNotify() <-chan bool {
 	return nil
 }
 
+// hijacker adds the method Hijack to a writer.
 type hijacker struct{ *writer }
 
 func (w hijacker) Hijack() (net.Conn, *bufio.ReadWriter, error) {
@@ -202,13 +222,14 @@ func (w hijacker) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	if err := w.release(); err != nil {
 		return nil, nil, err
 	}
-	w.in.Unwatch() // the connection's end says nothing about the reply any more
+	w.in.Unwatch() // After a hijack, a closed connection does not mean that the caller has given up on the reply.
 	conn, buffers, err := http.NewResponseController(w.base).Hijack()
 	w.hijacked = w.hijacked || err == nil
 	return conn, buffers, err
 }
 
-// withOptionalMethods adds Hijack and Push only where base has them: handlers tell HTTP/1 from HTTP/2 by these.
+// withOptionalMethods returns w with the methods Hijack and Push added, each only if base supports it. Handlers check
+// for these methods to distinguish HTTP/1 from HTTP/2.
 func (w *writer) withOptionalMethods() http.ResponseWriter {
 	_, hijacks := find[http.Hijacker](w.base)
 	pusher, pushes := w.base.(http.Pusher)

@@ -14,17 +14,21 @@ import (
 
 const (
 	rebalanceInterval = 250 * time.Millisecond
-	// handover is how long a member waits before it reads a queue that it was assigned. By then the previous reader has
-	// seen the same list of members and has stopped, unless it stalls.
+	// handover is how long a member waits before it reads a newly assigned queue. By then the queue's previous reader
+	// has seen the same list of members and has stopped, unless its process is stalled.
 	handover = 3 * rebalanceInterval
 )
 
-// Share divides the topic's queues among the members of a consumer group, and receives from this member's until ctx
-// ends. An offset is committed on delivery, not after processing, so a change of members rarely repeats a message.
+// Share joins the consumer group s.Group and receives messages until ctx ends. The topic's queues are divided among the
+// group's members, and this process reads only the queues assigned to it.
+//
+// An offset is committed when a message is delivered, not when it has been processed. So a change of membership rarely
+// causes a message to be delivered twice.
 func (t *Topic) Share(ctx context.Context, s Subscription) {
 	id := "qiao@" + rand.Text()
 	t.eachBroker(ctx, func(ctx context.Context, b Broker) {
-		// The broker counts a member for as long as the connection of its heartbeats is open.
+		// The broker keeps a member in the group for as long as the connection that carries its heartbeats is open. So
+		// heartbeats use a separate client, which is closed to leave the group.
 		membership := New(nil, t.client.credentials, nil, t.client.timeout)
 		membership.dial = t.client.dial
 		defer membership.Close()
@@ -43,6 +47,7 @@ func (t *Topic) Share(ctx context.Context, s Subscription) {
 	})
 }
 
+// readShared waits for the handover, reads an assigned queue until ctx ends, and then commits the final offset.
 func (t *Topic) readShared(ctx context.Context, r *reader) {
 	if sleep.For(ctx, handover) != nil {
 		return
@@ -50,15 +55,17 @@ func (t *Topic) readShared(ctx context.Context, r *reader) {
 	if t.read(ctx, r); r.started {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
-		// If this fails, the next reader may repeat the last pull.
+		// If the commit fails, the queue's next reader may receive the messages of the last pull again.
 		_, _ = r.call(ctx, codeCommit, fields{"consumerGroup": r.Group, "commitOffset": fmt.Sprint(r.offset)}, nil)
 	}
 }
 
-// assigned returns the queues of member id. Brokers start at different members, for groups larger than their queues.
+// assigned returns the IDs of the queues on broker b that belong to member id. Queues are assigned round-robin to the
+// sorted members. The first member depends on a hash of the broker, so that the load is spread even if the group has
+// more members than a broker has queues.
 func assigned(b Broker, members []string, id string) (queues []int) {
 	slices.Sort(members)
-	members = slices.Compact(members) // one that has reconnected may be listed twice
+	members = slices.Compact(members) // A member that has reconnected may be listed twice.
 	first := int(crc32.ChecksumIEEE([]byte(b.id())) >> 16)
 	for n := range b.readQueues {
 		if len(members) > 0 && members[(first+n)%len(members)] == id {
@@ -68,7 +75,8 @@ func assigned(b Broker, members []string, id string) (queues []int) {
 	return queues
 }
 
-// join sends a heartbeat, and returns the group's members.
+// join sends a heartbeat, which adds the member id to the consumer group or keeps it there. It returns the IDs of all
+// members.
 func (q queue) join(ctx context.Context, s Subscription, id string) ([]string, error) {
 	type object = map[string]any
 	heartbeat, err := json.Marshal(object{"clientID": id, "consumerDataSet": []object{{

@@ -10,38 +10,45 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
-// pollInterval bounds the delay of a message that arrives just while the broker suspends a pull. The broker would
-// notice it only with the next message, or after up to five seconds.
+// pollInterval is how often a reader polls while its long poll is suspended. It limits the delay of a message that
+// arrives just as the broker suspends the pull. The broker itself would notice that message only when the next one
+// arrives, or after up to five seconds.
 const pollInterval = 500 * time.Millisecond
 
-// Placeholder is the body of the message with which a receiver creates a missing topic.
+// Placeholder is the body of the message that a receiver sends to create a missing topic. Receivers should ignore this
+// message.
 const Placeholder = "create topic"
 
-// Subscription says what to receive.
+// Subscription selects the messages that Follow or Share receives, and holds the callback for them.
 type Subscription struct {
+	// Group is the name of the consumer group.
 	Group string
 	// Tags is "*", or tags separated by "||". The broker compares only their hashes.
 	Tags string
-	// Rewind is how far in the past reading starts, unless the group has an offset. Zero is the queue's end.
+	// Rewind is how far in the past reading starts. Zero starts at the end of the queue. Share ignores Rewind if the
+	// group has a stored offset.
 	Rewind time.Duration
-	// Deliver takes messages in RocketMQ's encoding. It may block until ctx ends; they count as consumed in any case.
+	// Deliver is called with the broker's address and a batch of messages in RocketMQ's encoding. It may block until
+	// ctx ends. The messages count as consumed whether or not Deliver has processed them.
 	Deliver func(ctx context.Context, broker string, messages []byte)
 }
 
-// Follow receives from the first queue of each broker until ctx ends. It joins no group and stores no offset, so any
-// number of processes can use one group's name, and leave nothing behind.
+// Follow receives messages from the first queue of each broker until ctx ends. Unlike Share, it does not join the
+// consumer group and stores no offset. So any number of processes can use the same group name, and they leave no state
+// on the broker.
 func (t *Topic) Follow(ctx context.Context, s Subscription) {
 	t.eachBroker(ctx, func(ctx context.Context, b Broker) {
 		t.read(ctx, &reader{queue: queue{t.client, b, t.name, 0}, Subscription: s})
 	})
 }
 
-// eachBroker runs work for each broker while that is in the route.
+// eachBroker runs work in one goroutine for each of the topic's brokers, until ctx ends. It starts and stops goroutines
+// as brokers enter and leave the route.
 func (t *Topic) eachBroker(ctx context.Context, work func(context.Context, Broker)) {
 	running := workers[Broker]{}
 	defer running.set(ctx, nil, nil)
 	for ok := true; ok; ok = sleep.For(ctx, retryInterval) == nil {
-		brokers, _ := t.Brokers(ctx) // the lookup logs its failures
+		brokers, _ := t.Brokers(ctx) // The route lookup logs its own failures.
 		running.set(ctx, brokers, func(ctx context.Context, b Broker) {
 			t.log.Info("receiving from RocketMQ", "broker", b.Address, "topic", t.name)
 			work(ctx, b)
@@ -49,7 +56,8 @@ func (t *Topic) eachBroker(ctx context.Context, work func(context.Context, Broke
 	}
 }
 
-// workers holds, for each key, the function that stops its goroutine and waits for it.
+// workers manages one goroutine for each key. The value is a function that stops the goroutine and waits for it to
+// exit.
 type workers[K comparable] map[K]func()
 
 // set starts and stops goroutines so that one runs for each of keys.
@@ -70,16 +78,19 @@ func (w workers[K]) set(ctx context.Context, keys []K, work func(context.Context
 	}
 }
 
-// reader is a position in a queue.
+// reader pulls messages from one queue, and tracks its position in that queue.
 type reader struct {
 	queue
 	Subscription
-	// shared: the broker keeps the offset for the group.
-	shared  bool
+	// shared is true if the broker stores the offset for the consumer group, as in Share.
+	shared bool
+	// started is true once the initial offset has been found.
 	started bool
-	offset  int64
+	// offset is the position of the next message to pull.
+	offset int64
 }
 
+// read delivers the messages of r's queue until ctx ends. After an error it waits briefly and tries again.
 func (t *Topic) read(ctx context.Context, r *reader) {
 	for ok := true; ok; ok = sleep.For(ctx, retryInterval) == nil {
 		err := r.seek(ctx)
@@ -90,7 +101,8 @@ func (t *Topic) read(ctx context.Context, r *reader) {
 	}
 }
 
-// seek finds the first offset. After a failure it steps back if the broker has lost the end of the queue.
+// seek sets the reader's initial offset. When it is called again after an error, it keeps the offset, unless the broker
+// has lost the end of the queue. In that case it moves back to the queue's new end.
 func (r *reader) seek(ctx context.Context) error {
 	answer, err := r.locate(ctx)
 	if err != nil {
@@ -103,6 +115,8 @@ func (r *reader) seek(ctx context.Context) error {
 	return err
 }
 
+// locate asks the broker for an offset. A new reader prefers the group's stored offset, and then the offset at the time
+// given by Rewind. In all other cases locate asks for the end of the queue.
 func (r *reader) locate(ctx context.Context) (*Command, error) {
 	if !r.started && r.shared {
 		question := fields{"consumerGroup": r.Group, "setZeroIfNotFound": "false"}
@@ -117,14 +131,15 @@ func (r *reader) locate(ctx context.Context) (*Command, error) {
 	return r.call(ctx, codeMaxOffset, fields{}, nil)
 }
 
-// next delivers the result of one pull.
+// next pulls one batch of messages, delivers it, and advances the offset.
 func (r *reader) next(ctx context.Context) error {
 	answer, err := r.await(ctx)
 	if err != nil {
 		return err
 	}
 	if answer.Code == codeNoTopic {
-		// The first message creates it, if the broker allows that. Java's requests need it to exist.
+		// Sending a first message creates the topic, if the broker allows that. The receiver has to do this, because
+		// Java clients cannot send requests to a topic that does not exist.
 		r.offset = 0
 		defer sleep.For(ctx, retryInterval)
 		return r.send(ctx, codeSend, Message{Body: []byte(Placeholder)})
@@ -133,7 +148,9 @@ func (r *reader) next(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if next < r.offset { // it may be the queue's beginning
+	if next < r.offset {
+		// The broker may be pointing to the beginning of the queue. Return an error instead of following it, so that
+		// seek finds the new end.
 		return fmt.Errorf("broker %s has lost the end of queue %d", r.broker.Address, r.id)
 	}
 	if r.offset = next; answer.Code == codeSuccess {
@@ -142,14 +159,15 @@ func (r *reader) next(ctx context.Context) error {
 	return nil
 }
 
-// Flags of a pull.
+// Bits of a pull request's sysFlag field.
 const (
 	pullCommit = 1 << iota
 	pullSuspend
 	pullWithTags
 )
 
-// await makes a pull that the broker suspends until it has messages, and polls meanwhile.
+// await returns the response to a long poll: a pull that the broker suspends until it has messages. While it waits, it
+// also makes an ordinary pull every pollInterval.
 func (r *reader) await(ctx context.Context) (*Command, error) {
 	offset := strconv.FormatInt(r.offset, 10)
 	pull := func(flags int) (*Command, error) {

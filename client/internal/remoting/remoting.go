@@ -1,7 +1,11 @@
-// Package remoting makes requests to RocketMQ's brokers and name servers, which RocketMQ's client keeps private.
+// Package remoting is a small client for RocketMQ's wire protocol. It sends raw requests to brokers and name servers,
+// which RocketMQ's Go client does not expose. It is used by client/rocketmq, client/dubbomq and qiao-relay.
 //
-// It also sends and receives messages for callers that wait. RocketMQ's own consumer does not suit them: it notices
-// a broker's restart only after 30 seconds, and repeats the messages in progress whenever its group changes.
+// It also sends and receives messages for request-reply traffic, where a caller is waiting. RocketMQ's own consumer is
+// unsuitable for that: it notices a broker's restart only after 30 seconds, and it redelivers the messages in progress
+// whenever the membership of its group changes.
+//
+// Start with [Client.Call] for single requests, and with [Topic] for messages.
 package remoting
 
 import (
@@ -31,7 +35,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/certs"
 )
 
-// Client makes requests, and keeps their connections for the next ones.
+// Client sends requests to brokers and name servers. It keeps a pool of idle connections for reuse, and is safe for
+// concurrent use.
 type Client struct {
 	NameServers []string
 	credentials Credentials
@@ -39,25 +44,26 @@ type Client struct {
 	timeout     time.Duration
 
 	mu sync.Mutex
-	// idle are open connections without a request, by address.
+	// idle holds the open connections that are not in use, by server address.
 	idle   map[string][]idleConn
 	closed bool
 }
 
-// Credentials are for a broker with access control.
+// Credentials authenticate the client to a broker with access control.
 type Credentials struct{ AccessKey, SecretKey, SecurityToken string }
 
-// Broker is a master that has a topic.
+// Broker describes a master broker that hosts a topic.
 type Broker struct {
-	// Address is its own, or that of a proxy, which routes requests by the broker's name.
+	// Address is the host:port of the broker, or of a proxy that routes requests by the broker's name.
 	Address                 string
 	name                    string
 	proxied                 bool
 	readQueues, writeQueues int
 }
 
-// id identifies the broker for all members of a group, which may use different proxies. Without a proxy it must be the
-// address, by which members of earlier releases divide the queues.
+// id returns an identifier of the broker on which all members of a consumer group agree. Behind a proxy it is the
+// broker's name, because members may use different proxies. Otherwise it must be the address, because members that run
+// earlier releases of Qiao use the address to assign queues.
 func (b Broker) id() string {
 	if b.proxied {
 		return b.name
@@ -71,9 +77,9 @@ type idleConn struct {
 }
 
 const (
-	// maxIdle is how long a connection is kept; brokers close theirs after two minutes.
+	// maxIdle is how long an idle connection may be reused. Brokers close idle connections after two minutes.
 	maxIdle = 30 * time.Second
-	// maxFrame bounds an answer, in bytes.
+	// maxFrame is the size limit of a response, in bytes.
 	maxFrame = 16 << 20
 )
 
@@ -89,7 +95,9 @@ func New(nameServers []string, credentials Credentials, config *tls.Config, time
 	}
 }
 
-// Open returns a client for topics, with the credentials in the environment. With a caFile it uses TLS.
+// Open returns a client whose timeout is long enough for the long polls of a Topic. It reads the credentials from the
+// environment variables ROCKETMQ_ACCESS_KEY and ROCKETMQ_SECRET_KEY. If caFile is not empty, the client uses TLS with
+// the certificate authorities in that file.
 func Open(nameServers []string, caFile string, log *slog.Logger) (*Client, error) {
 	keys := Credentials{AccessKey: os.Getenv("ROCKETMQ_ACCESS_KEY"), SecretKey: os.Getenv("ROCKETMQ_SECRET_KEY")}
 	if (keys.AccessKey == "") != (keys.SecretKey == "") {
@@ -109,7 +117,7 @@ func Open(nameServers []string, caFile string, log *slog.Logger) (*Client, error
 // CheckAddresses returns an error unless each address is host:port.
 func CheckAddresses(addresses ...string) error {
 	for _, address := range addresses {
-		host, port, _ := net.SplitHostPort(address) // both are empty after an error
+		host, port, _ := net.SplitHostPort(address) // An error leaves host and port empty, which the next line rejects.
 		if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || host == "" {
 			return fmt.Errorf("write the address %q as host:port", address)
 		}
@@ -117,20 +125,21 @@ func CheckAddresses(addresses ...string) error {
 	return nil
 }
 
-// Close closes the idle connections, and the others when their requests end.
+// Close closes the idle connections. A connection that is in use is closed when its request ends.
 func (b *Client) Close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.closed = true
 	for _, conns := range b.idle {
 		for _, c := range conns {
-			_ = c.Close() // nothing is under way
+			_ = c.Close() // The connection is idle, so an error does not matter.
 		}
 	}
 	clear(b.idle)
 }
 
-// hostPorts reads addresses of name servers, also in the forms of RocketMQ's clients: "a;b" and "http://a".
+// hostPorts normalizes the addresses of name servers to host:port. It also accepts the forms that RocketMQ's clients
+// use: "a;b" and "http://a".
 func hostPorts(servers []string) (addresses []string) {
 	for server := range strings.SplitSeq(strings.Join(servers, ";"), ";") {
 		if server = strings.TrimSpace(server); server != "" {
@@ -140,10 +149,12 @@ func hostPorts(servers []string) (addresses []string) {
 	return addresses
 }
 
-// bareKey finds the keys that name servers before 4.9.4 write without quotes, as in {0:"10.0.0.8:10911"}.
+// bareKey matches the numeric JSON keys that name servers before 4.9.4 write without quotes, as in
+// {0:"10.0.0.8:10911"}.
 var bareKey = regexp.MustCompile(`([{,]\s*)(-?\d+):"`)
 
-// Routes asks one name server after the other for a topic's masters, and yields them by broker name.
+// Routes returns an iterator that asks each name server in turn for the topic's route. For each name server it yields
+// either the master brokers, keyed by broker name, or an error.
 func (b *Client) Routes(ctx context.Context, topic string) iter.Seq2[map[string]Broker, error] {
 	return func(yield func(map[string]Broker, error) bool) {
 		for _, server := range b.NameServers {
@@ -158,11 +169,11 @@ func (b *Client) Routes(ctx context.Context, topic string) iter.Seq2[map[string]
 	}
 }
 
-// codeRoute is the request for a topic's brokers.
+// codeRoute is the request code that asks a name server for a topic's brokers.
 const codeRoute = 105
 
 func (b *Client) route(ctx context.Context, server, topic string) (map[string]Broker, error) {
-	ctx, cancel := context.WithTimeout(ctx, routeInterval) // leaves time for the next name server
+	ctx, cancel := context.WithTimeout(ctx, routeInterval) // A short timeout leaves time to try the next name server.
 	defer cancel()
 	answer, err := b.Call(ctx, server, codeRoute, map[string]string{"topic": topic, "acceptStandardJsonOnly": "true"})
 	if err != nil {
@@ -184,7 +195,7 @@ func (b *Client) route(ctx context.Context, server, topic string) (map[string]Br
 	if err := json.Unmarshal(bareKey.ReplaceAll(answer.Body, []byte(`$1"$2":"`)), &route); err != nil {
 		return nil, err
 	}
-	_, proxied := answer.ExtFields["TRACE_ON"] // a proxy adds it to every answer, a name server to none
+	_, proxied := answer.ExtFields["TRACE_ON"] // A proxy adds this field to every response, and a name server never does.
 	masters := map[string]Broker{}
 	for _, data := range route.BrokerDatas {
 		if master := data.BrokerAddrs["0"]; master != "" {
@@ -204,7 +215,7 @@ func (b *Client) route(ctx context.Context, server, topic string) (map[string]Br
 	return masters, nil
 }
 
-// Command is the header of a request or an answer.
+// Command is a request or response in RocketMQ's protocol. All fields except Body form its JSON header.
 type Command struct {
 	Code      int               `json:"code"`
 	Language  string            `json:"language"`
@@ -217,7 +228,8 @@ type Command struct {
 	Body []byte `json:"-"`
 }
 
-// Call makes a request and reads its answer. A connection has one request at a time.
+// Call sends a request to the server at address and returns the response. The caller must check the response's Code.
+// Each connection carries only one request at a time.
 func (b *Client) Call(ctx context.Context, address string, code int, fields map[string]string, body ...byte) (*Command, error) {
 	ctx, cancel := context.WithTimeout(ctx, b.timeout)
 	defer cancel()
@@ -233,7 +245,7 @@ func (b *Client) Call(ctx context.Context, address string, code int, fields map[
 		answer, err = exchange(conn, &Command{Code: code, Language: "GO", Version: 317, Opaque: 1, ExtFields: b.signed(fields, body), Body: body})
 	}
 	if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
-		b.dropIdle(address) // after a restart of the server, each of them would fail one more request
+		b.dropIdle(address) // The server may have restarted. Each of its idle connections would then fail one more request.
 	}
 	if !stop() || err != nil {
 		return answer, errors.Join(err, context.Cause(ctx), conn.Close())
@@ -242,6 +254,7 @@ func (b *Client) Call(ctx context.Context, address string, code int, fields map[
 	return answer, nil
 }
 
+// connect takes an idle connection to address from the pool, or dials a new one.
 func (b *Client) connect(ctx context.Context, address string) (net.Conn, error) {
 	b.mu.Lock()
 	conns := b.idle[address]
@@ -253,7 +266,7 @@ func (b *Client) connect(ctx context.Context, address string) (net.Conn, error) 
 			b.mu.Unlock()
 			return last.Conn, nil
 		}
-		_ = last.Close() // nothing is under way
+		_ = last.Close() // The connection is idle, so an error does not matter.
 	}
 	b.mu.Unlock()
 	return b.dial(ctx, "tcp", address)
@@ -263,23 +276,25 @@ func (b *Client) dropIdle(address string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, c := range b.idle[address] {
-		_ = c.Close() // nothing is under way
+		_ = c.Close() // The connection is idle, so an error does not matter.
 	}
 	delete(b.idle, address)
 }
 
+// keep returns a connection to the pool, or closes it if the client is closed.
 func (b *Client) keep(address string, conn net.Conn) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.closed {
-		_ = conn.Close() // nothing is under way
+		_ = conn.Close() // The connection is idle, so an error does not matter.
 		return
 	}
 	b.idle[address] = append(b.idle[address], idleConn{conn, time.Now()})
 }
 
-// signed adds what access control wants: a code over all values, in the order of their
-// names, and the body.
+// signed returns the header fields with the credentials and signature that access control requires. The signature is an
+// HMAC-SHA1 over all field values, sorted by field name, followed by the body. Without credentials, signed returns
+// fields unchanged.
 func (b *Client) signed(fields map[string]string, body []byte) map[string]string {
 	if b.credentials.AccessKey == "" || b.credentials.SecretKey == "" {
 		return fields
@@ -298,8 +313,8 @@ func (b *Client) signed(fields map[string]string, body []byte) map[string]string
 	return signed
 }
 
-// exchange writes a request and reads its answer. A frame is its length, the length of its
-// header, the header as JSON, and a body.
+// exchange writes a request and reads its response, skipping any other frames. A frame consists of its total length,
+// the length of its header, the header as JSON, and a body.
 func exchange(conn net.Conn, request *Command) (*Command, error) {
 	header, err := json.Marshal(request)
 	if err != nil {
@@ -316,7 +331,8 @@ func exchange(conn net.Conn, request *Command) (*Command, error) {
 			return nil, err
 		}
 		total := binary.BigEndian.Uint32(lengths[:4])
-		size := binary.BigEndian.Uint32(lengths[4:]) & 0xffffff // the highest byte is the header's form: JSON, as asked
+		// The highest byte gives the header's encoding. That is JSON, as in the request.
+		size := binary.BigEndian.Uint32(lengths[4:]) & 0xffffff
 		if total < 4 || total > maxFrame || size > total-4 {
 			return nil, fmt.Errorf("%s does not speak RocketMQ's protocol: a frame of %d bytes with a header of %d", conn.RemoteAddr(), total, size)
 		}

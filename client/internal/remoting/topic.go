@@ -15,7 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
-// Codes of requests.
+// Request codes of RocketMQ's protocol.
 const (
 	codeSend         = 10
 	codePull         = 11
@@ -28,7 +28,7 @@ const (
 	codeReply        = 324
 )
 
-// Codes of answers.
+// Response codes of RocketMQ's protocol.
 const (
 	codeSuccess      = 0
 	codeFlushTimeout = 10
@@ -42,35 +42,38 @@ const (
 )
 
 const (
-	// templateTopic is on the brokers that create a topic with its first message.
+	// templateTopic exists on every broker that creates topics automatically on their first message. Its route is used
+	// for a topic that does not exist yet.
 	templateTopic = "TBW102"
-	// defaultQueues is how many queues such a topic gets, as from RocketMQ's clients.
+	// defaultQueues is the number of queues of an automatically created topic. RocketMQ's clients use the same number.
 	defaultQueues = 4
 
-	// pullTimeout allows for a broker that looks at its suspended pulls only every five seconds.
+	// pullTimeout is long because a broker checks its suspended pulls only every five seconds.
 	pullTimeout   = 15 * time.Second
 	sendTimeout   = 3 * time.Second
 	routeInterval = 5 * time.Second
 	retryInterval = 250 * time.Millisecond
-	// avoidFor is how long other brokers are preferred to one that has failed.
+	// avoidFor is how long Send prefers other brokers after a broker has failed.
 	avoidFor = 30 * time.Second
 )
 
-// Topic sends and receives a topic's messages.
+// Topic sends and receives the messages of one topic. It caches the topic's route, which is the list of master brokers
+// that host it.
 type Topic struct {
 	client *Client
 	name   string
 	log    *slog.Logger
-	routed chan struct{} // closed after the first lookup
+	routed chan struct{} // routed is closed after the first route lookup.
 
 	mu       sync.Mutex
 	brokers  []Broker
 	routeErr error
-	failedAt map[string]time.Time // by Broker.id
+	failedAt map[string]time.Time // failedAt holds the time of each broker's last failed send, keyed by Broker.id.
 	warnedAt time.Time
 }
 
-// Topic follows a topic's route until ctx ends. While no name server answers, the known brokers stay in use.
+// Topic returns a handle for the named topic, and refreshes its route in the background until ctx ends. While no name
+// server responds, the last known brokers stay in use.
 func (b *Client) Topic(ctx context.Context, name string, log *slog.Logger) *Topic {
 	t := &Topic{client: b, name: name, log: log, routed: make(chan struct{}), failedAt: map[string]time.Time{}}
 	go func() {
@@ -101,6 +104,8 @@ func (t *Topic) updateRoute(ctx context.Context) error {
 	return err
 }
 
+// lookUp asks the name servers for the topic's brokers. If it finds none, it returns the brokers that can create the
+// topic automatically.
 func (t *Topic) lookUp(ctx context.Context) (brokers []Broker, err error) {
 	for _, name := range []string{t.name, templateTopic} {
 		for masters, failed := range t.client.Routes(ctx, name) {
@@ -140,11 +145,13 @@ type Message struct {
 	// Properties are in RocketMQ's encoding.
 	Properties string
 	Body       []byte
-	// AnyQueue is for receivers that use Share. Those that use Follow read only the first queue of each broker.
+	// AnyQueue sends the message to a random queue instead of the broker's first queue. Set it only if the receivers
+	// use Share, because Follow reads only the first queue of each broker.
 	AnyQueue bool
 }
 
-// Send makes one attempt. After an error the message may have been stored.
+// Send sends m to one of the topic's writable brokers, and does not retry. The message may have been stored even if
+// Send returns an error.
 func (t *Topic) Send(ctx context.Context, m Message) error {
 	brokers, err := t.Brokers(ctx)
 	if err != nil {
@@ -167,7 +174,8 @@ func (t *Topic) Send(ctx context.Context, m Message) error {
 	return err
 }
 
-// choose returns a random broker that has not failed lately, or else the one whose failure is oldest.
+// choose returns a random broker that has not failed within avoidFor. If all have failed, it returns the broker whose
+// failure is oldest.
 func (t *Topic) choose(brokers []Broker) Broker {
 	rand.Shuffle(len(brokers), func(i, j int) { brokers[i], brokers[j] = brokers[j], brokers[i] })
 	t.mu.Lock()
@@ -176,12 +184,13 @@ func (t *Topic) choose(brokers []Broker) Broker {
 	return slices.MaxFunc(brokers, func(a, b Broker) int { return cmp.Compare(healthyFor(a), healthyFor(b)) })
 }
 
-// Reply has a broker push the answer to a request of RocketMQ's own clients, on the caller's connection.
+// Reply responds to a request that was sent with the request-reply API of RocketMQ's own clients. The broker at address
+// pushes m to the requester over the requester's connection.
 func (b *Client) Reply(ctx context.Context, address, topic string, m Message) error {
 	return queue{b, Broker{Address: address}, topic, 0}.send(ctx, codeReply, m)
 }
 
-// warn logs a failure that is retried, but not each retry.
+// warn logs a failure that will be retried. It logs at most once in ten seconds, and not after ctx has ended.
 func (t *Topic) warn(ctx context.Context, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -207,11 +216,12 @@ func (q queue) send(ctx context.Context, code int, m Message) error {
 	_, err := q.call(ctx, code, fields{
 		"producerGroup": q.topic, "defaultTopic": templateTopic, "defaultTopicQueueNums": strconv.Itoa(defaultQueues),
 		"sysFlag": "0", "flag": "0", "bornTimestamp": fmt.Sprint(time.Now().UnixMilli()), "properties": m.Properties,
-	}, m.Body, codeFlushTimeout, codeNoReplica, codeSlowReplica) // the master has stored it
+	}, m.Body, codeFlushTimeout, codeNoReplica, codeSlowReplica) // These codes still mean that the master has stored the message.
 	return err
 }
 
-// call makes a request about the queue. An answer other than success or the accepted ones is an error.
+// call sends a request about the queue to its broker. It returns an error unless the response code is codeSuccess or
+// one of accepted.
 func (q queue) call(ctx context.Context, code int, f fields, body []byte, accepted ...int) (*Command, error) {
 	f["topic"], f["queueId"] = q.topic, strconv.Itoa(q.id)
 	if q.broker.name != "" {

@@ -14,19 +14,22 @@ import (
 )
 
 const (
-	// processKey is the key of the metadata that tells processes apart which advertise the same address.
+	// processKey is the metadata key of a random process ID, which distinguishes processes that advertise the same
+	// address.
 	processKey = "qiao-process"
-	// catalogWait bounds how long the agent may take to tell the catalog, which clients ask.
+	// catalogWait is how long to wait for the agent to sync a change to Consul's catalog. Clients query the catalog,
+	// not the agent's own list.
 	catalogWait = 10 * time.Second
-	// forgetAfter is when Consul deletes a dead node, which clients do not see any more; it takes no shorter time.
+	// forgetAfter is how long Consul keeps a dead node before deleting it. Clients do not see the node during that
+	// time. One minute is Consul's minimum.
 	forgetAfter = "1m"
 )
 
-// errLost reports a listing that Consul has lost.
+// errLost means that the agent no longer has the node's entry.
 var errLost = errors.New("the entry is gone: the node is not listed")
 
-// Announce implements naming.Announcer. The node is listed as long as it renews its TTL check: when the process dies,
-// or cannot reach the agent for so long, clients do not find it.
+// Announce implements naming.Announcer. The node stays registered as long as it renews its TTL check. If the process
+// dies, or cannot reach the agent for Config.CheckTTL, clients stop finding it.
 func (r *Registry) Announce(ctx context.Context, address string, state func(error)) error {
 	host, port, err := naming.SplitForSeata(address)
 	if err != nil {
@@ -40,21 +43,21 @@ func (r *Registry) Announce(ctx context.Context, address string, state func(erro
 	return l.deregister(context.WithoutCancel(ctx))
 }
 
-// registration is one node's entry.
+// registration holds the state of one Announce call, which maintains one service instance in Consul.
 type registration struct {
 	registry *Registry
 	node     service
-	entered  bool // it may be listed
-	warned   bool // of another process under the address
+	entered  bool // entered is true if a registration request may have taken effect, so that the node must be deregistered.
+	warned   bool // warned is true once the warning about another process with the same address has been logged.
 }
 
-// put changes something at the agent.
+// put sends a PUT request to the agent and discards the response.
 func (l *registration) put(ctx context.Context, path string, body any) error {
 	_, err := l.registry.call(ctx, webapi.Question{Method: http.MethodPut, Path: path, Body: body}, nil)
 	return err
 }
 
-// keepAlive lists the node, calls listed, and keeps it listed until that fails or ctx ends.
+// keepAlive registers the node, calls listed, and renews the TTL check until that fails or ctx ends.
 func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 	if err := l.register(ctx); err != nil {
 		return l.registry.wrap("list "+l.node.ID, err)
@@ -63,7 +66,7 @@ func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 	return l.registry.wrap("keep "+l.node.ID, naming.Renew(ctx, l.registry.cfg.CheckTTL/3, l.renew))
 }
 
-// register registers the node and returns when clients find it.
+// register registers the node with the agent, and waits until clients can find it in the catalog.
 func (l *registration) register(ctx context.Context) error {
 	_, err := l.registry.call(ctx, webapi.Question{
 		Method: http.MethodPut, Path: "/v1/agent/service/register", Query: url.Values{"replace-existing-checks": {"true"}},
@@ -81,7 +84,7 @@ func (l *registration) register(ctx context.Context) error {
 	return l.await(ctx, true)
 }
 
-// await returns when clients find the node, or do not.
+// await waits until this process's entry is in the catalog if found is true, or until it is gone if found is false.
 func (l *registration) await(ctx context.Context, found bool) error {
 	ctx, cancel := context.WithTimeout(ctx, catalogWait)
 	defer cancel()
@@ -101,7 +104,8 @@ func (l *registration) await(ctx context.Context, found bool) error {
 	}
 }
 
-// owner returns the process whose entry the agent has, or errLost.
+// owner returns the ID of the process that owns the agent's entry for this address. It returns errLost if there is no
+// entry.
 func (l *registration) owner(ctx context.Context) (process string, err error) {
 	var there service
 	_, err = l.registry.call(ctx, webapi.Question{Method: http.MethodGet, Path: "/v1/agent/service/" + l.node.ID}, &there)
@@ -111,8 +115,8 @@ func (l *registration) owner(ctx context.Context) (process string, err error) {
 	return there.Meta[processKey], err
 }
 
-// renew passes the node's TTL check, and warns once when the entry is another process's: one of the two would get
-// what belongs to the other.
+// renew marks the node's TTL check as passing. It warns once if another process has taken over the entry, because one
+// process would then receive requests that are meant for the other.
 func (l *registration) renew(ctx context.Context) error {
 	process, err := l.owner(ctx)
 	if err != nil {
@@ -125,7 +129,8 @@ func (l *registration) renew(ctx context.Context) error {
 	return l.put(ctx, "/v1/agent/check/pass/service:"+l.node.ID, nil)
 }
 
-// deregister takes the node off the list and returns when clients do not find it, unless the entry is another process's by now.
+// deregister removes the node's entry, and waits until clients no longer find it. It leaves the entry alone if another
+// process has taken it over.
 func (l *registration) deregister(ctx context.Context) error {
 	if !l.entered {
 		return nil

@@ -14,7 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/webapi"
 )
 
-// DefaultDocument is Java's config.consul.key.
+// DefaultDocument is the default key of the settings document. It is also the default of Java's config.consul.key.
 const DefaultDocument = "seata.properties"
 
 // Centre is the configuration centre that [Registry.Centre] returns. Pass it to client.FromCentre. It works until the
@@ -25,20 +25,22 @@ const DefaultDocument = "seata.properties"
 //   - Watch(ctx, changed) calls changed whenever the settings may have changed, until ctx ends.
 type Centre = centre.Centre
 
-// Centre returns Seata's configuration centre in the key/value store of this Consul. document is the key of the document,
-// Java's config.consul.key; empty is DefaultDocument. The centre works as long as the Registry is not closed.
+// Centre returns Seata's configuration centre in Consul's key/value store. It works until the Registry is closed.
+//
+// document is the key of the settings document, like Java's config.consul.key. An empty string means DefaultDocument.
 func (r *Registry) Centre(document string) *Centre {
 	return centre.In(store{r}, cmp.Or(document, DefaultDocument))
 }
 
-// CentreFromFile returns the Config with which Seata's own configuration file reaches the configuration centre
-// (config.type consul), and the key of the document for Registry.Centre. See package file for the file formats.
+// CentreFromFile reads the location of the configuration centre from a Seata configuration file whose config.type is
+// consul. It returns the Config for New, and the document's key for Registry.Centre. See package file for the file
+// formats.
 func CentreFromFile(path string) (cfg Config, document string, err error) {
 	get, err := file.CentreSettings(path, "consul")
 	return Config{Address: get("serverAddr"), Token: get("aclToken")}, get("key"), err
 }
 
-// store is Consul's key/value store.
+// store implements centre.Keeper on Consul's key/value store.
 type store struct{ registry *Registry }
 
 // Place implements centre.Keeper.
@@ -47,7 +49,7 @@ func (s store) Place(key string) string { return "Consul " + s.registry.agent.Ad
 // kvPair is an entry of the key/value store.
 type kvPair struct {
 	Key   string
-	Value []byte // which Consul has in base64
+	Value []byte // base64 in Consul's JSON
 }
 
 // get returns the entry of a key, if there is one.

@@ -12,31 +12,33 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/webapi"
 )
 
-// DefaultCheckTTL is how long a dead node stays listed.
+// DefaultCheckTTL is the default of Config.CheckTTL.
 const DefaultCheckTTL = 10 * time.Second
 
 // Config locates Consul and selects the coordinator nodes. Only Address is required.
 type Config struct {
-	// Address is the HTTP API of a Consul agent, best of the one on this machine: host:port, http://host:port or
-	// https://host:port.
+	// Address is the HTTP API of a Consul agent: host:port, http://host:port or https://host:port. Prefer the agent on
+	// the local machine.
 	Address string
-	// Cluster is the name of the service as which the coordinator's nodes are listed. Java clients find it by their
-	// transaction service group. Default "default".
+	// Cluster is the name of the Consul service under which the coordinator's nodes are registered. Java clients map
+	// their transaction service group to this name. Default "default".
 	Cluster string
-	// Token is for a Consul with access control. It needs node:read, and service:read for the cluster, or service:write
-	// to announce. Registry.Centre needs key:read.
+	// Token is the ACL token, if Consul has access control. Resolve needs node:read, and service:read for the cluster.
+	// Announce needs service:write instead of service:read. Registry.Centre needs key:read.
 	Token string
-	// TLS is for an agent with TLS. Nil with https:// uses the system's authorities.
+	// TLS configures the connection to an agent that uses TLS. If it is nil, an https:// address uses the system's
+	// certificate authorities.
 	TLS *tls.Config
-	// CheckTTL is how long a crashed node stays listed. It matters to Announce only. From 1 s to 1 h; default 10 s.
+	// CheckTTL is how long a crashed node stays listed. Only Announce uses it. It must be from 1 s to 1 h; default 10
+	// s.
 	CheckTTL time.Duration
-	// Logger gets warnings of invalid entries, and of another process that is listed under a node's address. Nil
-	// means slog.Default.
+	// Logger receives warnings about invalid entries, and about another process that is registered with a node's
+	// address. Nil means slog.Default.
 	Logger *slog.Logger
 }
 
-// FromFile returns the Config that Seata's own configuration files give the clients of a transaction service group
-// ("" is "default_tx_group"). See package file for the file formats.
+// FromFile reads a Config from a Seata configuration file whose registry.type is consul. It selects the cluster that
+// serves the transaction service group; an empty group means "default_tx_group". See package file for the file formats.
 func FromFile(path, group string) (Config, error) {
 	s, cluster, err := file.Registry(path, "consul", group)
 	if err != nil {
@@ -45,7 +47,8 @@ func FromFile(path, group string) (Config, error) {
 	return Config{Address: s.Get("registry.consul.serverAddr"), Token: s.Get("registry.consul.aclToken"), Cluster: cluster}, nil
 }
 
-// withDefaults returns a checked copy of cfg without zero values, and the agent.
+// withDefaults validates cfg and returns a copy with the defaults filled in, together with an HTTP client for the
+// agent.
 func (cfg Config) withDefaults() (Config, *webapi.Server, error) {
 	cfg.Cluster = cmp.Or(cfg.Cluster, "default")
 	if strings.ContainsFunc(cfg.Cluster, func(r rune) bool { return r <= ' ' || r == 0x7f || r == '/' }) || cfg.Cluster == "." || cfg.Cluster == ".." {

@@ -15,13 +15,14 @@ import (
 )
 
 const (
-	// tag is what Java gives its services, and looks for.
+	// tag is the service tag that Java nodes register with, and that Java clients filter by.
 	tag = "services"
-	// pollFor is how long Consul may wait for a change before it answers that there was none. It adds up to a sixteenth.
+	// pollFor is how long Consul may hold a blocking query when nothing changes. Consul adds a jitter of up to one
+	// sixteenth.
 	pollFor = 10 * time.Second
 )
 
-// Registry is the registry of one cluster of coordinators. It is safe for concurrent use.
+// Registry finds and registers the nodes of one coordinator cluster in Consul. It is safe for concurrent use.
 type Registry struct {
 	cfg     Config
 	agent   *webapi.Server
@@ -69,15 +70,17 @@ func (r *Registry) call(ctx context.Context, q webapi.Question, answer any) (htt
 	return r.agent.Ask(ctx, q, answer)
 }
 
-// state is the position for a blocking query, which Consul answers after a change or after pollFor. The zero value is
-// answered at once.
+// state holds the metadata of a response from Consul. Passing it to the next read makes that read a blocking query,
+// which returns after a change or after pollFor. With the zero value, the read returns at once.
 type state struct {
+	// index is the response's X-Consul-Index, which changes when the data may have changed.
 	index uint64
-	// hidden: Consul's ACLs may have filtered the result.
+	// hidden is true if Consul's ACLs may have filtered the result.
 	hidden bool
 }
 
-// read makes a blocking query for changes since a state.
+// read sends a GET request and decodes the response into answer. Unless since is zero, Consul holds the request until
+// the data changes or pollFor passes. read returns the state for the next query.
 func (r *Registry) read(ctx context.Context, path string, query url.Values, since state, answer any) (state, error) {
 	q := webapi.Question{Method: http.MethodGet, Path: path, Query: query}
 	if since.index > 0 {
@@ -87,22 +90,23 @@ func (r *Registry) read(ctx context.Context, path string, query url.Values, sinc
 	}
 	header, err := r.call(ctx, q, answer)
 	index, _ := strconv.ParseUint(header.Get("X-Consul-Index"), 10, 64)
-	// Consul does not tell anonymous callers that a result was filtered.
+	// Consul does not inform anonymous callers that a result was filtered, so check its default policy instead.
 	hidden := header.Get("X-Consul-Results-Filtered-By-ACLs") == "true" || r.cfg.Token == "" && header.Get("X-Consul-Default-ACL-Policy") == "deny"
 	return state{max(index, 1), hidden}, err
 }
 
-// follow calls changed for each change of what ask asks for, and after an outage.
+// follow repeats the blocking query ask until ctx ends. It calls changed at the start, after each change of the result,
+// and after each outage.
 func follow(ctx context.Context, changed func(), ask func(ctx context.Context, since state) (state, error)) {
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		for before := (state{}); ; {
 			now, err := ask(ctx, before)
 			if err != nil {
-				break // who reads it says why
+				break // The caller sees the error when it reads the data itself.
 			}
 			attempt = 0
 			if now.index != before.index {
-				changed() // also at the start, for what happened before
+				changed() // The first response also counts as a change, to cover changes made before the watch began.
 			}
 			before = now
 		}
@@ -110,7 +114,7 @@ func follow(ctx context.Context, changed func(), ask func(ctx context.Context, s
 	}
 }
 
-// service is a node in the catalog.
+// service is a service instance in Consul's catalog. It represents one coordinator node.
 type service struct {
 	ID      string
 	Address string
@@ -126,7 +130,8 @@ func (r *Registry) nodes(ctx context.Context, since state) (nodes []service, now
 	}
 	now, err = r.read(ctx, "/v1/health/service/"+r.cfg.Cluster, url.Values{"passing": {"1"}, "tag": {tag}}, since, &found)
 	for _, f := range found {
-		f.Service.Address = cmp.Or(f.Service.Address, f.Node.Address) // as Consul has it
+		// In Consul, a service without an address has the address of its machine.
+		f.Service.Address = cmp.Or(f.Service.Address, f.Node.Address)
 		nodes = append(nodes, f.Service)
 	}
 	return nodes, now, err

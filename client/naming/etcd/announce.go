@@ -12,12 +12,12 @@ import (
 	"github.com/qiao-tx/qiao/client/naming"
 )
 
-// errLost reports a listing that etcd no longer has.
+// errLost means that the node's lease has expired, so that etcd has deleted its key.
 var errLost = errors.New("the lease has ended: the node is no longer listed")
 
-// Announce implements naming.Announcer. The node is listed as long as its lease
-// lives: when the process dies, or cannot reach etcd for so long, etcd forgets it.
-// (Java's server never lists itself again once its lease has ended.)
+// Announce implements naming.Announcer. The node stays registered as long as its lease is alive. If the process dies,
+// or cannot reach etcd for Config.LeaseTTL, etcd deletes the node's key. A node whose lease has expired registers
+// again; Java's server never does.
 func (r *Registry) Announce(ctx context.Context, address string, state func(error)) error {
 	value, err := naming.ToSeata(address)
 	if err != nil {
@@ -28,16 +28,15 @@ func (r *Registry) Announce(ctx context.Context, address string, state func(erro
 	return l.deregister(ctx)
 }
 
-// registration is one node's entry.
+// registration holds the state of one Announce call, which maintains one key in etcd.
 type registration struct {
 	registry   *Registry
 	key, value string
-	lease      clientv3.LeaseID // 0 before the first
-	warned     bool             // of another process under the address
+	lease      clientv3.LeaseID // lease is 0 until the first lease has been granted.
+	warned     bool             // warned is true once the warning about another process with the same address has been logged.
 }
 
-// keepAlive lists the node, calls listed, and keeps it listed until that fails or ctx
-// ends.
+// keepAlive registers the node, calls listed, and keeps the lease alive until that fails or ctx ends.
 func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 	client, err := l.registry.connected(ctx)
 	if err != nil {
@@ -50,7 +49,7 @@ func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 	defer cancel()
 	alive, err := client.KeepAlive(ctx, l.lease)
 	if err != nil {
-		l.registry.disconnect(client) // it keeps no lease any more
+		l.registry.disconnect(client) // This client can no longer keep any lease alive, so replace it.
 		return l.registry.wrap("keep "+l.key, err)
 	}
 	listed()
@@ -71,8 +70,8 @@ func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 	}
 }
 
-// register lists the node under a new lease. The entry of the process that had the
-// address before is replaced; its lease then ends without effect.
+// register writes the node's key with a new lease. This overwrites the key of an earlier process with the same address,
+// so the expiry of that process's lease has no effect.
 func (l *registration) register(ctx context.Context, client *clientv3.Client) error {
 	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
@@ -85,8 +84,9 @@ func (l *registration) register(ctx context.Context, client *clientv3.Client) er
 	return err
 }
 
-// restore writes the entry again if somebody has removed it, and warns of another process that has replaced it. An
-// etcd that does not answer is left to the lease to notice.
+// restore writes the node's key again if it has been deleted, and warns if another process has overwritten it. It
+// returns an error only if the lease has expired. Other errors are ignored: if etcd is unreachable, the lease's
+// keep-alive notices that.
 func (l *registration) restore(ctx context.Context, client *clientv3.Client) error {
 	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
@@ -102,8 +102,8 @@ func (l *registration) restore(ctx context.Context, client *clientv3.Client) err
 	return nil
 }
 
-// warnDuplicate warns once when the entry is another process's: one of the two would get
-// what belongs to the other.
+// warnDuplicate warns once if the node's key has another process's lease. With two processes at one address, one would
+// receive requests that are meant for the other.
 func (l *registration) warnDuplicate(answer *clientv3.TxnResponse) {
 	for _, kv := range answer.Responses[0].GetResponseRange().GetKvs() {
 		if kv.GetLease() != int64(l.lease) && !l.warned {
@@ -113,10 +113,10 @@ func (l *registration) warnDuplicate(answer *clientv3.TxnResponse) {
 	}
 }
 
-// deregister takes the node off the list at once.
+// deregister revokes the lease, which deletes the node's key at once.
 func (l *registration) deregister(ctx context.Context) error {
 	if l.lease == 0 {
-		return nil // it was never listed
+		return nil // The node was never registered.
 	}
 	client, err := l.registry.connected(context.WithoutCancel(ctx))
 	if err != nil {

@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	// DefaultDocument is Java's config.etcd3.key.
+	// DefaultDocument is the default key of the settings document. It is also the default of Java's config.etcd3.key.
 	DefaultDocument = "seata.properties"
-	// maxSettings caps the settings with one prefix.
+	// maxSettings limits the number of settings that are read for each key prefix.
 	maxSettings = 10_000
 )
 
@@ -31,20 +31,23 @@ const (
 //   - Watch(ctx, changed) calls changed whenever the settings may have changed, until ctx ends.
 type Centre = centre.Centre
 
-// Centre returns Seata's configuration centre in this etcd, over the same connection. document is the key of the
-// document, Java's config.etcd3.key; empty is DefaultDocument. The centre works as long as the Registry is not closed.
+// Centre returns Seata's configuration centre in the same etcd. It shares the Registry's connection, and works until
+// the Registry is closed.
+//
+// document is the key of the settings document, like Java's config.etcd3.key. An empty string means DefaultDocument.
 func (r *Registry) Centre(document string) *Centre {
 	return centre.In(store{r}, cmp.Or(document, DefaultDocument))
 }
 
-// CentreFromFile returns the Config with which Seata's own configuration file reaches the configuration centre
-// (config.type etcd3), and the key of the document for Registry.Centre. See package file for the file formats.
+// CentreFromFile reads the location of the configuration centre from a Seata configuration file whose config.type is
+// etcd3. It returns the Config for New, and the document's key for Registry.Centre. See package file for the file
+// formats.
 func CentreFromFile(path string) (cfg Config, document string, err error) {
 	get, err := file.CentreSettings(path, "etcd3")
 	return Config{Endpoints: Endpoints(get("serverAddr"))}, get("key"), err
 }
 
-// store is etcd as it keeps texts under keys.
+// store implements centre.Keeper on etcd's keys and values.
 type store struct{ registry *Registry }
 
 // Place implements centre.Keeper.

@@ -12,37 +12,38 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/file"
 )
 
-// DefaultLeaseTTL is what Java uses.
+// DefaultLeaseTTL is the default of Config.LeaseTTL. Java uses the same value.
 const DefaultLeaseTTL = 10 * time.Second
 
 const (
-	shortestTTL = 2 * time.Second // etcd's own, with its default timing
+	shortestTTL = 2 * time.Second // etcd's minimum with its default timing settings
 	longestTTL  = time.Hour
 )
 
 // Config locates etcd and selects the coordinator nodes. Only Endpoints is required.
 type Config struct {
-	// Endpoints are the members of etcd, each http://host:port, https://host:port or
-	// host:port, which is encrypted if TLS is set.
+	// Endpoints are the addresses of etcd's members, each http://host:port, https://host:port or host:port. The last
+	// form is encrypted if TLS is set.
 	Endpoints []string
-	// Cluster is the name under which the coordinator's nodes are listed. Java clients find it by their transaction
-	// service group. Default "default".
+	// Cluster is the name under which the coordinator's nodes are registered. Java clients map their transaction
+	// service group to this name. Default "default".
 	Cluster string
-	// Username and Password are for an etcd with authentication.
+	// Username and Password are needed if etcd requires authentication.
 	Username, Password string
-	// TLS is for an etcd with TLS. Nil with https uses the system's authorities.
+	// TLS configures the connection to an etcd that uses TLS. If it is nil, an https:// endpoint uses the system's
+	// certificate authorities.
 	TLS *tls.Config
-	// LeaseTTL is how long a crashed node stays listed. It matters to Announce only. From 2 s to 1 h, in whole
-	// seconds; default 10 s, as in Java.
+	// LeaseTTL is how long a crashed node stays listed. Only Announce uses it. It must be a whole number of seconds
+	// from 2 s to 1 h; default 10 s, as in Java.
 	LeaseTTL time.Duration
-	// Logger gets warnings of invalid entries, and of another process that is listed under a node's address. Nil
-	// means slog.Default.
+	// Logger receives warnings about invalid entries, and about another process that is registered with a node's
+	// address. Nil means slog.Default.
 	Logger *slog.Logger
 }
 
-// FromFile returns the Config that Seata's own configuration files give the clients of a transaction service group
-// ("" is "default_tx_group"): the endpoints of registry.etcd3.serverAddr, and the cluster of service.vgroupMapping.
-// See package file for the file formats.
+// FromFile reads a Config from a Seata configuration file whose registry.type is etcd3. It takes the endpoints from
+// registry.etcd3.serverAddr, and looks up the transaction service group's cluster in service.vgroupMapping. An empty
+// group means "default_tx_group". See package file for the file formats.
 func FromFile(path, group string) (Config, error) {
 	s, cluster, err := file.Registry(path, "etcd3", group)
 	if err != nil {
@@ -51,7 +52,7 @@ func FromFile(path, group string) (Config, error) {
 	return Config{Endpoints: Endpoints(s.Get("registry.etcd3.serverAddr")), Cluster: cluster}, nil
 }
 
-// Endpoints splits a list at its commas.
+// Endpoints splits a comma-separated list of endpoints, and removes their trailing slashes.
 func Endpoints(list string) (endpoints []string) {
 	for _, e := range naming.List(list) {
 		endpoints = append(endpoints, strings.TrimSuffix(e, "/"))
@@ -59,7 +60,7 @@ func Endpoints(list string) (endpoints []string) {
 	return endpoints
 }
 
-// withDefaults returns a checked copy of cfg without zero values.
+// withDefaults validates cfg and returns a copy with the defaults filled in.
 func (cfg Config) withDefaults() (Config, error) {
 	if len(cfg.Endpoints) == 0 {
 		return cfg, errors.New("etcd: no endpoint is given; name one such as http://127.0.0.1:2379")

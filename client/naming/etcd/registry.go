@@ -19,40 +19,41 @@ import (
 	"github.com/qiao-tx/qiao/client/naming"
 )
 
-// keyPrefix is what all keys of Seata begin with.
+// keyPrefix is the prefix of all keys in Seata's registry.
 const keyPrefix = "registry-seata-"
 
 const (
-	// pingAfter is how long a connection may be silent before etcd is asked whether
-	// it is still there; etcd allows it every 5 s.
+	// pingAfter is how long a connection may be idle before gRPC sends a keep-alive ping. etcd allows one ping every 5
+	// s.
 	pingAfter = 10 * time.Second
 
 	firstDelay = 100 * time.Millisecond
 	lastDelay  = 5 * time.Second
-	// maxNodes caps the entries that are read.
+	// maxNodes limits the number of entries that Resolve reads.
 	maxNodes = 10_000
 )
 
-// ErrClosed reports a Registry that is closed.
+// ErrClosed is returned when a Registry is used after Close.
 var ErrClosed = errors.New("the etcd registry is closed")
 
-// Registry is the registry of one cluster of coordinators. It is safe for concurrent use.
+// Registry finds and registers the nodes of one coordinator cluster in etcd. It is safe for concurrent use.
 type Registry struct {
 	cfg    Config
-	prefix string // of the cluster's keys
+	prefix string // prefix is the prefix of the cluster's keys.
 
-	// Close uses these without mu, which a login holds.
+	// closed and cancelLogin are atomic so that Close can interrupt a login, which holds mu while it waits for etcd.
 	closed      atomic.Bool
 	cancelLogin atomic.Pointer[context.CancelFunc]
 
 	mu     sync.Mutex
 	client *clientv3.Client
-	// invalid are the invalid entries of the last read, by key.
+	// invalid holds the invalid entries of the previous read, by key. They are not logged again.
 	invalid map[string]string
-	// revision is the newest that etcd has reported. reset is closed and replaced when it reports an older one,
-	// because it has lost its data.
+	// revision is the revision that etcd reported last.
 	revision int64
-	reset    chan struct{}
+	// reset is closed and replaced when the revision goes backwards, which means that etcd has lost its data. Watches
+	// then restart.
+	reset chan struct{}
 }
 
 var (
@@ -97,18 +98,19 @@ func (r *Registry) Close() error {
 	return nil
 }
 
-// connected returns the connection to etcd. With a password, making it needs an
-// etcd that answers.
+// connected returns the etcd client, and creates it if necessary. If a password is configured, creating the client
+// includes a login, which fails unless etcd is reachable.
 func (r *Registry) connected(ctx context.Context) (*clientv3.Client, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.client != nil {
 		return r.client, nil
 	}
-	// The client keeps its context, so the caller may cancel it only during the login.
+	// The etcd client uses this context for its whole life. So the caller's ctx is linked to it only during the login.
 	login, cancel := context.WithCancel(context.Background())
 	r.cancelLogin.Store(&cancel)
-	if r.closed.Load() { // after the Store, so that Close cannot miss this login
+	if r.closed.Load() {
+		// This check follows the Store, so that a concurrent Close either cancels the login or is noticed here.
 		return nil, ErrClosed
 	}
 	detach := context.AfterFunc(ctx, cancel)
@@ -125,10 +127,10 @@ func (r *Registry) connected(ctx context.Context) (*clientv3.Client, error) {
 				MinConnectTimeout: naming.RequestWait,
 			}),
 		},
-		Logger: zap.NewNop(), // what goes wrong is returned
+		Logger: zap.NewNop(), // Errors are returned instead of logged.
 	})
 	if !detach() && err == nil {
-		_ = client.Close() // its context has ended
+		_ = client.Close() // ctx ended just now, and has cancelled the client's context.
 		err = ctx.Err()
 	}
 	if err != nil {
@@ -138,19 +140,19 @@ func (r *Registry) connected(ctx context.Context) (*clientv3.Client, error) {
 	return client, nil
 }
 
-// failFast makes a request fail with the reason why there is no connection. The
-// etcd client would have it wait for one until its time has run out.
+// failFast is a gRPC interceptor that makes a request fail at once, with the cause, when there is no connection. By
+// default the etcd client would wait for a connection until the request times out.
 func failFast(ctx context.Context, method string, question, answer any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
 	return invoke(ctx, method, question, answer, cc, append(slices.Clip(options), grpc.WaitForReady(false))...)
 }
 
-// disconnect gives a connection up; the next use makes another.
+// disconnect closes client if it is still the current one. The next call of connected creates a new client.
 func (r *Registry) disconnect(client *clientv3.Client) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.client == client {
 		r.client = nil
-		_ = client.Close() // it is of no more use
+		_ = client.Close() // The client is discarded, so an error does not matter.
 	}
 }
 
@@ -187,8 +189,11 @@ func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 	return nil, r.wrap("resolve", err)
 }
 
-// addresses returns those in entries, sorted, and the invalid entries. A key that has more between the prefix and the
-// value is of another cluster, whose name begins with this one's and a hyphen.
+// addresses extracts the cluster's sorted addresses from entries, which maps keys to values. It returns the invalid
+// entries in odd.
+//
+// A valid key is the prefix followed by the value. A key with extra text between the two belongs to another cluster,
+// and is ignored. For example, the prefix of cluster "default" also matches the keys of cluster "default-eu".
 func (r *Registry) addresses(entries map[string]string) (addresses []string, odd map[string]string) {
 	odd = make(map[string]string)
 	for key, value := range entries {
@@ -222,7 +227,8 @@ func (r *Registry) Watch(ctx context.Context, changed func()) {
 	r.follow(ctx, changed, r.prefix, clientv3.WithPrefix())
 }
 
-// follow calls changed for each change of a key, or of those that begin with it, and after an outage.
+// follow watches key until ctx ends, or all keys with that prefix if options say so. It calls changed at the start,
+// after each change, and after each outage.
 func (r *Registry) follow(ctx context.Context, changed func(), key string, options ...clientv3.OpOption) {
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		if r.watch(ctx, changed, key, options...) {
@@ -232,16 +238,17 @@ func (r *Registry) follow(ctx context.Context, changed func(), key string, optio
 	}
 }
 
-// watch does so until something goes wrong. It reports whether it had begun.
+// watch runs one etcd watch for follow, until the watch fails, etcd loses its data or ctx ends. It reports whether the
+// watch was established, in which case follow resets its backoff.
 func (r *Registry) watch(ctx context.Context, changed func(), key string, options ...clientv3.OpOption) (begun bool) {
 	client, err := r.connected(ctx)
 	if err != nil {
-		return false // Resolve says why
+		return false // The caller sees the error when it calls Resolve.
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	forgot := r.nextReset()
-	// Without a leader the watch would get no events, so that is an error.
+	// An etcd member without a leader would deliver no events, so make the watch fail in that case.
 	events := client.Watch(clientv3.WithRequireLeader(ctx), key, append(options, clientv3.WithCreatedNotify())...)
 	for {
 		select {
@@ -250,15 +257,16 @@ func (r *Registry) watch(ctx context.Context, changed func(), key string, option
 				return begun
 			}
 			begun = true
-			changed() // also at the start, for what happened before
+			changed() // The watch's creation also counts as a change, to cover changes made before it.
 		case <-forgot:
 			return begun
 		}
 	}
 }
 
-// checkRevision detects a revision that went back. The etcd client resumes a broken watch at its last revision; an
-// etcd that counts from 1 again would send no events for a long time.
+// checkRevision records the revision of a response, and restarts all watches if the revision has gone backwards. That
+// happens when etcd loses its data and counts from 1 again. The etcd client would resume a broken watch at its old
+// revision, and would then get no events for a long time.
 func (r *Registry) checkRevision(revision int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -269,6 +277,7 @@ func (r *Registry) checkRevision(revision int64) {
 	r.revision = revision
 }
 
+// nextReset returns a channel that is closed the next time the revision goes backwards.
 func (r *Registry) nextReset() <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()

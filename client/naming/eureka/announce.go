@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/webapi"
 )
 
-// processKey is the key of the metadata that distinguishes processes which advertise the same address.
+// processKey is the metadata key of a random process ID, which distinguishes processes that advertise the same address.
 const processKey = "qiao-process"
 
 // Announce implements naming.Announcer. The node is listed as long as it renews its lease. Clients see a change when
@@ -32,22 +32,23 @@ func (r *Registry) Announce(ctx context.Context, address string, state func(erro
 	return nil
 }
 
-// registration is one node's entry.
+// registration holds the state of one Announce call, which maintains one instance in Eureka.
 type registration struct {
 	registry      *Registry
 	address, host string
 	port          int
 	process       string
-	entered       bool // it may be listed
-	warned        bool // of another process under the address
+	// entered is true if a registration request may have taken effect, so that the node must be deregistered.
+	entered bool
+	warned  bool // warned is true once the warning about another process with the same address has been logged.
 }
 
-// id is the instance id, in the form of Java Seata.
+// id returns the instance ID in Java Seata's format, such as "10.0.0.1:default:8091".
 func (l *registration) id() string {
 	return fmt.Sprintf("%s:%s:%d", l.host, l.registry.cfg.Cluster, l.port)
 }
 
-// keepAlive lists the node, calls listed, and renews the lease until that fails or ctx ends.
+// keepAlive registers the node, calls listed, and renews the lease until that fails or ctx ends.
 func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 	if err := l.register(ctx); err != nil {
 		return err
@@ -71,13 +72,15 @@ func (l *registration) register(ctx context.Context) error {
 	return err
 }
 
-// owned reports whether the entry is this process's. Eureka answers this request without its cache.
+// owned reports whether the entry for this address belongs to this process. The result is current, because Eureka does
+// not serve this request from its response cache.
 func (l *registration) owned(ctx context.Context) (bool, error) {
 	var found struct{ Instance instance }
 	err := l.registry.call(ctx, http.MethodGet, "/"+l.id(), nil, &found)
 	return err == nil && found.Instance.Metadata[processKey] == l.process, err
 }
 
+// renew renews the lease. It warns once if another process has taken over the entry.
 func (l *registration) renew(ctx context.Context) error {
 	owned, err := l.owned(ctx)
 	if err != nil {
@@ -91,7 +94,7 @@ func (l *registration) renew(ctx context.Context) error {
 	return l.registry.call(ctx, http.MethodPut, "/"+l.id(), nil, nil)
 }
 
-// deregister takes the node off the list, unless the entry is another process's by now.
+// deregister removes the node's entry, unless another process has taken it over.
 func (l *registration) deregister(ctx context.Context) error {
 	if !l.entered {
 		return nil

@@ -23,24 +23,25 @@ type Config struct {
 	// ServiceURLs are the peers of one Eureka cluster, such as http://eureka:8761/eureka. As in Java, a URL may
 	// contain user:password@.
 	ServiceURLs []string
-	// Cluster is the application as which the coordinator's nodes are listed, in any letter case. Java clients find it
-	// by their transaction service group. Default "default".
+	// Cluster is the name of the Eureka application under which the coordinator's nodes are registered. It is
+	// case-insensitive. Java clients map their transaction service group to this name. Default "default".
 	Cluster string
-	// Username and Password are for HTTP basic authentication, at URLs without credentials.
+	// Username and Password are sent with HTTP basic authentication to each URL that contains no credentials itself.
 	Username, Password string
-	// TLS is for https:// URLs. Nil uses the system's authorities.
+	// TLS configures the connections to https:// URLs. If it is nil, the system's certificate authorities are used.
 	TLS *tls.Config
-	// LeaseTTL is the lease of an announced node, which it renews three times as often. From 3 s to 1 h; default 30 s.
+	// LeaseTTL is the duration of a registered node's lease. The node renews the lease every third of that time. It
+	// must be from 3 s to 1 h; default 30 s.
 	LeaseTTL time.Duration
 	// PollInterval is how often Watch reads the list. Default 5 s, as in Java.
 	PollInterval time.Duration
-	// Logger gets warnings of invalid entries, and of another process that is listed under a node's address. Nil
-	// means slog.Default.
+	// Logger receives warnings about invalid entries, and about another process that is registered with a node's
+	// address. Nil means slog.Default.
 	Logger *slog.Logger
 }
 
-// FromFile returns the Config that Seata's own configuration files give the clients of a transaction service group
-// ("" is "default_tx_group"). See package file for the file formats.
+// FromFile reads a Config from a Seata configuration file whose registry.type is eureka. It selects the cluster that
+// serves the transaction service group; an empty group means "default_tx_group". See package file for the file formats.
 func FromFile(path, group string) (Config, error) {
 	s, cluster, err := file.Registry(path, "eureka", group)
 	if err != nil {
@@ -52,7 +53,7 @@ func FromFile(path, group string) (Config, error) {
 // validName matches names that are safe as a segment of a path.
 var validName = regexp.MustCompile(`^[0-9a-zA-Z_-][0-9a-zA-Z_.-]*$`)
 
-// withDefaults returns a checked copy of cfg without zero values.
+// withDefaults validates cfg and returns a copy with the defaults filled in.
 func (cfg Config) withDefaults() (Config, error) {
 	cfg.Cluster = cmp.Or(cfg.Cluster, "default")
 	cfg.LeaseTTL = cmp.Or(cfg.LeaseTTL, 30*time.Second)
@@ -73,10 +74,10 @@ func (cfg Config) withDefaults() (Config, error) {
 	return cfg, nil
 }
 
-// peer is one server of Eureka.
+// peer is the HTTP client for one server of a Eureka cluster.
 type peer struct {
 	*webapi.Server
-	path   string // of the service URL
+	path   string // path is the path of the service URL, usually "/eureka".
 	header http.Header
 }
 

@@ -15,12 +15,12 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/webapi"
 )
 
-// Registry is the registry of one cluster of coordinators. It is safe for concurrent use.
+// Registry finds and registers the nodes of one coordinator cluster in Eureka. It is safe for concurrent use.
 type Registry struct {
 	cfg       Config
-	app       string // the cluster's name as Eureka spells it
+	app       string // app is the cluster's name in upper case, as Eureka stores it.
 	peers     []peer
-	preferred atomic.Int64 // index of the peer to ask first
+	preferred atomic.Int64 // preferred is the index of the peer to ask first.
 	entries   naming.Entries
 }
 
@@ -64,11 +64,11 @@ func (r *Registry) Close() error {
 	return nil
 }
 
-// errNotFound is Eureka's answer for an unknown application or instance, and for a wrong service URL.
+// errNotFound means that Eureka does not know the application or instance, or that the service URL is wrong.
 var errNotFound = errors.New("HTTP status 404")
 
-// call sends a request about the application to the first peer that answers; the peers replicate changes. below is
-// the rest of the path.
+// call sends a request about the application, trying the peers in turn until one handles it. One peer is enough,
+// because the peers replicate changes. below is the part of the path that follows /apps/<application>.
 func (r *Registry) call(ctx context.Context, method, below string, body, answer any) error {
 	var failures error
 	first, n := r.preferred.Load(), int64(len(r.peers))
@@ -83,7 +83,9 @@ func (r *Registry) call(ctx context.Context, method, below string, body, answer 
 			return errNotFound
 		}
 		failures = errors.Join(failures, fmt.Errorf("%s%s: %w", p.Address, p.path, err))
-		if !errors.Is(ctx.Err(), context.Canceled) { // by the caller, which says nothing of the peer
+		if !errors.Is(ctx.Err(), context.Canceled) {
+			// Later requests start with the next peer. A request that the caller cancelled does not count as the peer's
+			// failure.
 			r.preferred.Store((i + 1) % n)
 		}
 		if ctx.Err() != nil {
@@ -93,11 +95,11 @@ func (r *Registry) call(ctx context.Context, method, below string, body, answer 
 	return failures
 }
 
-// instance is what this package reads of a node.
+// instance holds the fields of a Eureka instance that this package uses. It represents one coordinator node.
 type instance struct {
 	IPAddr, Status string
 	Port           struct {
-		Number json.Number `json:"$"` // some of Eureka's codecs quote it
+		Number json.Number `json:"$"` // Some of Eureka's codecs write the number in quotes.
 	}
 	Metadata map[string]any
 }
@@ -123,13 +125,13 @@ func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 	return addresses, nil
 }
 
-// Watch implements naming.Watcher. It polls, as Eureka pushes nothing.
+// Watch implements naming.Watcher. It polls every Config.PollInterval, because Eureka has no change notifications.
 func (r *Registry) Watch(ctx context.Context, changed func()) {
 	tick := time.NewTicker(r.cfg.PollInterval)
 	defer tick.Stop()
 	var before []string
 	for {
-		now, _ := r.Resolve(ctx) // the caller's own Resolve reports the error
+		now, _ := r.Resolve(ctx) // The caller sees the error when it calls Resolve itself.
 		if ctx.Err() == nil && !slices.Equal(now, before) {
 			before = now
 			changed()

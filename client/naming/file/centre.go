@@ -9,20 +9,20 @@ import (
 	"github.com/qiao-tx/qiao/internal/textfile"
 )
 
-// watchEvery is how often a file is looked at.
+// watchEvery is how often Watch checks the file for changes.
 const watchEvery = 500 * time.Millisecond
 
-// Centre is a file with Seata's settings as a configuration centre (centre.Source): a change takes effect while the
-// programs run that follow it.
+// Centre is a configuration centre (a centre.Source) that reads Seata's settings from a file. Changes to the file take
+// effect while the program runs.
 type Centre struct{ path string }
 
-// NewCentre returns the Centre of a file in one of the forms of New.
+// NewCentre returns a Centre for the file at path. See [New] for the supported formats.
 func NewCentre(path string) *Centre { return &Centre{path} }
 
-// String is the path.
+// String returns "file" followed by the path, for log messages.
 func (c *Centre) String() string { return "file " + c.path }
 
-// Text implements centre.Document, for a file of any form.
+// Text implements centre.Document. It returns the file's text without parsing it, so the file may have any format.
 func (c *Centre) Text(context.Context) (string, error) {
 	text, err := readFile(c.path)
 	if err != nil {
@@ -37,20 +37,22 @@ func (c *Centre) Text(context.Context) (string, error) {
 // Read implements centre.Source.
 func (c *Centre) Read(context.Context) (map[string]string, error) { return parseFile(c.path) }
 
-// Watch implements centre.Source.
+// Watch implements centre.Source. It polls the file's metadata, and reports a change once the file has stopped
+// changing.
 func (c *Centre) Watch(ctx context.Context, changed func()) {
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()
 	told, _ := os.Stat(c.path)
-	changed() // for what happened before
+	changed() // Cover changes that were made before the watch began.
 	for before := told; ; {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			return
 		}
-		now, _ := os.Stat(c.path) // Read says what is wrong
-		// While it still changes somebody writes it, and a part of the settings would be taken for all.
+		now, _ := os.Stat(c.path) // The caller sees the error when it calls Read.
+		// Wait until the file is the same in two consecutive checks. A file that keeps changing is still being written,
+		// and a part of the settings could be mistaken for all of them.
 		if same(now, before) && !same(now, told) {
 			told = now
 			changed()
@@ -59,7 +61,7 @@ func (c *Centre) Watch(ctx context.Context, changed func()) {
 	}
 }
 
-// same reports whether a file is as it was; nil is none.
+// same reports whether a file is unchanged between two calls of os.Stat. Nil stands for a missing file.
 func same(now, before os.FileInfo) bool {
 	if now == nil || before == nil {
 		return now == nil && before == nil

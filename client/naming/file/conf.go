@@ -6,18 +6,20 @@ import (
 )
 
 const (
-	// maxDepth caps how deep blocks may be nested.
+	// maxDepth limits the nesting of blocks.
 	maxDepth = 32
-	// maxKey caps a dotted key, in bytes.
+	// maxKey limits the length of a dotted key, in bytes.
 	maxKey = 1024
 )
 
-// confParser reads what Seata's .conf files use of the HOCON format: blocks,
-// dotted and quoted keys, = and :, quoted and bare values, comments. Lists are
-// skipped, as no setting of Seata's registries is one. What else HOCON has
-// (include, +=, ${}) is refused or, within a value, left to whoever uses it.
+// confParser parses the subset of HOCON that Seata's .conf files use: blocks, dotted and quoted keys, the separators =
+// and :, quoted and unquoted values, and comments. It flattens the blocks, so that `a { b = 1 }` yields the key "a.b".
+//
+// Lists are skipped, because no setting of Seata's registries is a list. Other features of HOCON, such as include and
+// +=, are syntax errors. A placeholder ${...} within a value is kept as text, and Settings expands it later.
 type confParser struct {
-	text   string
+	text string
+	// at is the offset of the next unread byte in text.
 	at     int
 	values map[string]string
 }
@@ -226,6 +228,7 @@ func (p *confParser) comment() bool {
 	return p.at < len(p.text) && (p.text[p.at] == '#' || strings.HasPrefix(p.text[p.at:], "//"))
 }
 
+// take consumes the next byte if it is c, and reports whether it did.
 func (p *confParser) take(c byte) bool {
 	if p.at < len(p.text) && p.text[p.at] == c {
 		p.at++

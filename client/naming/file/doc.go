@@ -6,10 +6,10 @@
 // file.
 //
 // The Resolver looks up two keys. The first maps the service's transaction service group (client.Config.Group) to a
-// cluster, and the second lists that cluster's nodes:
+// cluster, and the second lists that cluster's nodes, separated by semicolons:
 //
 //	service.vgroupMapping.default_tx_group=default
-//	service.default.grouplist=10.0.0.1:8091,10.0.0.2:8091
+//	service.default.grouplist=10.0.0.1:8091;10.0.0.2:8091
 //
 // [NewCentre] uses such a file as a configuration centre, whose changes take effect while the service runs.
 package file

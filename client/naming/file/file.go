@@ -16,8 +16,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/textfile"
 )
 
-// ErrConfig reports a file that does not say where the coordinator is. The error
-// names the file, the key and what to do.
+// ErrConfig means that a configuration file cannot be read, is invalid, or does not say where the coordinator is. The
+// error's text names the file and, where possible, the key and a remedy.
 var ErrConfig = errors.New("configuration of Seata")
 
 // maxSize caps the size of a file, in bytes.
@@ -26,11 +26,15 @@ const maxSize = 1 << 20
 // Resolver finds the nodes of one transaction service group in a file.
 type Resolver struct{ path, group string }
 
-// New returns a Resolver for a transaction service group, the same as
-// client.Config.Group ("" is "default_tx_group"), on a file in one of the forms
-// that Java Seata reads: by its name *.conf (file.conf, or a registry.conf of type
-// file, which names the other), *.properties, or *.yml and *.yaml. The file is
-// read at once, so that a mistake shows at the start, and again at each Resolve.
+// New returns a Resolver that finds the nodes of a transaction service group in the file at path. group should be the
+// same as client.Config.Group; an empty group means "default_tx_group".
+//
+// The file's extension selects one of the formats that Java Seata reads:
+//   - .conf: a file.conf, or a registry.conf of type file that names a file.conf
+//   - .properties
+//   - .yml or .yaml
+//
+// New reads the file at once, so that a mistake is found at startup. Each Resolve reads it again.
 func New(path, group string) (*Resolver, error) {
 	if group == "" {
 		group = "default_tx_group"
@@ -43,7 +47,7 @@ func New(path, group string) (*Resolver, error) {
 	return r, nil
 }
 
-// Resolve reads the file. The error wraps ErrConfig or is one of the file system.
+// Resolve reads the file and returns the group's nodes. The error wraps ErrConfig or a file system error.
 func (r *Resolver) Resolve(context.Context) ([]string, error) {
 	s, err := Read(r.path)
 	if err != nil {
@@ -59,8 +63,9 @@ func (r *Resolver) Resolve(context.Context) ([]string, error) {
 	return s.Nodes(cluster)
 }
 
-// Registry reads a file whose registry.type is kind, and returns its settings with the name of the cluster
-// that serves a transaction service group ("" is "default_tx_group").
+// Registry reads a configuration file for the packages of the other registries, and checks that its registry.type is
+// kind. It returns the settings, and the name of the cluster that serves the transaction service group. An empty group
+// means "default_tx_group".
 func Registry(path, kind, group string) (s *Settings, cluster string, err error) {
 	if group == "" {
 		group = "default_tx_group"
@@ -72,7 +77,8 @@ func Registry(path, kind, group string) (s *Settings, cluster string, err error)
 	return s, cluster, err
 }
 
-// RegistrySettings is Registry for a registry that knows by itself which cluster serves a group.
+// RegistrySettings is like Registry, but does not look up the cluster. Use it for a registry that maps groups to
+// clusters itself.
 func RegistrySettings(path, kind string) (*Settings, error) {
 	if kind == "eureka" {
 		return readSection(path, "registry", kind, "serviceUrl")
@@ -80,16 +86,17 @@ func RegistrySettings(path, kind string) (*Settings, error) {
 	return readSection(path, "registry", kind, serverAddr)
 }
 
-// serverAddr is the key under which most systems have the addresses of their servers.
+// serverAddr is the key that holds the server addresses of most registries and configuration centres.
 const serverAddr = "serverAddr"
 
-// CentreSettings reads a file whose config.type is kind, with what Java programs need to reach that configuration
-// centre: get returns what is under config.<kind>, and nothing if there is an error.
+// CentreSettings reads the settings that locate a configuration centre, from a file whose config.type must be kind.
+// get(key) returns the value of config.<kind>.<key>. If err is not nil, get can still be called, and returns "".
 func CentreSettings(path, kind string) (get func(key string) string, err error) {
 	return CentreSettingsAt(path, kind, serverAddr)
 }
 
-// CentreSettingsAt is CentreSettings for a centre whose servers are named under one of addresses.
+// CentreSettingsAt is like CentreSettings, for a centre whose server addresses are not under the key serverAddr.
+// addresses lists the possible keys, and at least one of them must be set.
 func CentreSettingsAt(path, kind string, addresses ...string) (get func(key string) string, err error) {
 	s, err := readSection(path, "config", kind, addresses...)
 	return func(key string) string {
@@ -100,7 +107,8 @@ func CentreSettingsAt(path, kind string, addresses ...string) (get func(key stri
 	}, err
 }
 
-// readSection reads a file that names a system of a kind in a section: registry or config.
+// readSection reads a file and validates its section "registry" or "config". The section's type must be kind, and at
+// least one of the keys in addresses must be set under <section>.<kind>.
 func readSection(path, section, kind string, addresses ...string) (*Settings, error) {
 	s, err := Read(path)
 	if err != nil {
@@ -121,19 +129,25 @@ func readSection(path, section, kind string, addresses ...string) (*Settings, er
 	return nil, fmt.Errorf("%w %s: %s.%s.%s is missing: it says where the servers are", ErrConfig, path, section, kind, addresses[0])
 }
 
-// Settings are the settings in a file and in the file that it names.
+// Settings holds Seata's settings as flat, dotted keys. They come from a configuration file and the file that it refers
+// to (see [Read]), or from a configuration centre (see [Of]).
 type Settings struct {
 	path   string
 	values map[string]string
-	// local is set for a file. Only its placeholders are replaced: a configuration centre must not read the environment.
+	// local is true if the settings come from a file. Only then are placeholders expanded, because a configuration
+	// centre must not be able to read the process's environment.
 	local bool
+	// hocon is true for a .conf file, whose placeholders follow HOCON's rules instead of Spring's.
 	hocon bool
 }
 
-// Read reads a file in one of the forms of New. If it is a registry.conf whose
-// config.type is file, what the file config.file.name says is added. Where there is no such
-// file, one that has the settings of services itself is enough: seata-go publishes a
-// seatago.yml that names a file which seata-go does not read.
+// Read reads a configuration file in one of the formats listed at [New].
+//
+// A file whose config.type is file, such as a registry.conf, can name a second file in config.file.name. Read adds the
+// settings of the second file; where both set a key, the first file wins.
+//
+// The second file may be missing if the first file has service.* settings itself. This is allowed because seata-go
+// publishes a seatago.yml that names a second file, which seata-go never reads.
 func Read(path string) (*Settings, error) {
 	values, err := parseFile(path)
 	if err != nil {
@@ -167,19 +181,20 @@ func Read(path string) (*Settings, error) {
 	return s, nil
 }
 
-// Of returns settings that are not from a file; place names where they are from in errors.
+// Of returns Settings for values that do not come from a file. place names their source in error messages. Placeholders
+// in the values are not expanded.
 func Of(place string, values map[string]string) *Settings {
 	return &Settings{path: place, values: values}
 }
 
-// serves reports whether there are settings of transaction service groups.
+// serves reports whether any key starts with "service.", the prefix of the settings for transaction service groups.
 func (s *Settings) serves() bool {
 	return slices.ContainsFunc(sortedKeys(s.values), func(key string) bool { return strings.HasPrefix(normalizeKey(key, ""), "service.") })
 }
 
-// Get returns the value of a key as Seata writes it, such as
-// "registry.etcd3.serverAddr", or "". It finds the forms server-addr and
-// server_addr and those under "seata.", too, in any letter case.
+// Get returns the value of key, or "" if it is not set. Spell key as Seata does, for example
+// "registry.etcd3.serverAddr". Get also finds the spellings server-addr and server_addr, and keys with the prefix
+// "seata.", in any letter case.
 //
 // In a file, ${name} and ${name:default} are replaced from the environment and the file's other keys. If a placeholder
 // has no value, Get logs a warning and returns the text as it is written.
@@ -198,8 +213,9 @@ func (s *Settings) Literal(key string) string {
 	return value
 }
 
-// find returns the value of a key, with the key as the file has it: as it is given here, or
-// else in another spelling. name is the part of the key that somebody has chosen.
+// find looks up key, first in its exact spelling and then in the alternative spellings. It returns the key as the file
+// spells it, and the value. name is the part of key that the user has chosen, such as a group name, or "" if there is
+// none (see normalizeKey).
 func (s *Settings) find(key, name string) (written, value string) {
 	for _, written := range []string{key, "seata." + key} {
 		if value := s.values[written]; value != "" {
@@ -214,7 +230,7 @@ func (s *Settings) find(key, name string) (written, value string) {
 	return "", ""
 }
 
-// RegistryType is what registry.type says, or "file".
+// RegistryType returns the value of registry.type, or "file" if it is not set.
 func (s *Settings) RegistryType() string {
 	if kind := s.Get("registry.type"); kind != "" {
 		return kind
@@ -251,6 +267,7 @@ func (s *Settings) Nodes(cluster string) ([]string, error) {
 		ErrConfig, s.path, cluster)
 }
 
+// addresses parses list, the semicolon-separated value of key, and removes duplicates.
 func (s *Settings) addresses(key, list string) (addresses []string, err error) {
 	list, _ = s.expanded(list)
 	if err := s.check(key, list); err != nil {
@@ -268,7 +285,7 @@ func (s *Settings) addresses(key, list string) (addresses []string, err error) {
 	return addresses, nil
 }
 
-// check refuses a value that still has a placeholder, and one that cannot be read.
+// check returns an error if value is not valid UTF-8, or still contains a placeholder.
 func (s *Settings) check(key, value string) error {
 	if !utf8.ValidString(value) {
 		return fmt.Errorf("%w %s: %s is %q, which is not UTF-8: save the file as UTF-8", ErrConfig, s.path, key, value)
@@ -282,7 +299,9 @@ func (s *Settings) check(key, value string) error {
 	return nil
 }
 
-// normalizeKey removes the differences between a key's spellings. In name, only the letter case is ignored.
+// normalizeKey returns the canonical form of key: in lower case, and without the prefix "seata.", hyphens and
+// underscores. Within name, the user-chosen part of the key, hyphens and underscores remain significant. So the groups
+// "my-group" and "my_group" are different.
 func normalizeKey(key, name string) string {
 	key = strings.TrimPrefix(strings.ToLower(key), "seata.")
 	if name != "" {
@@ -291,7 +310,7 @@ func normalizeKey(key, name string) string {
 	return strings.NewReplacer("-", "", "_", "").Replace(key)
 }
 
-// parseFile reads one file into the values by their dotted keys.
+// parseFile parses one file, in the format given by its extension. It returns the values by dotted key.
 func parseFile(path string) (map[string]string, error) {
 	parse := map[string]func(string) (map[string]string, error){
 		".conf": parseConf, ".properties": parseProperties, ".yml": parseYAML, ".yaml": parseYAML,
@@ -330,7 +349,9 @@ func parseText(name string, text []byte, parse func(string) (map[string]string, 
 	if err != nil && isYAML(name) {
 		return nil, err
 	}
-	if err == nil { // else it is in a code page, which does no harm in a comment: see check
+	if err == nil {
+		// If decoding fails, the text is in a legacy code page and is parsed as it is. That is harmless in comments,
+		// and Settings.check rejects such text in a value.
 		text = decoded
 	}
 	return parse(string(text))
@@ -341,8 +362,8 @@ func isYAML(name string) bool {
 	return extension == ".yml" || extension == ".yaml"
 }
 
-// Document returns the settings in a document that a configuration centre has under a name: YAML if that ends
-// in .yml or .yaml, else Java's properties, as Java Seata decides.
+// Document parses a settings document from a configuration centre. As in Java Seata, the document is YAML if its name
+// ends in .yml or .yaml, and in Java's properties format otherwise.
 func Document(name string, text []byte) (map[string]string, error) {
 	parse := parseProperties
 	if isYAML(name) {

@@ -38,7 +38,8 @@ func parseProperties(text string) (map[string]string, error) {
 	return values, nil
 }
 
-// continued reports whether a line ends in an odd number of backslashes. A comment does not go on.
+// continued reports whether a line continues on the next line, because it ends in an odd number of backslashes. A
+// comment line never continues.
 func continued(line string) bool {
 	if line == "" || line[0] == '#' || line[0] == '!' {
 		return false
@@ -46,7 +47,7 @@ func continued(line string) bool {
 	return (len(line)-len(strings.TrimRight(line, `\`)))%2 == 1
 }
 
-// property splits a line at its first =, : or blank.
+// property splits a line into key and value at the first unescaped =, : or white space.
 func property(line string) (key, value string, err error) {
 	end := 0
 	for end < len(line) && strings.IndexByte("=: \t\f", line[end]) < 0 {
@@ -75,7 +76,7 @@ func unescape(text string) (string, error) {
 		}
 		i++
 		if text[i] != 'u' {
-			plain.WriteByte(text[i]) // \t and its like are in no setting
+			plain.WriteByte(text[i]) // Escapes such as \t are not translated, because no setting uses them.
 			continue
 		}
 		if i+5 > len(text) {
@@ -91,8 +92,8 @@ func unescape(text string) (string, error) {
 	return plain.String(), nil
 }
 
-// parseYAML reads a YAML file, which may hold several documents: of Spring Boot's
-// profiles, the first one that sets a key wins.
+// parseYAML parses a YAML file. The file may hold several documents, such as Spring Boot's profiles. The first document
+// that sets a key wins.
 func parseYAML(text string) (map[string]string, error) {
 	values := make(map[string]string)
 	decoder := yaml.NewDecoder(bytes.NewReader([]byte(text)))
@@ -113,8 +114,8 @@ func parseYAML(text string) (map[string]string, error) {
 	}
 }
 
-// flatten adds the scalars below node. Lists and aliases are skipped: no setting
-// that is looked for is one.
+// flatten adds the scalars below node to values, under dotted keys. It skips lists and aliases, because the settings
+// that this package looks for are neither.
 func flatten(values map[string]string, prefix string, node *yaml.Node, depth int) error {
 	if depth > maxDepth {
 		return fmt.Errorf("line %d: keys are nested more than %d deep", node.Line, maxDepth)

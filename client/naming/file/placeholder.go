@@ -5,13 +5,14 @@ import (
 	"strings"
 )
 
-// maxPlaceholders caps the replacements for one value, which also ends cycles.
+// maxPlaceholders limits the number of replacements in one value. The limit also stops cyclic references.
 const maxPlaceholders = 64
 
 // expander replaces the placeholders of one value.
 type expander struct {
 	settings *Settings
-	count    int
+	// count is the number of replacements so far.
+	count int
 }
 
 // expand replaces the placeholders of text, and reports whether all of them have a value.
@@ -35,8 +36,9 @@ func (e *expander) expand(text string) (string, bool) {
 	}
 }
 
-// lookup returns the value of name or name:default, from the sources of Spring in its order: the environment, the
-// file, the default. HOCON has no defaults, and prefers the file.
+// lookup returns the value of a placeholder, which has the form name or name:default. Like Spring, it tries the
+// environment first, then the file's other keys, and then the default. In a HOCON file there are no defaults, and the
+// file takes precedence over the environment.
 func (e *expander) lookup(placeholder string) (string, bool) {
 	name, fallback, hasFallback := strings.Cut(placeholder, ":")
 	hocon := e.settings.hocon
@@ -77,7 +79,8 @@ func closingBrace(text string) int {
 	return -1
 }
 
-// expanded returns value with its placeholders replaced. If one has no value it returns value and false.
+// expanded returns value with its placeholders replaced. If a placeholder has no value, it returns value unchanged and
+// false. Settings that do not come from a file are never expanded.
 func (s *Settings) expanded(value string) (string, bool) {
 	if s.local {
 		text, ok := (&expander{settings: s}).expand(value)

@@ -11,12 +11,13 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
-// processKey is the key of the metadata that tells processes apart which advertise the same address. Java's
-// nodes have no metadata.
+// processKey is the metadata key of a random process ID, which distinguishes processes that advertise the same address.
+// Java nodes have no metadata.
 const processKey = "qiao.process"
 
-// Announce implements naming.Announcer. The node is listed as long as a connection of its own is open: when
-// the process dies Nacos forgets the node at once, and when it cannot be reached, after about 25 s.
+// Announce implements naming.Announcer. It opens a dedicated connection, and the node stays registered as long as that
+// connection is open. Nacos removes the node at once if the process dies, and after about 25 s if the process becomes
+// unreachable.
 func (r *Registry) Announce(ctx context.Context, address string, state func(error)) error {
 	if len(r.moreGroups) > 0 {
 		return r.announceInGroups(ctx, address, state)
@@ -24,7 +25,7 @@ func (r *Registry) Announce(ctx context.Context, address string, state func(erro
 	return r.announce(ctx, address, state)
 }
 
-// announce is Announce for the first group.
+// announce implements Announce for r's own Nacos group, without moreGroups.
 func (r *Registry) announce(ctx context.Context, address string, state func(error)) error {
 	host, port, err := naming.SplitForSeata(address)
 	if err != nil {
@@ -41,18 +42,20 @@ func (r *Registry) announce(ctx context.Context, address string, state func(erro
 	return nil
 }
 
-// registration is one node's entry.
+// registration holds the state of one announce call, which maintains one instance in Nacos.
 type registration struct {
-	registry  *Registry
-	node      instance
-	entered   bool  // it may be listed
-	lastError error // what went wrong last
-	present   bool  // the address was on the list at the last look
-	alone     bool  // at some time no other process had it
-	warned    bool  // of another process
+	registry *Registry
+	node     instance
+	// entered is true if the node may be registered: a registration was sent, and no deregistration has succeeded.
+	entered   bool
+	lastError error // lastError is the most recent failure.
+	present   bool  // present is true if the address was listed in the most recent query.
+	alone     bool  // alone is true if, at some time, only this process was listed with the address.
+	warned    bool  // warned is true once the warning about another process with the same address has been logged.
 }
 
-// keepAlive lists the node, calls listed, and keeps it listed until that fails or ctx ends.
+// keepAlive connects, registers the node, calls listed, and maintains the registration until that fails or ctx ends.
+// When ctx ends, it deregisters the node over the same connection.
 func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 	c, err := l.registry.connect(ctx)
 	if err != nil {
@@ -72,8 +75,9 @@ func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 	return l.registry.wrap("keep "+l.node.String()+" on the list", err)
 }
 
-// registerAndWait registers the node and returns when it is on the list, which Nacos renews twice a second. Where it does
-// not appear somebody has disabled it in Nacos, and that is to remain so.
+// registerAndWait registers the node and waits until it appears in the list of instances, which Nacos refreshes twice a
+// second. If the node does not appear, an operator has disabled it in Nacos. That choice is respected: registerAndWait
+// only logs a warning.
 func (l *registration) registerAndWait(ctx context.Context, c *connection) error {
 	if err := l.registry.subscribe(ctx, c); err != nil {
 		return err
@@ -89,7 +93,7 @@ func (l *registration) registerAndWait(ctx context.Context, c *connection) error
 	return err
 }
 
-// register sends an instance's request: registerInstance or deregisterInstance.
+// register sends an InstanceRequest for the node. kind is "registerInstance" or "deregisterInstance".
 func (l *registration) register(ctx context.Context, c *connection, kind string) error {
 	l.entered = true
 	_, err := c.call(ctx, "InstanceRequest", struct {
@@ -100,10 +104,11 @@ func (l *registration) register(ctx context.Context, c *connection, kind string)
 	return err
 }
 
-// errUnchanged reports that the list has not become what await was to wait for.
+// errUnchanged means that await timed out before the list of instances reached the wanted state.
 var errUnchanged = errors.New("the list does not change")
 
-// await looks at the list until it is as wanted.
+// await polls the list of instances until wanted returns true for the result of owners. It returns errUnchanged after
+// naming.RequestWait.
 func (l *registration) await(ctx context.Context, c *connection, wanted func(mine, other bool) bool) error {
 	for late := time.Now().Add(naming.RequestWait); ; {
 		mine, other, err := l.owners(ctx, c)
@@ -121,7 +126,8 @@ func (l *registration) await(ctx context.Context, c *connection, wanted func(min
 	}
 }
 
-// owners reports whether this process and another one are on the list under the node's address.
+// owners queries the instances with the node's address. It reports whether one belongs to this process (mine), and
+// whether one belongs to another process (other). It also updates l.present and l.alone.
 func (l *registration) owners(ctx context.Context, c *connection) (mine, other bool, err error) {
 	nodes, err := l.registry.nodes(ctx, c)
 	own, _ := naming.FromSeata(l.node.String())
@@ -140,7 +146,8 @@ func (l *registration) owners(ctx context.Context, c *connection) (mine, other b
 	return mine, other, err
 }
 
-// watch watches the entry until something goes wrong or ctx ends.
+// watch checks the node's entry after each notification, and periodically, until an error occurs or ctx ends. It
+// registers the node again if the entry has disappeared, and warns once if another process starts to use the address.
 func (l *registration) watch(ctx context.Context, c *connection) error {
 	ping := time.NewTicker(pingAfter)
 	defer ping.Stop()
@@ -163,7 +170,8 @@ func (l *registration) watch(ctx context.Context, c *connection) error {
 			l.warned = true
 			l.registry.cfg.Logger.Warn("another process is listed in Nacos under this node's address; give each process its own advertised address", "node", l.node.String(), "service", l.registry.place())
 		}
-		// Once: an entry that somebody has disabled is not on the list either.
+		// Register again only once after the entry disappears, because an entry that an operator has disabled stays
+		// missing from the list.
 		if before && !l.present {
 			if err := l.register(ctx, c, "registerInstance"); err != nil {
 				return err
@@ -172,14 +180,17 @@ func (l *registration) watch(ctx context.Context, c *connection) error {
 	}
 }
 
-// deregister takes the node off the list and returns when it is gone, or why that is not known.
+// deregister removes the node's entry, and waits until it is gone from the list. An error means that the entry may
+// still exist.
 func (l *registration) deregister(ctx context.Context, c *connection) error {
 	ctx = context.WithoutCancel(ctx)
 	if err := l.register(ctx, c, "deregisterInstance"); err != nil {
 		return err
 	}
 	err := l.await(ctx, c, func(mine, _ bool) bool { return !mine })
-	if errors.Is(err, errUnchanged) { // a list that somebody has fixed
+	if errors.Is(err, errUnchanged) {
+		// Nacos has accepted the request, so a list that does not change, such as one that an operator has frozen, is
+		// not an error.
 		return nil
 	}
 	return err

@@ -13,10 +13,11 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/file"
 )
 
-// DefaultDocument is Java's config.nacos.dataId.
+// DefaultDocument is the default data ID of the settings document. It is also the default of Java's
+// config.nacos.dataId.
 const DefaultDocument = "seata.properties"
 
-// codeNoDocument is what Nacos says in errorCode of a document that it does not have.
+// codeNoDocument is the errorCode with which Nacos reports that a document does not exist.
 const codeNoDocument = 300
 
 // Centre is the configuration centre that [Registry.Centre] returns. Pass it to client.FromCentre. It works until the
@@ -27,16 +28,21 @@ const codeNoDocument = 300
 //   - Watch(ctx, changed) calls changed whenever the settings may have changed, until ctx ends.
 type Centre = centre.Centre
 
-// Centre returns Seata's configuration centre in this Nacos, over the same connection: a document in the Registry's
-// namespace and in Config.Group. document is its data id, Java's config.nacos.dataId; empty is DefaultDocument. A key that the
-// document lacks may have a data id of its own: client.FromCentre and the server look for those that they use. The centre works
-// as long as the Registry is not closed.
+// Centre returns Seata's configuration centre in the same Nacos. It shares the Registry's connection, and works until
+// the Registry is closed.
+//
+// The settings are in a document in Config.Namespace and Config.Group. document is its data ID, like Java's
+// config.nacos.dataId. An empty string means DefaultDocument.
+//
+// A setting that is missing from the document may be stored separately, with its key as the data ID. client.FromCentre
+// and the server look up the settings that they use in that way too.
 func (r *Registry) Centre(document string) *Centre {
 	return centre.In(documents{r}, cmp.Or(document, DefaultDocument))
 }
 
-// CentreFromFile returns the Config with which Seata's own configuration file reaches the configuration centre
-// (config.type nacos), and the data id of the document for Registry.Centre. See package file for the file formats.
+// CentreFromFile reads the location of the configuration centre from a Seata configuration file whose config.type is
+// nacos. It returns the Config for New, and the document's data ID for Registry.Centre. See package file for the file
+// formats.
 func CentreFromFile(path string) (cfg Config, document string, err error) {
 	get, err := file.CentreSettings(path, "nacos")
 	return Config{
@@ -45,7 +51,7 @@ func CentreFromFile(path string) (cfg Config, document string, err error) {
 	}, get("dataId"), err
 }
 
-// documents are Nacos's, by their data ids.
+// documents implements centre.Searched on Nacos's configuration service, which stores each document under a data ID.
 type documents struct{ registry *Registry }
 
 // Place implements centre.Keeper.
@@ -54,7 +60,7 @@ func (d documents) Place(id string) string {
 	return fmt.Sprintf("Nacos %s %s/%s/%s", strings.Join(cfg.Servers, ","), cfg.Namespace, d.registry.documents, id)
 }
 
-// dataID is how requests name a document.
+// dataID identifies a document in a request. Tenant is the namespace.
 type dataID struct {
 	DataID string `json:"dataId"`
 	Group  string `json:"group"`
@@ -63,13 +69,13 @@ type dataID struct {
 
 func (d documents) dataID(id string) dataID {
 	tenant := d.registry.cfg.Namespace
-	if tenant == "public" { // which has no name here, as in Nacos's own clients
+	if tenant == "public" { // The public namespace is sent as an empty string, as in Nacos's own clients.
 		tenant = ""
 	}
 	return dataID{id, d.registry.documents, tenant}
 }
 
-// text returns a document, which is empty if there is none.
+// text reads a document over the connection from. It returns "" if the document does not exist.
 func (d documents) text(ctx context.Context, id string, from *connection) (string, error) {
 	a, err := from.call(ctx, "ConfigQueryRequest", struct {
 		dataID
@@ -94,12 +100,13 @@ func (d documents) Text(ctx context.Context, id string) (string, error) {
 	return text, nil
 }
 
-// Settings implements centre.Keeper: Nacos does not list documents to its clients.
+// Settings implements centre.Keeper. It returns nothing, because Nacos does not let clients list documents. Single
+// settings are read with Setting instead.
 func (d documents) Settings(context.Context) (map[string]string, error) { return nil, nil }
 
 // Setting implements centre.Searched.
 func (d documents) Setting(ctx context.Context, key string) (string, error) {
-	if strings.ContainsFunc(key, invalidInName) { // such a data id cannot be
+	if strings.ContainsFunc(key, invalidInName) { // The key is not a valid data ID, so the document cannot exist.
 		return "", nil
 	}
 	return d.Text(ctx, key)
@@ -120,11 +127,12 @@ func (d documents) FollowAll(ctx context.Context, ids func() []string, changed f
 	}
 }
 
-// watch does so until something goes wrong. It reports whether it had begun.
+// watch listens for changes on one connection, until that fails or ctx ends. It reports whether the watch was
+// established, in which case FollowAll resets its backoff.
 func (d documents) watch(ctx context.Context, ids func() []string, changed func()) (begun bool) {
 	from, err := d.registry.connected(ctx)
 	if err != nil {
-		return false // Read says why
+		return false // The caller sees the error when it calls Read.
 	}
 	for {
 		next := from.next()
@@ -132,7 +140,7 @@ func (d documents) watch(ctx context.Context, ids func() []string, changed func(
 			return begun
 		}
 		begun = true
-		changed() // also at the start for what happened before
+		changed() // Also called at the start, to cover changes made before the watch began.
 		select {
 		case <-next:
 		case <-from.ended:
@@ -143,7 +151,8 @@ func (d documents) watch(ctx context.Context, ids func() []string, changed func(
 	}
 }
 
-// listen has Nacos tell of the next change over a connection.
+// listen asks Nacos to send a notification over the connection from when one of the documents changes. The request
+// contains the MD5 of each document's current text, so listen reads the documents first.
 func (d documents) listen(ctx context.Context, ids []string, from *connection) error {
 	type known struct {
 		dataID

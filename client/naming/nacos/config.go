@@ -15,35 +15,39 @@ import (
 
 // Config locates Nacos and selects the coordinator nodes. Only Servers is required.
 type Config struct {
-	// Servers are the members of Nacos, each the host:port of its HTTP API, such as nacos:8848. The port
-	// above it by 1000 must be reachable too, as for every client of Nacos 2.x. If an address begins with
-	// https:// both ports are encrypted.
+	// Servers are the members of the Nacos cluster. Each is the host:port of the HTTP API, such as nacos:8848. The gRPC
+	// port, which is 1000 higher (9848), must be reachable too, as for every client of Nacos 2.x. If an address begins
+	// with https://, both ports use TLS.
 	Servers []string
-	// Namespace is the id of the namespace, which is not its name. Default "public".
+	// Namespace is the ID of the Nacos namespace, not its display name. Default "public".
 	Namespace string
-	// Group is the group of the service, by default "DEFAULT_GROUP", and of the documents of Registry.Centre, by
-	// default "SEATA_GROUP", as in Java. The example of Java's server has SEATA_GROUP for both. With a comma-separated
-	// list, Announce lists the node in each group, and everything else uses the first.
+	// Group is the Nacos group of both the service and the documents of Registry.Centre. As in Java, the default is
+	// "DEFAULT_GROUP" for the service and "SEATA_GROUP" for the documents. The example configuration of Java's server
+	// uses SEATA_GROUP for both.
+	//
+	// Group may be a comma-separated list. Announce then registers the node in each group, and all other methods use
+	// the first group.
 	Group string
 	// Application is the name of the service. Default "seata-server".
 	Application string
-	// Cluster is the name under which the coordinator's nodes are listed. Java clients find it by their transaction
-	// service group. Default "default".
+	// Cluster is the name under which the coordinator's nodes are registered. Java clients map their transaction
+	// service group to this name. Default "default".
 	Cluster string
-	// Username and Password are for a Nacos with authentication.
+	// Username and Password are needed if Nacos requires authentication.
 	Username, Password string
-	// ContextPath is where Nacos has its HTTP API, which serves the login alone. Default "/nacos".
+	// ContextPath is the path prefix of Nacos's HTTP API, which is used only to log in. Default "/nacos".
 	ContextPath string
-	// TLS is for a Nacos whose gRPC port has TLS. The login is encrypted too, unless the server's address
-	// begins with http://. Nil with https:// uses the system's authorities.
+	// TLS configures the connection to a Nacos whose gRPC port uses TLS. The login is then encrypted too, unless the
+	// server's address begins with http://. If TLS is nil, an https:// address uses the system's certificate
+	// authorities.
 	TLS *tls.Config
-	// Logger gets warnings of invalid entries, and of another process that is listed under a node's address. Nil
-	// means slog.Default.
+	// Logger receives warnings about invalid entries, and about another process that is registered with a node's
+	// address. Nil means slog.Default.
 	Logger *slog.Logger
 }
 
-// FromFile returns the Config that Seata's own configuration files give the clients of a transaction service group
-// ("" is "default_tx_group"). See package file for the file formats.
+// FromFile reads a Config from a Seata configuration file whose registry.type is nacos. It selects the cluster that
+// serves the transaction service group; an empty group means "default_tx_group". See package file for the file formats.
 func FromFile(path, group string) (Config, error) {
 	s, cluster, err := file.Registry(path, "nacos", group)
 	if err != nil {
@@ -56,7 +60,8 @@ func FromFile(path, group string) (Config, error) {
 	}, nil
 }
 
-// Servers splits a list at its commas, and adds the port 8848 where there is none, as Nacos's own client does.
+// Servers splits a comma-separated list of servers. Like Nacos's own client, it adds port 8848 to addresses that have
+// no port.
 func Servers(list string) (servers []string) {
 	for _, s := range naming.List(list) {
 		servers = append(servers, naming.WithPort(strings.TrimSuffix(s, "/"), "8848"))
@@ -64,7 +69,7 @@ func Servers(list string) (servers []string) {
 	return servers
 }
 
-// withDefaults returns a checked copy of cfg without zero values, and its servers.
+// withDefaults validates cfg and returns a copy with the defaults filled in, together with the parsed servers.
 func (cfg Config) withDefaults() (Config, []server, error) {
 	for name, setting := range map[string]struct {
 		value   *string
@@ -109,14 +114,15 @@ func invalidInName(r rune) bool {
 	return (r < '0' || r > '9') && (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && !strings.ContainsRune("-_.:", r)
 }
 
-// server is a member of Nacos.
+// server holds the addresses of one member of the Nacos cluster.
 type server struct {
 	address string      // host:port of the HTTP API
-	rpc     string      // host:port of the gRPC protocol
-	login   string      // URL of the HTTP API
-	tls     *tls.Config // of the gRPC protocol; nil: without
+	rpc     string      // host:port of the gRPC API
+	login   string      // base URL of the HTTP API
+	tls     *tls.Config // for the gRPC API; nil means no TLS
 }
 
+// server parses one element of Config.Servers.
 func (cfg Config) server(text string) (server, error) {
 	scheme, address, found := strings.Cut(text, "://")
 	if !found {

@@ -22,37 +22,41 @@ import (
 )
 
 const (
-	// rpcOffset is how far the port of the gRPC protocol is above that of the HTTP API.
+	// rpcOffset is added to the port of the HTTP API to get the gRPC port.
 	rpcOffset = 1000
-	// pingAfter is how often Nacos is asked whether it is still there.
+	// pingAfter is the interval between health checks of a connection.
 	pingAfter = 5 * time.Second
 	// retryDelay is the pause before a retry.
 	retryDelay = 100 * time.Millisecond
 )
 
-// What Nacos says in errorCode.
+// Values of errorCode in Nacos's responses. codeUnregistered means that Nacos has not registered the connection, or not
+// yet.
 const (
 	codeUnregistered = 301
 	codeForbidden    = 403
 )
 
-// connection is one connection to a member of Nacos. What is registered over it lasts as long as it does.
+// connection is a gRPC connection to one member of the Nacos cluster. The client sends its requests as unary calls, and
+// Nacos pushes its own requests over a long-lived stream. Instances and subscriptions that are registered over the
+// connection last only as long as the connection.
 type connection struct {
 	server server
 	login  *login
 	client *grpc.ClientConn
-	from   string // this end's IP address
+	from   string // from is the local IP address. It is guarded by mu.
 	stream grpc.ClientStream
-	cancel context.CancelFunc // of the stream, and with it all
-	ended  chan struct{}      // closed when the connection is of no more use
-	// anonymous is set after a failed login, until Nacos demands one.
+	cancel context.CancelFunc // cancel ends the stream, which shuts down the whole connection.
+	ended  chan struct{}      // ended is closed when the connection has shut down.
+	// anonymous is set after a failed login. Requests then skip the login, until Nacos refuses one of them.
 	anonymous atomic.Bool
 
 	mu     sync.Mutex
-	pushed chan struct{} // closed and replaced when Nacos tells of a change
+	pushed chan struct{} // pushed is closed and replaced at each change notification.
 }
 
-// dial connects to a member. The connection lasts as long as lifetime, which end ends.
+// dial connects to the server s. ctx limits only the handshake; the connection stays open until lifetime ends. end must
+// be the cancel function of lifetime. dial calls it on failure, and the connection calls it to shut down.
 func dial(ctx, lifetime context.Context, end context.CancelFunc, s server, l *login) (*connection, error) {
 	c := &connection{server: s, login: l, cancel: end, ended: make(chan struct{}), pushed: make(chan struct{})}
 	secure := insecure.NewCredentials()
@@ -86,22 +90,25 @@ func dial(ctx, lifetime context.Context, end context.CancelFunc, s server, l *lo
 	return c, nil
 }
 
-// ping ends the connection when Nacos does not answer, and keeps it from being silent: as Nacos's own clients, since Polaris 1.18.1
-// breaks down when it gives up a connection that was silent for 20 s.
+// ping sends periodic health checks, as Nacos's own clients do. They end the connection if Nacos stops responding. They
+// also keep the connection from being idle. This matters for Polaris 1.18.1, which serves Nacos's protocol, and breaks
+// down when it closes a connection that has been idle for 20 s.
 func (c *connection) ping() {
 	tick := time.NewTicker(pingAfter)
 	defer tick.Stop()
 	for {
 		select {
 		case <-tick.C:
-			_, _ = c.call(context.Background(), "HealthCheckRequest", struct{}{}) // without an answer the connection ends
+			// call ends the connection if there is no response.
+			_, _ = c.call(context.Background(), "HealthCheckRequest", struct{}{})
 		case <-c.ended:
 			return
 		}
 	}
 }
 
-// handshake introduces this client. Nacos takes other requests a little later.
+// handshake checks the server, opens the stream, and sends the client's setup request. Nacos registers the connection
+// asynchronously, so it accepts other requests only a little later (see callWith).
 func (c *connection) handshake(ctx, lifetime context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
@@ -120,6 +127,7 @@ func (c *connection) handshake(ctx, lifetime context.Context) error {
 	return unwrapStatus(c.send("ConnectionSetupRequest", setup))
 }
 
+// send sends a message on the stream.
 func (c *connection) send(kind string, body any) error {
 	p, err := c.payload(kind, body)
 	if err != nil {
@@ -135,10 +143,10 @@ func (c *connection) payload(kind string, body any) (*payload, error) {
 	return &payload{kind: kind, from: c.from, body: text}, err
 }
 
-// receive answers what Nacos asks until the connection ends.
+// receive handles the requests that Nacos pushes on the stream. When the stream ends, it shuts the connection down.
 func (c *connection) receive() {
 	defer close(c.ended)
-	defer c.client.Close() // what waits for an answer fails
+	defer c.client.Close() // Pending requests fail.
 	defer c.cancel()
 	for {
 		var p payload
@@ -148,7 +156,7 @@ func (c *connection) receive() {
 		var question struct {
 			RequestID string `json:"requestId"`
 		}
-		// Nacos repeats each of its requests until it is answered, except a SetupAckRequest.
+		// Nacos repeats each of its requests until it gets a response. Only SetupAckRequest needs none.
 		if json.Unmarshal(p.body, &question) == nil && p.kind != "SetupAckRequest" {
 			if c.send(strings.TrimSuffix(p.kind, "Request")+"Response", map[string]any{"resultCode": success, "requestId": question.RequestID}) != nil {
 				return
@@ -160,20 +168,20 @@ func (c *connection) receive() {
 			close(c.pushed)
 			c.pushed = make(chan struct{})
 			c.mu.Unlock()
-		case "ConnectResetRequest": // go to another member
+		case "ConnectResetRequest": // Nacos asks the client to move to another member.
 			return
 		}
 	}
 }
 
-// next is closed when Nacos tells of a change from now on.
+// next returns a channel that is closed at the next change notification from Nacos.
 func (c *connection) next() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.pushed
 }
 
-// alive reports whether the connection is of use.
+// alive reports whether the connection is still open.
 func (c *connection) alive() bool {
 	select {
 	case <-c.ended:
@@ -189,10 +197,10 @@ func (c *connection) close() {
 	<-c.ended
 }
 
-// success is what Nacos says in resultCode.
+// success is the resultCode of a successful response.
 const success = 200
 
-// answer is what this package reads of all answers.
+// answer is a response from Nacos. It combines the fields that this package needs from all response types.
 type answer struct {
 	ResultCode  int    `json:"resultCode"`
 	ErrorCode   int    `json:"errorCode"`
@@ -203,7 +211,7 @@ type answer struct {
 	} `json:"serviceInfo"`
 }
 
-// refusal is the error that an answer tells of, or nil.
+// refusal returns the error that the response reports, or nil for a successful response.
 func (a answer) refusal() error {
 	if a.ResultCode == success {
 		return nil
@@ -211,9 +219,12 @@ func (a answer) refusal() error {
 	return fmt.Errorf("it answers %d: %.200q", a.ErrorCode, a.Message)
 }
 
-// call asks Nacos, as the user of the configuration if there is one. A failed login counts only if Nacos then refuses
-// the request, because a Nacos without authentication may let nobody log in. The connection then ends, as it does
-// without an answer: the next one may be to another member.
+// call sends a request of type kind and returns the response. If a user is configured, call logs in first. If Nacos
+// refuses the token, call logs in again and retries once.
+//
+// A failed login is an error only if Nacos then refuses the request, because a Nacos without authentication may reject
+// all logins. If the request is refused after a failed login, or gets no response, the connection is closed. The next
+// connection may then reach another member.
 func (c *connection) call(ctx context.Context, kind string, question any) (answer, error) {
 	for retried := false; ; retried = true {
 		var token string
@@ -236,7 +247,8 @@ func (c *connection) call(ctx context.Context, kind string, question any) (answe
 	}
 }
 
-// callWith sends a request, and repeats it while Nacos has not registered the connection yet.
+// callWith sends a request with the given token. It retries while Nacos has not yet registered the connection, for at
+// most naming.RequestWait.
 func (c *connection) callWith(ctx context.Context, kind string, question any, token string) (answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
@@ -244,7 +256,8 @@ func (c *connection) callWith(ctx context.Context, kind string, question any, to
 		a, err := c.roundTrip(ctx, kind, question, token)
 		switch {
 		case err != nil:
-			if !errors.Is(ctx.Err(), context.Canceled) { // by the caller, which says nothing of the connection
+			if !errors.Is(ctx.Err(), context.Canceled) {
+				// Give up the connection, unless the request failed only because the caller cancelled it.
 				c.cancel()
 			}
 			return a, err
@@ -259,7 +272,7 @@ func (c *connection) callWith(ctx context.Context, kind string, question any, to
 	}
 }
 
-// roundTrip sends one request and reads the answer.
+// roundTrip sends one request and decodes the response.
 func (c *connection) roundTrip(ctx context.Context, kind string, question any, token string) (a answer, err error) {
 	p, err := c.payload(kind, question)
 	if err != nil {

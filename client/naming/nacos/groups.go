@@ -7,7 +7,8 @@ import (
 	"sync"
 )
 
-// announceInGroups announces the node in each group. It counts as listed while it is in all of them.
+// announceInGroups announces the node in all configured Nacos groups concurrently. It passes each failure to state, and
+// reports success only when the node is registered in every group.
 func (r *Registry) announceInGroups(ctx context.Context, address string, state func(error)) error {
 	groups := append([]*Registry{r}, r.moreGroups...)
 	pending := errors.New("no answer yet")

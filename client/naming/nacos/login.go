@@ -19,30 +19,33 @@ import (
 	"github.com/qiao-tx/qiao/internal/redial"
 )
 
-// login keeps the token of a user. Nacos gives tokens through its HTTP API alone.
+// login obtains and caches the access token of the configured user. Nacos issues tokens only through its HTTP API.
 type login struct {
 	username, password string
 	client             *http.Client
 	logger             *slog.Logger
-	warned             sync.Once // of a failed login
+	warned             sync.Once // warned ensures that a failed login is logged only once.
 
-	mu      sync.Mutex
+	mu sync.Mutex
+	// current is the cached token, or "".
 	current string
-	until   time.Time // when to get the next
+	until   time.Time // until is when to renew the token, shortly before it expires.
 }
 
 func newLogin(cfg Config) *login {
 	transport := &http.Transport{TLSClientConfig: cfg.TLS.Clone(), ForceAttemptHTTP2: true}
 	return &login{username: cfg.Username, password: cfg.Password, logger: cfg.Logger, client: &http.Client{
-		Transport:     redial.New(transport),
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // the password is for this server
+		Transport: redial.New(transport),
+		// Do not follow redirects, so that the password goes to this server only.
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
 }
 
-// placeholder matches what FromFile leaves of a placeholder without a value.
+// placeholder matches a placeholder such as ${NACOS_PASSWORD}, which FromFile leaves unexpanded if it has no value.
 var placeholder = regexp.MustCompile(`^\$\{\??[A-Za-z_][\w.-]*\}$`)
 
-// token returns a token that is valid at all members, or "" without a user.
+// token returns the cached token, or logs in at s to get a new one. The token is valid at all members. If no user is
+// configured, token returns "".
 func (l *login) token(ctx context.Context, s server) (string, error) {
 	if l.username == "" {
 		return "", nil
@@ -58,7 +61,8 @@ func (l *login) token(ctx context.Context, s server) (string, error) {
 		return l.current, nil
 	}
 	code, text, err := l.post(ctx, s.login+"/v3/auth/user/login")
-	if err == nil && (code == http.StatusNotFound || code == http.StatusNotImplemented) { // Nacos 2.x
+	if err == nil && (code == http.StatusNotFound || code == http.StatusNotImplemented) {
+		// Fall back to the login API of Nacos 2.x.
 		code, text, err = l.post(ctx, s.login+"/v1/auth/users/login")
 	}
 	if err != nil {
@@ -77,7 +81,8 @@ func (l *login) token(ctx context.Context, s server) (string, error) {
 	return l.current, nil
 }
 
-// tryToken is token with a time-out of its own, so that a login that hangs leaves time for a request without a token.
+// tryToken calls token with a separate timeout, so that a login that hangs leaves time to try the request without a
+// token. It logs the first failure.
 func (l *login) tryToken(ctx context.Context, s server) (string, error) {
 	limited, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
@@ -91,7 +96,8 @@ func (l *login) tryToken(ctx context.Context, s server) (string, error) {
 	return token, err
 }
 
-// forget has the next caller get another token than this one.
+// forget removes token from the cache, so that the next request logs in again. It does nothing if the token has already
+// been replaced.
 func (l *login) forget(token string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -9,19 +9,19 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// payload is the one message of Nacos's gRPC protocol, for requests, answers and notifications:
+// payload is the only message type of Nacos's gRPC protocol. It carries requests, responses and notifications:
 //
 //	message Payload  { Metadata metadata = 2; google.protobuf.Any body = 3; }
 //	message Metadata { string type = 3; map<string, string> headers = 7; string clientIp = 8; }
 type payload struct {
-	kind    string // the body's class in Java
+	kind    string // the name of the body's Java class
 	from    string // the client's IP address
 	headers map[string]string
-	body    []byte // JSON, the value of an Any without a type
+	body    []byte // JSON, sent as the value of an Any that has no type URL
 }
 
-// codec is gRPC's view of a payload. The protobuf package is not told of the message, because its name has no
-// package, and another Nacos client in the process may have registered it.
+// codec is a gRPC codec that encodes and decodes payloads by hand. The message is not registered with the protobuf
+// library, because its name has no package, and another Nacos client in the process may have registered the same name.
 type codec struct{}
 
 func (codec) Name() string { return "proto" }
@@ -65,6 +65,7 @@ func (codec) Unmarshal(data []byte, v any) error {
 	})
 }
 
+// metadata decodes one field of the Metadata message into p.
 func (p *payload) metadata(number protowire.Number, value []byte) error {
 	switch number {
 	case 3:
@@ -85,7 +86,8 @@ func (p *payload) metadata(number protowire.Number, value []byte) error {
 	return nil
 }
 
-// fields calls visit for each field that is a text, bytes or a message.
+// fields calls visit for each length-delimited field (a string, bytes or a nested message) of a protobuf message. It
+// skips the other fields.
 func fields(message []byte, visit func(number protowire.Number, value []byte) error) error {
 	for len(message) > 0 {
 		number, kind, n := protowire.ConsumeTag(message)

@@ -14,23 +14,25 @@ import (
 	"github.com/qiao-tx/qiao/client/naming"
 )
 
-// ErrClosed reports a Registry that is closed.
+// ErrClosed is returned when a Registry is used after Close.
 var ErrClosed = errors.New("the registry in Nacos is closed")
 
-// Registry is the registry of one cluster of coordinators. It is safe for concurrent use.
+// Registry finds and registers the nodes of one coordinator cluster in Nacos. It is safe for concurrent use.
 type Registry struct {
 	cfg     Config
 	servers []server
 	login   *login
 	entries naming.Entries
-	// documents is the group of the configuration centre, which has another default.
+	// documents is the Nacos group of the configuration centre's documents. It differs from cfg.Group when no group is
+	// configured, because the two have different defaults.
 	documents string
-	// moreGroups are the further groups of Config.Group.
+	// moreGroups has one Registry for each additional group, if Config.Group is a list.
 	moreGroups []*Registry
 
 	closed chan struct{}
-	once   sync.Once // closes it
-	// sharedLock is a semaphore that guards shared, the connection of Resolve and Watch.
+	once   sync.Once // once guards the closing of closed.
+	// sharedLock is a semaphore that guards shared, the connection that Resolve, Watch and the configuration centre
+	// use.
 	sharedLock chan struct{}
 	shared     *connection
 }
@@ -63,6 +65,7 @@ func New(cfg Config) (*Registry, error) {
 	return all[0], nil
 }
 
+// newInGroup returns a Registry for a Config with a single Nacos group.
 func newInGroup(cfg Config) (*Registry, error) {
 	documents := cmp.Or(cfg.Group, "SEATA_GROUP")
 	cfg, servers, err := cfg.withDefaults()
@@ -106,7 +109,7 @@ func (r *Registry) isClosed() bool {
 	}
 }
 
-// place is the cluster's place in Nacos, for messages.
+// place returns "namespace/group/application/cluster", which identifies the cluster in logs and errors.
 func (r *Registry) place() string {
 	return strings.Join([]string{r.cfg.Namespace, r.cfg.Group, r.cfg.Application, r.cfg.Cluster}, "/")
 }
@@ -115,7 +118,7 @@ func (r *Registry) wrap(what string, err error) error {
 	return fmt.Errorf("registry in Nacos at %s: %s: %w", strings.Join(r.cfg.Servers, ","), what, err)
 }
 
-// service is what every request about the coordinators' service begins with.
+// service holds the fields that identify the coordinators' service. Every request about that service embeds it.
 type service struct {
 	Module    string `json:"module"`
 	Namespace string `json:"namespace"`
@@ -127,7 +130,7 @@ func (r *Registry) service() service {
 	return service{"naming", r.cfg.Namespace, r.cfg.Group, r.cfg.Application}
 }
 
-// instance is a node in Nacos.
+// instance is a service instance in Nacos. It represents one coordinator node.
 type instance struct {
 	IP        string            `json:"ip"`
 	Port      int               `json:"port"`
@@ -141,10 +144,10 @@ type instance struct {
 
 func (i instance) String() string { return i.IP + ":" + strconv.Itoa(i.Port) }
 
-// untilClosed returns a context that also ends with Close.
+// untilClosed returns a copy of ctx that is also cancelled when the Registry is closed.
 func (r *Registry) untilClosed(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
-	go func() { // ends with the context
+	go func() { // The goroutine exits when ctx ends.
 		defer cancel()
 		select {
 		case <-r.closed:
@@ -154,7 +157,7 @@ func (r *Registry) untilClosed(ctx context.Context) (context.Context, context.Ca
 	return ctx, cancel
 }
 
-// connect returns a new connection to a member, to any that answers.
+// connect opens a new connection. It tries the members in random order until one responds.
 func (r *Registry) connect(ctx context.Context) (*connection, error) {
 	if r.isClosed() {
 		return nil, ErrClosed
@@ -175,7 +178,7 @@ func (r *Registry) connect(ctx context.Context) (*connection, error) {
 	return nil, all
 }
 
-// connected returns the connection of Resolve and Watch.
+// connected returns the shared connection, and reconnects if it has ended.
 func (r *Registry) connected(ctx context.Context) (*connection, error) {
 	select {
 	case r.sharedLock <- struct{}{}:
@@ -195,7 +198,7 @@ func (r *Registry) connected(ctx context.Context) (*connection, error) {
 	return c, err
 }
 
-// nodes returns what Nacos lists of the cluster.
+// nodes returns all instances that Nacos lists for the cluster, including unhealthy ones.
 func (r *Registry) nodes(ctx context.Context, c *connection) ([]instance, error) {
 	a, err := c.call(ctx, "ServiceQueryRequest", struct {
 		service
@@ -239,17 +242,18 @@ func (r *Registry) Watch(ctx context.Context, changed func()) {
 	}
 }
 
-// watch does so until something goes wrong. It reports whether it had begun.
+// watch subscribes on the shared connection, and calls changed for each notification until the connection or ctx ends.
+// It reports whether the subscription succeeded, in which case Watch resets its backoff.
 func (r *Registry) watch(ctx context.Context, changed func()) (begun bool) {
 	c, err := r.connected(ctx)
 	if err != nil {
-		return false // Resolve says why
+		return false // The caller sees the error when it calls Resolve.
 	}
 	next := c.next()
 	if err := r.subscribe(ctx, c); err != nil {
 		return false
 	}
-	for changed(); ; { // at the start for what happened before
+	for changed(); ; { // Call changed once at the start, to cover changes made before the subscription.
 		select {
 		case <-next:
 			next = c.next()
@@ -257,12 +261,12 @@ func (r *Registry) watch(ctx context.Context, changed func()) (begun bool) {
 		case <-c.ended:
 			return true
 		case <-ctx.Done():
-			return true // Nacos goes on telling; the next one to watch is glad of it
+			return true // The subscription stays active, which is useful to the next watcher.
 		}
 	}
 }
 
-// subscribe has Nacos tell of changes over a connection.
+// subscribe asks Nacos to send a notification over c whenever the cluster's instances change.
 func (r *Registry) subscribe(ctx context.Context, c *connection) error {
 	_, err := c.call(ctx, "SubscribeServiceRequest", struct {
 		service

@@ -14,11 +14,11 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/webapi"
 )
 
-// processKey is the key of the metadata that tells processes apart which advertise the same address.
+// processKey is the metadata key of a random process ID, which distinguishes processes that advertise the same address.
 const processKey = "qiao.process"
 
-// Announce implements naming.Announcer. The node is listed as long as it sends heartbeats. It is listed for clients
-// when at least one naming server lists it.
+// Announce implements naming.Announcer. It sends heartbeats to all naming servers, and the node stays registered as
+// long as they continue. The node counts as registered if at least one naming server has accepted it.
 func (r *Registry) Announce(ctx context.Context, address string, state func(error)) error {
 	l := &registration{registry: r, process: rand.Text(), at: make(map[*member]bool)}
 	var err error
@@ -29,19 +29,21 @@ func (r *Registry) Announce(ctx context.Context, address string, state func(erro
 	return l.deregister(ctx)
 }
 
-// registration is one node's entry.
+// registration holds the state of one Announce call, which maintains the node's entry in all naming servers.
 type registration struct {
 	registry *Registry
 	entry    entry
 	process  string
-	groups   []string         // in the entry
-	at       map[*member]bool // where the entry may be
-	missing  string           // the naming servers that did not take it the last time
-	warned   bool             // of another process under the address
-	told     bool             // that no group is mapped
+	groups   []string         // groups are the transaction service groups that entry currently lists.
+	at       map[*member]bool // at is the set of naming servers that may have the entry.
+	// missing lists the naming servers at which the last heartbeat failed, so that a warning is logged only when it
+	// changes.
+	missing string
+	warned  bool // warned is true once the warning about another process with the same address has been logged.
+	told    bool // told is true once the warning that no group is mapped to the cluster has been logged.
 }
 
-// keepAlive lists the node, calls listed, and keeps it listed until that fails or ctx ends.
+// keepAlive sends heartbeats, and calls listed after each one, until a heartbeat fails or ctx ends.
 func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 	again := time.NewTicker(l.registry.cfg.Heartbeat)
 	defer again.Stop()
@@ -92,7 +94,8 @@ func (l *registration) heartbeat(ctx context.Context) error {
 	return nil
 }
 
-// serve puts groups into the entry. The naming server takes note of an entry that is newer than the one it has.
+// serve stores the transaction service groups in the entry. If they have changed, it also increases the entry's term,
+// because a naming server only applies an entry that is newer than its own copy.
 func (l *registration) serve(groups []string) {
 	if len(groups) == 0 && !l.told {
 		l.told = true
@@ -102,7 +105,7 @@ func (l *registration) serve(groups []string) {
 	if l.entry.Term != 0 && slices.Equal(groups, l.groups) {
 		return
 	}
-	units := make(map[string]string) // by group
+	units := make(map[string]string) // units maps each group to the node's unit.
 	for _, group := range groups {
 		units[group] = l.entry.Unit
 	}
@@ -112,7 +115,8 @@ func (l *registration) serve(groups []string) {
 	l.entry.Term = max(time.Now().UnixMilli(), l.entry.Term+1)
 }
 
-// warnDuplicate warns once when the entry is another process's: one of the two would get what belongs to the other.
+// warnDuplicate warns once if another process has taken over the node's entry at m. One process would then receive
+// requests that are meant for the other.
 func (l *registration) warnDuplicate(ctx context.Context, m *member) error {
 	mine, other, err := l.owners(ctx, m)
 	if err == nil && other && !mine && !l.warned {
@@ -122,8 +126,8 @@ func (l *registration) warnDuplicate(ctx context.Context, m *member) error {
 	return err
 }
 
-// owners reports whether the node's address is listed for this process, and for another. Without a group nobody can
-// see that.
+// owners reports whether m lists the node's address for this process (mine), and for another process (other). Entries
+// can only be queried by group. So if the node serves no group, owners assumes that the entry belongs to this process.
 func (l *registration) owners(ctx context.Context, m *member) (mine, other bool, err error) {
 	if len(l.groups) == 0 {
 		return true, false, nil
@@ -141,10 +145,12 @@ func (l *registration) owners(ctx context.Context, m *member) (mine, other bool,
 	return mine, other, err
 }
 
-// deregister takes the node off the lists, unless the entry is another process's by now.
+// deregister removes the node's entry from each naming server that may have it, unless another process has taken it
+// over.
 func (l *registration) deregister(ctx context.Context) error {
 	ctx = context.WithoutCancel(ctx)
-	l.entry.Term = max(time.Now().UnixMilli(), l.entry.Term+1) // for clients that are between two questions
+	// Increase the term, so that a client notices the change even if it is between two watch requests.
+	l.entry.Term = max(time.Now().UnixMilli(), l.entry.Term+1)
 	var trouble error
 	for m := range l.at {
 		mine, _, err := l.owners(ctx, m)

@@ -16,35 +16,38 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/webapi"
 )
 
-// DefaultHeartbeat is what Java uses.
+// DefaultHeartbeat is the default of Config.Heartbeat. Java uses the same value.
 const DefaultHeartbeat = 5 * time.Second
 
 // Config locates the naming servers and selects the coordinator nodes. Only Servers is required.
 type Config struct {
 	// Servers are the naming servers, each host:port, http://host:port or https://host:port.
 	Servers []string
-	// Namespace is the naming server's. Default "public".
+	// Namespace is the namespace within the naming server. Default "public".
 	Namespace string
-	// Group is the transaction service group whose coordinators Resolve finds, and that Announce says a node
-	// serves. Default "default_tx_group".
+	// Group is the transaction service group. Resolve finds the coordinators that serve it, and Announce registers a
+	// node as serving it. Default "default_tx_group".
 	Group string
 	// Cluster is the name under which Announce lists a node. Default "default".
 	Cluster string
-	// Username and Password are for naming servers with authentication, which Seata has from 2.3 on.
+	// Username and Password are needed if the naming servers require authentication, which Seata supports from version
+	// 2.3.
 	Username, Password string
-	// TLS is for naming servers with TLS. Nil with https:// uses the system's authorities.
+	// TLS configures the connections to naming servers that use TLS. If it is nil, an https:// address uses the
+	// system's certificate authorities.
 	TLS *tls.Config
-	// Heartbeat is how often Announce renews a node's registration. The naming server forgets a node of which it has
-	// not heard for 90 s, and says so to clients within a minute more, unless its own configuration has other times.
-	// Default 5 s, as in Java.
+	// Heartbeat is how often Announce renews a node's registration. Default 5 s, as in Java.
+	//
+	// With its default settings, a naming server removes a node after 90 s without a heartbeat, and notifies clients
+	// within another minute.
 	Heartbeat time.Duration
-	// Logger gets warnings of invalid entries, of another process that is listed under a node's address, and of
-	// naming servers that do not list a node. Nil means slog.Default.
+	// Logger receives warnings about invalid entries, about another process that is registered with a node's address,
+	// and about naming servers that do not list a node. Nil means slog.Default.
 	Logger *slog.Logger
 }
 
-// FromFile returns the Config that Seata's own configuration files give the clients of a transaction service group
-// ("" is "default_tx_group"). See package file for the file formats.
+// FromFile reads a Config for a transaction service group from a Seata configuration file whose registry.type is seata.
+// An empty group means "default_tx_group". See package file for the file formats.
 func FromFile(path, group string) (Config, error) {
 	s, err := file.RegistrySettings(path, "seata")
 	if err != nil {
@@ -65,10 +68,11 @@ func FromFile(path, group string) (Config, error) {
 	return cfg, nil
 }
 
-// Servers splits a list at its commas.
+// Servers splits a comma-separated list of naming servers.
 func Servers(list string) (servers []string) { return naming.List(list) }
 
-// withDefaults returns a checked copy of cfg without zero values, and its servers.
+// withDefaults validates cfg and returns a copy with the defaults filled in, together with an HTTP client for each
+// naming server.
 func (cfg Config) withDefaults() (Config, []*webapi.Server, error) {
 	cfg.Namespace = cmp.Or(cfg.Namespace, "public")
 	cfg.Group = cmp.Or(cfg.Group, "default_tx_group")

@@ -15,23 +15,24 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/webapi"
 )
 
-// pollFor is how long a naming server may wait for a change before it answers that there was none. A change between
-// two requests may be missed, so that the next answer must not be far.
+// pollFor is how long a naming server may hold a watch request when nothing changes. It is short because a change
+// between two requests can be missed, and is then noticed only when the next request returns.
 const pollFor = 10 * time.Second
 
-// errLogin reports a user whom a naming server does not know.
+// errLogin means that the login at a naming server has failed.
 var errLogin = errors.New("cannot log in")
 
-// member is one of the naming servers.
+// member is the HTTP client for one naming server.
 type member struct {
 	*webapi.Server
 	username, password string
 
 	mu    sync.Mutex
-	token string // what the user is known by since the login
+	token string // token is the access token from the last login.
 }
 
-// call asks as the user of the configuration, if there is one.
+// call sends a request, and logs in first if a user is configured. If the server refuses the token, call logs in again
+// and retries once.
 func (m *member) call(ctx context.Context, q webapi.Question, answer any) error {
 	for renewed := false; ; renewed = true {
 		token, err := m.loggedIn(ctx, renewed)
@@ -52,14 +53,15 @@ func (m *member) wrap(err error) error {
 	return fmt.Errorf("%s: %w", m.Address, err)
 }
 
-// result is how a naming server answers what is not a list.
+// result is a naming server's response to a login, a registration or a deregistration.
 type result struct {
 	Code    string `json:"code"`
 	Message string `json:"message"`
 	Data    string `json:"data"`
 }
 
-// loggedIn returns the user's token, or a new one.
+// loggedIn returns the cached token. It logs in first if there is no token yet, or if anew is true. If no user is
+// configured, it returns "".
 func (m *member) loggedIn(ctx context.Context, anew bool) (string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -82,7 +84,7 @@ func (m *member) loggedIn(ctx context.Context, anew bool) (string, error) {
 	return m.token, nil
 }
 
-// endpoint is where a node is.
+// endpoint is a network address of a node.
 type endpoint struct {
 	Host     string `json:"host"`
 	Port     int    `json:"port"`
@@ -98,7 +100,8 @@ type node struct {
 
 func (n node) String() string { return n.Transaction.Host + ":" + strconv.Itoa(n.Transaction.Port) }
 
-// discover returns the nodes that serve a group, and the time of the last change for await.
+// discover returns the nodes that serve a transaction service group. It also returns the term, which is the time of the
+// last change, to pass to await.
 func (m *member) discover(ctx context.Context, namespace, group string) (nodes []node, term int64, err error) {
 	var a struct {
 		Term     int64 `json:"term"`
@@ -114,7 +117,7 @@ func (m *member) discover(ctx context.Context, namespace, group string) (nodes [
 	for _, cluster := range a.Clusters {
 		for _, unit := range cluster.Units {
 			for _, n := range unit.Nodes {
-				// Of Java's nodes with a log of their own, only the leader takes requests.
+				// In a Raft cluster of Java nodes, only the leader accepts requests.
 				if n.Role != "FOLLOWER" && n.Role != "LEARNER" {
 					nodes = append(nodes, n)
 				}
@@ -124,13 +127,14 @@ func (m *member) discover(ctx context.Context, namespace, group string) (nodes [
 	return nodes, a.Term, err
 }
 
-// await returns when something has changed since a time, or after pollFor.
+// await makes a long poll. It returns when the group's nodes have changed after the term since, or when pollFor has
+// passed.
 func (m *member) await(ctx context.Context, group string, since int64) error {
 	err := m.call(ctx, webapi.Question{
 		Method: http.MethodPost, Path: "/naming/v1/watch", Wait: pollFor,
 		Query: url.Values{
 			"vGroup": {group}, "clientTerm": {strconv.FormatInt(since, 10)}, "timeout": {strconv.FormatInt(pollFor.Milliseconds(), 10)},
-			"clientAddr": {"qiao"}, // which the naming server wants to have and does not use
+			"clientAddr": {"qiao"}, // The naming server requires this parameter, but does not use it.
 		},
 	}, nil)
 	if webapi.Refused(err, http.StatusNotModified) {
@@ -139,7 +143,7 @@ func (m *member) await(ctx context.Context, group string, since int64) error {
 	return err
 }
 
-// entry is what a node says of itself.
+// entry is the registration that a node sends to the naming servers with each heartbeat.
 type entry struct {
 	Namespace   string         `json:"namespace"`
 	Cluster     string         `json:"clusterName"`
@@ -154,8 +158,10 @@ type entry struct {
 	Metadata    map[string]any `json:"metadata"`
 }
 
-// newEntry returns the entry of a node, without its groups. The node itself is its unit, which Java names at random: so
-// a process that starts again replaces its entry, which would otherwise stay beside the new one.
+// newEntry returns a node's entry, without its groups.
+//
+// The entry's unit is named after the node's address, whereas Java uses a random name. So a restarted process replaces
+// its old entry. With a random name, the old entry would remain beside the new one.
 func newEntry(cfg Config, address, process string) (entry, error) {
 	unit, err := naming.ToSeata(address)
 	if err != nil {
@@ -171,7 +177,7 @@ func newEntry(cfg Config, address, process string) (entry, error) {
 	}, err
 }
 
-// send has a naming server register or unregister a node.
+// send sends the entry e to the naming server. verb is "register" or "unregister".
 func (m *member) send(ctx context.Context, verb string, e entry) error {
 	e.Timestamp = time.Now().UnixMilli()
 	var a result

@@ -11,12 +11,14 @@ import (
 	"github.com/qiao-tx/qiao/client/naming"
 )
 
-// Registry is the registry of the coordinators that serve a transaction service group. It is safe for concurrent use.
+// Registry finds and registers the coordinator nodes that serve a transaction service group, using Seata's naming
+// servers. It is safe for concurrent use.
 type Registry struct {
 	cfg     Config
 	members []*member
 	entries naming.Entries
-	// groups are those that are mapped to the cluster, of which the first is the one that Resolve looks for.
+	// groups returns the transaction service groups that are mapped to the cluster. Announce registers all of them, and
+	// Resolve looks up the first.
 	groups func(context.Context) ([]string, error)
 }
 
@@ -39,7 +41,7 @@ func New(cfg Config) (*Registry, error) {
 	return r, nil
 }
 
-// ServeGroups implements naming.Grouped, in place of Config.Group.
+// ServeGroups implements naming.Grouped. The callback's result replaces Config.Group.
 func (r *Registry) ServeGroups(groups func(context.Context) ([]string, error)) { r.groups = groups }
 
 // Close disconnects from the naming servers; pending requests fail. Close the Client that uses the Registry first. It
@@ -55,14 +57,14 @@ func (r *Registry) wrap(what string, err error) error {
 	return fmt.Errorf("naming server %s: %s: %w", strings.Join(r.cfg.Servers, ","), what, err)
 }
 
-// shuffled returns the members, each time in another order.
+// shuffled returns the naming servers in random order.
 func (r *Registry) shuffled() []*member {
 	members := slices.Clone(r.members)
 	rand.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
 	return members
 }
 
-// group is the one that Resolve looks for.
+// group returns the transaction service group that Resolve and Watch look up.
 func (r *Registry) group(ctx context.Context) (string, error) {
 	groups, err := r.groups(ctx)
 	if err == nil && len(groups) == 0 {
@@ -74,7 +76,7 @@ func (r *Registry) group(ctx context.Context) (string, error) {
 	return groups[0], nil
 }
 
-// addresses returns those of nodes, sorted.
+// addresses returns the valid addresses of nodes, sorted.
 func (r *Registry) addresses(nodes []node) []string {
 	var entries []string
 	for _, n := range nodes {
@@ -114,11 +116,12 @@ func (r *Registry) Watch(ctx context.Context, changed func()) {
 	}
 }
 
-// watch asks one naming server until something goes wrong. It reports whether it had begun.
+// watch long-polls one naming server until a request fails. It reports whether it got at least one list of nodes, in
+// which case Watch resets its backoff.
 func (r *Registry) watch(ctx context.Context, m *member, changed func()) (begun bool) {
 	group, err := r.group(ctx)
 	if err != nil {
-		return false // Resolve says why
+		return false // The caller sees the error when it calls Resolve.
 	}
 	for before := []string(nil); ; {
 		nodes, term, err := m.discover(ctx, r.cfg.Namespace, group)
@@ -127,7 +130,7 @@ func (r *Registry) watch(ctx context.Context, m *member, changed func()) (begun 
 		}
 		if now := r.addresses(nodes); !begun || !slices.Equal(now, before) {
 			begun, before = true, now
-			changed() // also at the start, for what happened before
+			changed() // Also called at the start, to cover changes made before the watch began.
 		}
 		if m.await(ctx, group, term) != nil {
 			return true

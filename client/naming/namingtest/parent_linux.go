@@ -2,5 +2,5 @@ package namingtest
 
 import "syscall"
 
-// dieWithParent has the kernel kill a node's process if the test crashes.
+// dieWithParent returns attributes that make the kernel kill a node's process if the test process crashes.
 func dieWithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }

@@ -4,5 +4,6 @@ package namingtest
 
 import "syscall"
 
-// dieWithParent needs Linux. Elsewhere only the test's cleanup ends a node's process.
+// dieWithParent returns nil, because the feature needs Linux. On other systems, only the test's cleanup stops a node's
+// process.
 func dieWithParent() *syscall.SysProcAttr { return nil }

@@ -19,18 +19,18 @@ import (
 	"github.com/qiao-tx/qiao/client/naming"
 )
 
-// Registry is what is tested.
+// Registry is the implementation under test.
 type Registry interface {
 	naming.Watcher
 	naming.Announcer
 	Close() error
 }
 
-// Server is a registry's server.
+// Server controls a running registry server, such as an etcd process.
 type Server interface {
 	Address() string
 	Kill()
-	// Restart starts the killed server on its address and data.
+	// Restart starts the killed server again, with the same address and data.
 	Restart()
 	// Forget removes the data of the killed server.
 	Forget()
@@ -39,25 +39,30 @@ type Server interface {
 	Thaw()
 }
 
-// System is a kind of registry.
+// System describes a kind of registry to the suite: how to start its server, and how to connect to it.
 type System struct {
+	// Start starts a new server for the test.
 	Start func(t *testing.T) Server
-	// Open returns the registry of a cluster in which nodes that died are forgotten as soon as may be.
+	// Open returns a Registry for the named cluster on the server at address. Configure it to expire dead nodes as
+	// quickly as possible.
 	Open func(address, cluster string, log *slog.Logger) (Registry, error)
-	// Remove takes a node off the list of a cluster as somebody may by hand.
+	// Remove deletes a node's entry directly on the server, as an operator might.
 	Remove func(t *testing.T, s Server, cluster, node string)
-	// Unfit maps the names of scenarios that the system does not support to the reason.
+	// Unfit lists the scenarios to skip because the system does not support them. It maps a scenario's name to the
+	// reason.
 	Unfit map[string]string
 }
 
-// patience bounds what must happen but may take long on a busy machine.
+// patience is the timeout for events that must happen, but may be slow on a busy machine.
 const patience = 60 * time.Second
 
-// announcing makes the test binary a node that is listed until it is killed: "address cluster node".
+// announcing is the environment variable that turns the test binary into a node, which stays registered until it is
+// killed. Its value is the server's address, the cluster and the node's address, separated by spaces.
 const announcing = "QIAO_TEST_ANNOUNCE"
 
-// AnnounceIfAsked turns the test binary into a node of its own if the suite has started it for that. TestMain must
-// call it first.
+// AnnounceIfAsked must be called first in TestMain. The suite runs the test binary as a child process to simulate a
+// node that it can kill. In that child, AnnounceIfAsked announces the node and never returns. Otherwise it does
+// nothing.
 func (s System) AnnounceIfAsked() {
 	words := strings.Fields(os.Getenv(announcing))
 	if len(words) == 0 {
@@ -70,14 +75,14 @@ func (s System) AnnounceIfAsked() {
 	panic(err)
 }
 
-// scenario is one test of the suite, in a cluster of its own.
+// scenario is one test of the suite. Each scenario uses a separate cluster name.
 type scenario struct {
 	name string
 	test func(t *testing.T, w *world)
 }
 
 var (
-	// steady are those for a server that stays up.
+	// steady lists the scenarios in which the server stays up. They run in parallel.
 	steady = []scenario{
 		{"nodes come and go", nodesComeAndGo},
 		{"a node dies", aNodeDies},
@@ -87,7 +92,7 @@ var (
 		{"an entry is removed", anEntryIsRemoved},
 		{"a registry that is closed", closed},
 	}
-	// troubled are those that stop the server, one after the other.
+	// troubled lists the scenarios that stop the server. They run one at a time.
 	troubled = []scenario{
 		{"the registry is away at first", awayAtTheStart},
 		{"the registry is killed", killed},
@@ -96,7 +101,8 @@ var (
 	}
 )
 
-// Run runs the suite on two servers, as some take seconds to start.
+// Run runs the suite. It starts only two servers and shares them among the scenarios, because some servers take seconds
+// to start.
 func (s System) Run(t *testing.T) {
 	t.Run("steady", func(t *testing.T) {
 		t.Parallel()
@@ -119,7 +125,7 @@ func (s System) Run(t *testing.T) {
 	})
 }
 
-// fit returns the scenarios that mean something to the system.
+// fit returns the scenarios that are not listed in s.Unfit.
 func (s System) fit(t *testing.T, all []scenario) []scenario {
 	return slices.DeleteFunc(slices.Clone(all), func(c scenario) bool {
 		why, unfit := s.Unfit[c.name]
@@ -130,7 +136,7 @@ func (s System) fit(t *testing.T, all []scenario) []scenario {
 	})
 }
 
-// world is what one scenario happens in.
+// world is the environment of one scenario: its server and its cluster.
 type world struct {
 	t       *testing.T
 	system  System
@@ -151,7 +157,7 @@ func (w *world) registry() Registry {
 	return w.open(slog.New(slog.DiscardHandler))
 }
 
-// Node is one that is announced in this process.
+// Node is a coordinator node that the test process announces. It records the states that the Announcer reports.
 type Node struct {
 	t      *testing.T
 	cancel context.CancelFunc
@@ -164,7 +170,7 @@ type Node struct {
 
 func (w *world) announce(r Registry, address string) *Node { return Announce(w.t, r, address) }
 
-// Announce has r list a node until the test ends.
+// Announce runs r.Announce for address in the background, until the Node is stopped or the test ends.
 func Announce(t *testing.T, r naming.Announcer, address string) *Node {
 	ctx, cancel := context.WithCancel(t.Context())
 	n := &Node{t: t, cancel: cancel, ended: make(chan error, 1), began: time.Now()}
@@ -179,7 +185,7 @@ func Announce(t *testing.T, r naming.Announcer, address string) *Node {
 	return n
 }
 
-// Stop ends the announcement and returns its error; again it returns nil.
+// Stop ends the announcement and returns its error. Later calls return nil.
 func (n *Node) Stop() error {
 	n.cancel()
 	err, first := <-n.ended
@@ -189,8 +195,8 @@ func (n *Node) Stop() error {
 	return err
 }
 
-// Leave stops a node that is listed, and reports whether the registry has answered in time. Any other error fails the
-// test.
+// Leave stops a registered node, and reports whether the registry confirmed the deregistration in time. Any error other
+// than a timeout fails the test.
 func (n *Node) Leave() bool {
 	n.t.Helper()
 	began := time.Now()
@@ -202,7 +208,7 @@ func (n *Node) Leave() bool {
 	return err == nil
 }
 
-// last is what state heard last, if anything.
+// last returns the most recently reported state. any is false if no state has been reported yet.
 func (n *Node) last() (state error, any bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -218,15 +224,16 @@ func (n *Node) AwaitListed() {
 	require.Eventually(n.t, func() bool { err, any := n.last(); return any && err == nil }, patience, 5*time.Millisecond, "listed")
 }
 
-// RegisteredOnce checks the number of registrations that the registry has received: one, and a further one only for each
-// time-out of a request that fits into the time since Announce.
+// RegisteredOnce checks that the node has not registered more often than necessary. received is the number of
+// registrations that the server has seen. It must be 1, with an allowance of one retry for each naming.RequestWait that
+// has passed since Announce.
 func (n *Node) RegisteredOnce(received int) {
 	n.t.Helper()
 	require.Positive(n.t, received, "registrations")
 	require.LessOrEqual(n.t, received, 1+int(time.Since(n.began)/naming.RequestWait), "registrations")
 }
 
-// AwaitTrouble waits until the node reports an error with reason, and returns it.
+// AwaitTrouble waits until the node reports an error whose text contains reason, and returns that error.
 func (n *Node) AwaitTrouble(reason string) (trouble error) {
 	n.t.Helper()
 	require.Eventually(n.t, func() bool {
@@ -236,22 +243,24 @@ func (n *Node) AwaitTrouble(reason string) (trouble error) {
 	return trouble
 }
 
-// unlisted is what a registry answers that knows of no node.
+// unlisted is part of the error text that Resolve must return when the registry has no nodes.
 const unlisted = "no coordinator is listed under"
 
-// Found is what r resolves, or nil.
+// Found returns the addresses from r.Resolve, and ignores its error.
 func Found(t *testing.T, r naming.Resolver) []string {
 	addresses, _ := r.Resolve(t.Context())
 	return addresses
 }
 
-// AwaitFound returns when r resolves to want.
+// AwaitFound waits until r resolves to want. With no addresses in want, it waits until r reports that no node is
+// listed.
 func AwaitFound(t *testing.T, r naming.Resolver, want ...string) {
 	t.Helper()
 	require.Eventually(t, func() bool { return finds(t, r, want) }, patience, 10*time.Millisecond, "%v", want)
 }
 
-// finds reports whether r resolves to want. A registry that has not answered has not said that there is none.
+// finds reports whether r resolves to want. If want is empty, r must report that no node is listed; an unreachable
+// registry does not count.
 func finds(t *testing.T, r naming.Resolver, want []string) bool {
 	addresses, err := r.Resolve(t.Context())
 	if len(want) == 0 {
@@ -260,7 +269,8 @@ func finds(t *testing.T, r naming.Resolver, want []string) bool {
 	return slices.Equal(addresses, want)
 }
 
-// AwaitRefusal returns when r does not resolve for the reason: a busy server may not answer in time at first.
+// AwaitRefusal waits until r.Resolve fails with an error whose text contains reason. It retries because a busy server
+// may time out at first.
 func AwaitRefusal(t *testing.T, r naming.Resolver, reason string) {
 	t.Helper()
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
@@ -269,7 +279,7 @@ func AwaitRefusal(t *testing.T, r naming.Resolver, reason string) {
 	}, patience, 10*time.Millisecond)
 }
 
-// Watch counts the changes that r reports.
+// Watch runs r.Watch until the test ends. The returned channel receives a value for each reported change.
 func Watch(t *testing.T, r naming.Watcher) (changes chan struct{}) {
 	ctx, cancel := context.WithCancel(t.Context())
 	changes = make(chan struct{}, 1000)
@@ -285,11 +295,11 @@ func Watch(t *testing.T, r naming.Watcher) (changes chan struct{}) {
 	return changes
 }
 
-// awaitTold waits until r has told of a change and resolves to want.
+// awaitTold waits until r has reported a change and resolves to want.
 func awaitTold(t *testing.T, r Registry, changes chan struct{}, want ...string) {
 	t.Helper()
 	late := time.After(patience)
-	again := time.NewTicker(50 * time.Millisecond) // a busy server may not answer at once
+	again := time.NewTicker(50 * time.Millisecond) // Retry, because a busy server may not respond at once.
 	defer again.Stop()
 	for told := false; ; {
 		select {
@@ -326,7 +336,7 @@ func nodesComeAndGo(t *testing.T, w *world) {
 	}
 }
 
-// process starts a node in a process of its own.
+// process announces a node from a child process, which the test can kill or suspend.
 func (w *world) process(address string) *exec.Cmd {
 	w.t.Helper()
 	child := exec.Command(os.Args[0])
@@ -349,7 +359,7 @@ func aNodeDies(t *testing.T, w *world) {
 	awaitTold(t, clients, changes)
 }
 
-// aNodeHangs: it is not listed while it stands still, and comes back by itself.
+// aNodeHangs checks that a suspended node is removed from the list, and registers again when it resumes.
 func aNodeHangs(t *testing.T, w *world) {
 	clients := w.registry()
 	changes := Watch(t, clients)
@@ -358,10 +368,12 @@ func aNodeHangs(t *testing.T, w *world) {
 	require.NoError(t, node.Process.Signal(syscall.SIGSTOP))
 	awaitTold(t, clients, changes)
 	require.NoError(t, node.Process.Signal(syscall.SIGCONT))
-	AwaitFound(t, clients, one) // who watches may not have seen that it was away, and then has nothing to tell
+	// Do not wait for a notification: a watcher that missed the node's absence has no change to report.
+	AwaitFound(t, clients, one)
 }
 
-// aSuccessorKeepsTheEntry: a node that starts again before the registry has forgotten the killed one.
+// aSuccessorKeepsTheEntry simulates a node that restarts before its old entry has expired. The end of the old
+// registration must not remove the new one.
 func aSuccessorKeepsTheEntry(t *testing.T, w *world) {
 	clients := w.registry()
 	before := w.announce(w.registry(), one)
@@ -374,7 +386,7 @@ func aSuccessorKeepsTheEntry(t *testing.T, w *world) {
 	AwaitFound(t, clients)
 }
 
-// lines is a writer that hands each write over.
+// lines is an io.Writer that sends each write to a channel.
 type lines chan<- string
 
 func (l lines) Write(text []byte) (int, error) {
@@ -382,7 +394,8 @@ func (l lines) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// twoNodesWithOneAddress: the one that was there first says so, once; the entry is there as long as one of them is.
+// twoNodesWithOneAddress checks that the first node warns exactly once about the second, and that the address stays
+// listed as long as either node is running.
 func twoNodesWithOneAddress(t *testing.T, w *world) {
 	warnings := make(chan string, 10)
 	first := w.announce(w.open(slog.New(slog.NewTextHandler(lines(warnings), nil))), one)
@@ -431,7 +444,8 @@ func killed(t *testing.T, w *world) { comesBack(t, w, func() {}) }
 
 func forgetful(t *testing.T, w *world) { comesBack(t, w, w.server.Forget) }
 
-// comesBack: whatever was lost meanwhile, nodes are listed and changes told of.
+// comesBack kills the server, calls meanwhile, and restarts the server. Whatever data the server has lost, nodes must
+// be listed again and watchers must be notified of changes.
 func comesBack(t *testing.T, w *world, meanwhile func()) {
 	clients, own := w.registry(), w.registry()
 	n := w.announce(own, one)
@@ -444,7 +458,9 @@ func comesBack(t *testing.T, w *world, meanwhile func()) {
 	meanwhile()
 	w.server.Restart()
 	AwaitFound(t, clients, one)
-	AwaitFound(t, own, one) // the entry may have survived while the node's own connection still pauses between attempts
+	// The entry may have survived the restart while the node's own connection is still backing off, so wait for that
+	// connection too.
+	AwaitFound(t, own, one)
 	n.AwaitListed()
 	more := w.announce(w.registry(), two)
 	awaitTold(t, clients, changes, one, two)
@@ -453,7 +469,7 @@ func comesBack(t *testing.T, w *world, meanwhile func()) {
 	more.Leave()
 }
 
-// silent: a machine that hangs is no reason to hang as well.
+// silent checks that a frozen server does not make the Registry's methods hang.
 func silent(t *testing.T, w *world) {
 	clients := w.registry()
 	n := w.announce(w.registry(), one)

@@ -12,8 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/client/naming"
 )
 
-// Announce implements naming.Announcer. The node is listed as long as it writes its key again: when the
-// process dies, or cannot reach Redis for so long, Redis forgets it.
+// Announce implements naming.Announcer. The node stays registered as long as it keeps rewriting its key. If the process
+// dies, or cannot reach Redis for five seconds, the key expires.
 func (r *Registry) Announce(ctx context.Context, address string, state func(error)) error {
 	entry, err := naming.ToSeata(address)
 	if err != nil {
@@ -24,19 +24,20 @@ func (r *Registry) Announce(ctx context.Context, address string, state func(erro
 	return l.deregister(ctx)
 }
 
-// registration is one node's entry.
+// registration holds the state of one Announce call, which maintains one key in Redis.
 type registration struct {
-	registry   *Registry
+	registry *Registry
+	// entry is the node's address in Seata's format.
 	entry      string
-	value      string // of the key: tells processes apart, as Java's does
-	listed     bool   // at some time
-	warned     bool   // of another process under the address
-	hashWarned bool   // of a failure to write the hash
+	value      string // value is the key's value. As in Java, it distinguishes processes.
+	listed     bool   // listed is true if the key has been written at least once.
+	warned     bool   // warned is true once the warning about another process with the same address has been logged.
+	hashWarned bool   // hashWarned is true once a failure to write the legacy hash (see hash.go) has been logged.
 }
 
 func (l *registration) key() string { return l.registry.prefix + l.entry }
 
-// keepAlive lists the node, calls listed, and keeps it listed until that fails or ctx ends.
+// keepAlive writes the node's key periodically, and calls listed after each write, until a write fails or ctx ends.
 func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 	again := time.NewTicker(refresh)
 	defer again.Stop()
@@ -54,8 +55,8 @@ func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 	}
 }
 
-// write writes the key, and warns of another process that has written it since. A node that is new on the list says
-// so to who listens.
+// write sets the node's key and renews its expiry. It warns once if another process has overwritten the key since the
+// previous write. On the first write, or if the key had disappeared, it also publishes a register message for watchers.
 func (l *registration) write(ctx context.Context, first bool) error {
 	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
@@ -80,10 +81,10 @@ func (l *registration) write(ctx context.Context, first bool) error {
 	return l.registry.client.Publish(ctx, l.registry.channel, l.entry+"-register").Err()
 }
 
-// remove deletes a key if it has a value still.
+// remove deletes a key only if it still has the given value.
 var remove = goredis.NewScript(`if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0`)
 
-// deregister takes the node off the list at once, unless the key is another process's by now.
+// deregister deletes the node's key and notifies watchers, unless another process has taken over the key.
 func (l *registration) deregister(ctx context.Context) error {
 	if !l.listed {
 		return nil
@@ -92,7 +93,8 @@ func (l *registration) deregister(ctx context.Context) error {
 	defer cancel()
 	removed, err := remove.Run(ctx, l.registry.client, []string{l.key()}, l.value).Int()
 	if err == nil && removed == 1 {
-		l.registry.client.HDel(ctx, l.registry.channel, l.entry) // if it fails, the next node removes the field
+		// If this fails, the next node that updates the hash removes the field.
+		l.registry.client.HDel(ctx, l.registry.channel, l.entry)
 		err = l.registry.client.Publish(ctx, l.registry.channel, l.entry+"-unregister").Err()
 	}
 	if err != nil {

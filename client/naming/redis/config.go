@@ -16,22 +16,22 @@ import (
 type Config struct {
 	// Address is Redis's host:port.
 	Address string
-	// Cluster is the name under which the coordinator's nodes are listed. Java clients find it by their transaction
-	// service group. Default "default".
+	// Cluster is the name under which the coordinator's nodes are registered. Java clients map their transaction
+	// service group to this name. Default "default".
 	Cluster string
-	// Username and Password are for a Redis with authentication; without a user it is the default one.
+	// Username and Password are needed if Redis requires authentication. An empty Username means Redis's default user.
 	Username, Password string
 	// Database is the number of the database.
 	Database int
-	// TLS is for a Redis with TLS.
+	// TLS enables and configures TLS. Nil means no TLS.
 	TLS *tls.Config
-	// Logger gets warnings of invalid entries, and of another process that is listed under a node's address. Nil
-	// means slog.Default.
+	// Logger receives warnings about invalid entries, and about another process that is registered with a node's
+	// address. Nil means slog.Default.
 	Logger *slog.Logger
 }
 
-// FromFile returns the Config that Seata's own configuration files give the clients of a transaction service group
-// ("" is "default_tx_group"). See package file for the file formats.
+// FromFile reads a Config from a Seata configuration file whose registry.type is redis. It selects the cluster that
+// serves the transaction service group; an empty group means "default_tx_group". See package file for the file formats.
 func FromFile(path, group string) (Config, error) {
 	s, cluster, err := file.Registry(path, "redis", group)
 	if err != nil {
@@ -46,7 +46,7 @@ func FromFile(path, group string) (Config, error) {
 	return cfg, nil
 }
 
-// withDefaults returns a checked copy of cfg without zero values.
+// withDefaults validates cfg and returns a copy with the defaults filled in.
 func (cfg Config) withDefaults() (Config, error) {
 	if err := naming.Check(cfg.Address); err != nil {
 		return cfg, fmt.Errorf("registry in Redis: its address: %w", err)
@@ -54,7 +54,7 @@ func (cfg Config) withDefaults() (Config, error) {
 	if cfg.Cluster == "" {
 		cfg.Cluster = "default"
 	}
-	// Java divides keys at the underline, and patterns of Redis have a meaning.
+	// Java splits keys at the underscore, and the characters *?[]\^ are special in Redis's key patterns.
 	if strings.ContainsFunc(cfg.Cluster, func(r rune) bool { return r <= ' ' || r == 0x7f || strings.ContainsRune("_*?[]\\^", r) }) {
 		return cfg, fmt.Errorf(`registry in Redis: cluster %q: want a name without blanks, underlines, control characters and *?[]\^`, cfg.Cluster)
 	}

@@ -6,13 +6,15 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// Seata up to 1.4.2 keeps a cluster in one hash, named like the channel, with a field for each node. Errors about the
-// hash are never fatal, as a Redis user's ACL may cover only the nodes' keys.
+// This file supports the registry format of Seata up to 1.4.2. Those versions store a cluster in one hash, which has
+// the same name as the channel and one field for each node. Errors on the hash are never fatal, because a Redis user's
+// ACL may cover only the nodes' keys.
 
-// mirrored is the value of a field that mirrors a node's key. Fields do not expire, so nodes remove such fields once
-// the key is gone.
+// mirrored is the value of a hash field that a Qiao node has written in addition to its key. Hash fields do not expire,
+// so the other nodes remove a mirrored field once its key is gone.
 const mirrored = "qiao"
 
+// removeOrphan deletes a mirrored field whose key has expired, and publishes the node's unregister message.
 var removeOrphan = goredis.NewScript(`
 if redis.call('EXISTS', KEYS[2]) == 0 and redis.call('HGET', KEYS[1], ARGV[1]) == ARGV[2] then
 	redis.call('HDEL', KEYS[1], ARGV[1])
@@ -34,7 +36,7 @@ func (r *Registry) mirror(ctx context.Context, entry string) error {
 	return err
 }
 
-// hashEntries returns the nodes that Seata's own servers have written to the hash.
+// hashEntries returns the nodes that Java servers have written to the hash. It omits the mirrored fields.
 func (r *Registry) hashEntries(ctx context.Context) (entries []string) {
 	for entry, value := range r.client.HGetAll(ctx, r.channel).Val() {
 		if value != mirrored {

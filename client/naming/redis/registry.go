@@ -15,21 +15,22 @@ import (
 )
 
 const (
-	// keyPrefix is what all keys of Seata begin with.
+	// keyPrefix is the prefix of all keys in Seata's registry.
 	keyPrefix = "registry.redis."
-	// lifetime and refresh are those of Java's entries.
+	// lifetime is the TTL of a node's key, and refresh is how often the node rewrites the key. Java uses the same
+	// values.
 	lifetime = 5 * time.Second
 	refresh  = 2 * time.Second
-	// scanCount is how many keys Redis looks at for one request of a SCAN.
+	// scanCount is the number of keys that Redis examines in one SCAN request.
 	scanCount = 1000
 )
 
-// Registry is the registry of one cluster of coordinators. It is safe for concurrent use.
+// Registry finds and registers the nodes of one coordinator cluster in Redis. It is safe for concurrent use.
 type Registry struct {
 	cfg     Config
 	client  *goredis.Client
-	channel string // of the cluster
-	prefix  string // of its keys
+	channel string // channel is the cluster's pub/sub channel, and also the key of its legacy hash.
+	prefix  string // prefix is the prefix of the nodes' keys.
 	entries naming.Entries
 }
 
@@ -86,7 +87,7 @@ func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 	if err := keys.Err(); err != nil {
 		return nil, r.wrap("read the coordinators of cluster "+r.cfg.Cluster, err)
 	}
-	if len(entries) == 0 { // only then, as the hash keeps servers that were killed long ago
+	if len(entries) == 0 { // The legacy hash is only a fallback, because it still lists servers that were killed long ago.
 		entries = r.hashEntries(ctx)
 	}
 	addresses := r.entries.Addresses(entries)
@@ -97,8 +98,8 @@ func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 	return addresses, nil
 }
 
-// Watch implements naming.Watcher. Redis publishes the nodes' messages but not the expiry of a key, so the list is
-// also polled.
+// Watch implements naming.Watcher. It subscribes to the messages that nodes publish when they join or leave. No message
+// is published when a key expires, so Watch also polls the list.
 func (r *Registry) Watch(ctx context.Context, changed func()) {
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		if r.watch(ctx, changed) {
@@ -108,15 +109,16 @@ func (r *Registry) Watch(ctx context.Context, changed func()) {
 	}
 }
 
-// watch does so until something goes wrong. It reports whether it had begun.
+// watch subscribes and polls until the subscription fails or ctx ends. It reports whether the subscription was
+// established, in which case Watch resets its backoff.
 func (r *Registry) watch(ctx context.Context, changed func()) (begun bool) {
 	messages := r.client.Subscribe(ctx, r.channel)
 	defer messages.Close()
 	if _, err := messages.ReceiveTimeout(ctx, naming.RequestWait); err != nil {
-		return false // Resolve says why
+		return false // The caller sees the error when it calls Resolve.
 	}
 	before, _ := r.Resolve(ctx)
-	changed() // for what happened before
+	changed() // Cover changes that were made before the subscription.
 	for {
 		_, err := messages.ReceiveTimeout(ctx, refresh)
 		var silence interface{ Timeout() bool }

@@ -1,5 +1,6 @@
-// Package webapi is the HTTP client that registries and configuration centres share. It sends a request and decodes
-// the JSON response, with limits on time and size.
+// Package webapi is the HTTP client that the packages for registries and configuration centres share. It sends a
+// request and decodes the JSON response, with limits on time and size. Create a [Server] with [New], and call
+// [Server.Ask].
 package webapi
 
 import (
@@ -21,25 +22,26 @@ import (
 	"github.com/qiao-tx/qiao/internal/redial"
 )
 
-// maxAnswer caps an answer, in bytes.
+// maxAnswer is the size limit of a response body, in bytes.
 const maxAnswer = 16 << 20
 
-// ErrClosed reports a Server that is closed.
+// ErrClosed is returned when a Server is used after Close.
 var ErrClosed = errors.New("the registry is closed")
 
 // Server is an HTTP client for one server of a registry. It is safe for concurrent use.
 type Server struct {
-	// Address is its host:port.
+	// Address is the server's host:port.
 	Address string
 
 	base   string
 	client *http.Client
 	closed chan struct{}
-	once   sync.Once // closes it
+	once   sync.Once // once guards the closing of closed.
 }
 
-// New returns the server at an address: host:port, http://host:port or https://host:port. Without a scheme it is
-// asked with TLS if secure is set. Nil with https:// uses the system's authorities.
+// New returns a client for the server at address, which is host:port, http://host:port or https://host:port. An address
+// without a scheme uses TLS if secure is not nil. If secure is nil, an https:// address uses the system's certificate
+// authorities.
 func New(address string, secure *tls.Config) (*Server, error) {
 	scheme, host, found := strings.Cut(strings.TrimSuffix(address, "/"), "://")
 	if !found {
@@ -60,44 +62,45 @@ func New(address string, secure *tls.Config) (*Server, error) {
 		return nil, err
 	}
 	return &Server{Address: host, base: scheme + "://" + host, closed: make(chan struct{}), client: &http.Client{
-		Transport:     redial.New(&http.Transport{TLSClientConfig: secure.Clone(), ForceAttemptHTTP2: true}),
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // credentials are for this server
+		Transport: redial.New(&http.Transport{TLSClientConfig: secure.Clone(), ForceAttemptHTTP2: true}),
+		// Do not follow redirects, so that credentials go to this server only.
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}, nil
 }
 
-// Close makes all requests fail. It may be called more than once.
+// Close makes all pending and future requests fail. It may be called more than once.
 func (s *Server) Close() {
 	s.once.Do(func() { close(s.closed) })
 	s.client.CloseIdleConnections()
 }
 
-// Question is one request.
+// Question describes an HTTP request for [Server.Ask].
 type Question struct {
 	Method, Path string
 	Query        url.Values
 	Header       http.Header
 	// Body is sent as JSON unless it is nil.
 	Body any
-	// Wait is how long the server may hold a long poll.
+	// Wait is how long the server may hold a long poll. It is added to the request's timeout.
 	Wait time.Duration
 }
 
-// Target is the path with the query, as it is sent.
+// Target returns the path and query string, encoded as they are sent.
 func (q Question) Target() string {
 	return (&url.URL{Path: q.Path, RawQuery: q.Query.Encode()}).String()
 }
 
-// Refusal is an answer with another status than 200.
+// Refusal is the error for a response whose status is not 200.
 type Refusal struct {
 	Code int
-	Text string // the body's beginning
+	Text string // Text is the response body. Error quotes only its beginning.
 }
 
 func (r *Refusal) Error() string {
 	return strings.TrimSuffix(fmt.Sprintf("it answers with HTTP status %d: %.300s", r.Code, r.Text), ": ")
 }
 
-// Refused reports whether an error is an answer with one of some statuses.
+// Refused reports whether err wraps a Refusal with one of the given status codes.
 func Refused(err error, codes ...int) bool {
 	var refusal *Refusal
 	if errors.As(err, &refusal) {
@@ -120,7 +123,7 @@ func (s *Server) Ask(ctx context.Context, q Question, answer any) (http.Header, 
 	}
 	ctx, cancel := context.WithTimeout(ctx, q.Wait+naming.RequestWait)
 	defer cancel()
-	go func() { // ends with the context
+	go func() { // The goroutine exits when ctx ends.
 		select {
 		case <-s.closed:
 			cancel()
@@ -170,14 +173,14 @@ func (s *Server) send(ctx context.Context, q Question) (*http.Response, error) {
 	}
 	response, err := s.client.Do(request)
 	var whole *url.Error
-	if errors.As(err, &whole) { // it repeats the URL, with all that is in it
+	if errors.As(err, &whole) { // Strip the url.Error, because its text repeats the whole URL, including the query.
 		err = whole.Err
 	}
 	return response, err
 }
 
-// Undone reports whether an error means that the server did not execute the request, because it never received it or
-// refused it.
+// Undone reports whether err proves that the server did not execute the request: the request was never sent, or was
+// refused with a status below 500. After any other error, the request may have taken effect.
 func Undone(err error) bool {
 	var unsent *net.OpError
 	var refusal *Refusal
@@ -185,7 +188,8 @@ func Undone(err error) bool {
 		errors.As(err, &refusal) && refusal.Code < http.StatusInternalServerError
 }
 
-// WithPort adds the usual port to a URL without one.
+// WithPort adds the default port, 80 or 443, to an http:// or https:// URL that has no port. The URL must not have a
+// path.
 func WithPort(address string) string {
 	address = strings.TrimSuffix(address, "/")
 	scheme, _, found := strings.Cut(address, "://")

@@ -19,29 +19,31 @@ import (
 	"github.com/qiao-tx/qiao/internal/bounded"
 )
 
-// The variables that gRPC reads: the bootstrap file's path, or its text.
+// The environment variables in which gRPC expects the bootstrap file's path, or its content.
 const (
 	fileVariable = "GRPC_XDS_BOOTSTRAP"
 	textVariable = "GRPC_XDS_BOOTSTRAP_CONFIG"
 )
 
-// connectWait bounds one attempt to connect to a control plane.
+// connectWait is the timeout of one attempt to connect to a control plane.
 const connectWait = 5 * time.Second
 
-// controlPlane is one server of the bootstrap file.
+// controlPlane is one element of xds_servers in the bootstrap file.
 type controlPlane struct {
 	URI          string       `json:"server_uri"`
 	ChannelCreds []credential `json:"channel_creds"`
 	CallCreds    []credential `json:"call_creds"`
 }
 
-// credential is one that gRPC knows by its type.
+// credential is one element of channel_creds or call_creds. Type selects one of the credential builders that are
+// registered with gRPC.
 type credential struct {
 	Type   string          `json:"type"`
 	Config json.RawMessage `json:"config"`
 }
 
-// readBootstrap returns what the bootstrap file says: who this client is, and whom it asks, in this order.
+// readBootstrap reads the bootstrap file at path, or from the environment if path is empty. It returns the client's
+// identity, and the control planes in the order in which to try them.
 func readBootstrap(path string) (*core.Node, []controlPlane, error) {
 	path = cmp.Or(path, os.Getenv(fileVariable))
 	text, from := []byte(os.Getenv(textVariable)), textVariable
@@ -83,7 +85,7 @@ func parseBootstrap(text []byte) (*core.Node, []controlPlane, error) {
 	}
 	node := &core.Node{}
 	if len(file.Node) > 0 {
-		// Istio's agent adds fields that are not of the message.
+		// Istio's agent adds fields that the Node message does not have.
 		if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(file.Node, node); err != nil {
 			return nil, nil, fmt.Errorf("node: %w", err)
 		}
@@ -95,7 +97,8 @@ func parseBootstrap(text []byte) (*core.Node, []controlPlane, error) {
 	return node, file.Servers, nil
 }
 
-// channelCredential is the first one that gRPC knows, as in its own client.
+// channelCredential returns the first channel credential whose type gRPC supports. gRPC's own xDS client makes the same
+// choice.
 func (s controlPlane) channelCredential() (credential, error) {
 	var types []string
 	for _, c := range s.ChannelCreds {
@@ -107,7 +110,8 @@ func (s controlPlane) channelCredential() (credential, error) {
 	return credential{}, fmt.Errorf("channel_creds of %s has none of the types insecure, tls and google_default, but %q", s.URI, types)
 }
 
-// dial prepares a connection. What release returns to the system is needed as long as it lasts.
+// dial creates a gRPC client for the control plane. The caller must call release after closing conn, to free the
+// resources of the credentials.
 func (s controlPlane) dial(alive keepalive.ClientParameters) (conn *grpc.ClientConn, release func(), err error) {
 	var held []func()
 	free := func() {
@@ -136,7 +140,7 @@ func (s controlPlane) dial(alive keepalive.ClientParameters) (conn *grpc.ClientC
 	for _, c := range s.CallCreds {
 		kind := bootstrap.GetCallCredentials(c.Type)
 		if kind == nil {
-			continue // as in gRPC's own client
+			continue // Skip unknown types, as gRPC's own xDS client does.
 		}
 		var token credentials.PerRPCCredentials
 		if token, end, err = kind.Build(c.Config); err != nil {

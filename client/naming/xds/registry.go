@@ -16,28 +16,30 @@ import (
 	"github.com/qiao-tx/qiao/internal/certs"
 )
 
-// remedies are what to do about TLS, or the lack of it.
+// remedies holds the advice that is added to errors when TLS is missing or misconfigured.
 var remedies = certs.Other{
 	Name: "the control plane", Encrypt: "give it the type tls in channel_creds of the bootstrap file",
 	Authorities: "ca_certificate_file of its channel_creds", Own: "certificate_file and private_key_file of its channel_creds",
 }
 
-// ErrClosed reports a Registry that is closed.
+// ErrClosed is returned when a Registry is used after Close.
 var ErrClosed = errors.New("the registry behind xDS is closed")
 
-// Config says which endpoints are the coordinators. Only Cluster is required.
+// Config locates the control plane and selects the coordinator nodes. Only Cluster is required.
 type Config struct {
-	// Cluster is the name under which the control plane has the coordinators' endpoints. In Istio the port 8091 of the
-	// Service qiao in the namespace seata is outbound|8091||qiao.seata.svc.cluster.local.
+	// Cluster is the name of the xDS cluster whose endpoints are the coordinators. For example, Istio names port 8091
+	// of the Service qiao in the namespace seata "outbound|8091||qiao.seata.svc.cluster.local".
 	Cluster string
-	// Bootstrap is the path of the file that says where the control plane is and who asks, in gRPC's form. Default: the
-	// file that the environment variable GRPC_XDS_BOOTSTRAP names, or the text in GRPC_XDS_BOOTSTRAP_CONFIG.
+	// Bootstrap is the path of a gRPC xDS bootstrap file, which gives the control plane's address and this client's
+	// identity. By default, the path comes from the environment variable GRPC_XDS_BOOTSTRAP. If that is not set either,
+	// the file's content comes from GRPC_XDS_BOOTSTRAP_CONFIG.
 	Bootstrap string
-	// Logger gets warnings of invalid endpoints. Nil means slog.Default.
+	// Logger receives warnings about invalid endpoints. Nil means slog.Default.
 	Logger *slog.Logger
 }
 
-// Registry knows the coordinators of one cluster. It is safe for concurrent use.
+// Registry finds the nodes of one coordinator cluster through an xDS control plane. A background goroutine receives
+// updates, and Resolve returns the latest one. It is safe for concurrent use.
 type Registry struct {
 	cluster string
 	node    *core.Node
@@ -45,7 +47,7 @@ type Registry struct {
 	entries naming.Entries
 	alive   keepalive.ClientParameters
 
-	// begin starts to follow the control plane, once; end has it stop.
+	// begin starts the background goroutine on its first call. end stops the goroutine.
 	begin   func()
 	end     context.CancelFunc
 	running sync.WaitGroup
@@ -54,14 +56,16 @@ type Registry struct {
 	known snapshot
 }
 
-// snapshot is the control plane's latest response.
+// snapshot is the latest known state of the cluster: the control plane's last response, or an error.
 type snapshot struct {
-	// settled: there is an answer, or a reason why there is none. Otherwise one of them comes soon.
+	// settled is true if addresses or err holds a result. It is false while a new stream waits for its first response;
+	// Resolve then waits too.
 	settled   bool
 	addresses []string
 	err       error
-	// answers counts the different ones; changed is closed when another snapshot replaces this one.
+	// answers counts the successful results so far. Watch reports a change when it increases.
 	answers int
+	// changed is closed when another snapshot replaces this one.
 	changed chan struct{}
 }
 
@@ -83,7 +87,7 @@ func New(cfg Config) (*Registry, error) {
 	r := &Registry{
 		cluster: cfg.Cluster, node: node, servers: servers, end: end,
 		entries: naming.Entries{Logger: cfg.Logger, Of: "xDS, cluster " + cfg.Cluster},
-		// As in gRPC's own client for xDS: a server may end a connection over which it is asked more often.
+		// The same values as in gRPC's own xDS client. A server may close a connection that pings more often.
 		alive: keepalive.ClientParameters{Time: 5 * time.Minute, Timeout: 20 * time.Second},
 		known: snapshot{changed: make(chan struct{})},
 	}
@@ -95,12 +99,13 @@ func New(cfg Config) (*Registry, error) {
 // once.
 func (r *Registry) Close() error {
 	r.end()
-	r.begin() // it ends at once, and nobody starts it later
+	r.begin() // If the goroutine has not started yet, it starts now and exits at once. This prevents a later start.
 	r.running.Wait()
 	return nil
 }
 
-// follow has one stream after the other until ctx ends.
+// follow keeps a stream to a control plane open until ctx ends. If a stream fails without any response, follow backs
+// off and tries the next control plane.
 func (r *Registry) follow(ctx context.Context) {
 	for attempt := 0; ; attempt++ {
 		server := r.servers[attempt%len(r.servers)]
@@ -110,7 +115,8 @@ func (r *Registry) follow(ctx context.Context) {
 			return
 		}
 		if answered {
-			// Control planes end streams now and then. Who asks meanwhile waits for the next one.
+			// Control planes close streams from time to time, so this is not an error. Resolve waits for the next
+			// stream's response.
 			attempt = -1
 			r.update(snapshot{})
 		} else {
@@ -127,6 +133,7 @@ func (r *Registry) update(k snapshot) {
 	r.replace(k)
 }
 
+// replace installs k as the current snapshot, and wakes the goroutines that wait for a change. r.mu must be held.
 func (r *Registry) replace(k snapshot) {
 	k.answers, k.changed = r.known.answers, make(chan struct{})
 	if k.settled && k.err == nil {
@@ -136,7 +143,8 @@ func (r *Registry) replace(k snapshot) {
 	r.known = k
 }
 
-// silent is called when the control plane has not answered for a while.
+// silent is called when a stream has had no response for answerWait. It treats the cluster as having no endpoints,
+// unless there is already a successful result.
 func (r *Registry) silent() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

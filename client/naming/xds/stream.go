@@ -18,14 +18,15 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// endpoints is the type of the resource that is asked for.
+// endpoints is the type URL of the xDS resource that lists a cluster's endpoints (EDS).
 const endpoints = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment"
 
-// answerWait is how long a control plane may be silent until that means that it has nothing to say: it need not
-// answer a request about a name that it does not know.
+// answerWait is how long to wait for the first response before assuming that the cluster does not exist. A control
+// plane need not respond to a request for a name that it does not know.
 const answerWait = 3 * time.Second
 
-// stream follows the cluster's endpoints until something goes wrong. It reports whether there was an answer.
+// stream opens one stream to server, and applies the endpoint updates until the stream fails. It reports whether it
+// received at least one valid response.
 func (r *Registry) stream(ctx context.Context, server controlPlane) (answered bool, err error) {
 	conn, release, err := server.dial(r.alive)
 	if err != nil {
@@ -43,7 +44,8 @@ func (r *Registry) stream(ctx context.Context, server controlPlane) (answered bo
 	silence := time.AfterFunc(answerWait, r.silent)
 	defer silence.Stop()
 	for {
-		if err := s.Send(question); err != nil && !errors.Is(err, io.EOF) { // Recv has the reason for an EOF
+		if err := s.Send(question); err != nil && !errors.Is(err, io.EOF) {
+			// io.EOF is ignored here, because the Recv below then returns the actual error.
 			return answered, unwrapStatus(err)
 		}
 		answer, err := s.Recv()
@@ -60,7 +62,8 @@ func (r *Registry) stream(ctx context.Context, server controlPlane) (answered bo
 			continue
 		}
 		question.VersionInfo = answer.VersionInfo
-		// An answer that does not name the cluster is about others, unless it is the first one.
+		// A response that does not name the cluster is about other clusters, and is ignored. But if it is the first
+		// response, it means that the cluster has no endpoints.
 		if listed || !answered {
 			silence.Stop()
 			r.update(snapshot{settled: true, addresses: addresses})
@@ -82,7 +85,8 @@ func unwrapStatus(err error) error {
 	}
 }
 
-// read returns the cluster's endpoints that may be used, if the answer has the cluster.
+// read extracts the addresses of the cluster's usable endpoints, whose health status is healthy or unknown. listed is
+// false if the response does not contain the cluster.
 func (r *Registry) read(answer *discovery.DiscoveryResponse) (addresses []string, listed bool, err error) {
 	for _, resource := range answer.Resources {
 		if resource.TypeUrl != endpoints {
@@ -96,7 +100,7 @@ func (r *Registry) read(answer *discovery.DiscoveryResponse) (addresses []string
 			continue
 		}
 		var entries []string
-		for _, place := range cluster.Endpoints { // whatever its priority: a transaction may begin at any node
+		for _, place := range cluster.Endpoints { // Ignore priorities, because a transaction may begin at any node.
 			for _, e := range place.LbEndpoints {
 				if e.HealthStatus == core.HealthStatus_UNKNOWN || e.HealthStatus == core.HealthStatus_HEALTHY {
 					entries = append(entries, entry(e.GetEndpoint().GetAddress()))
@@ -108,7 +112,8 @@ func (r *Registry) read(answer *discovery.DiscoveryResponse) (addresses []string
 	return nil, false, nil
 }
 
-// entry is an address as text. One that is no host and port becomes one that is invalid.
+// entry formats an endpoint's address as host:port. For any other kind of address it returns a text that naming.Entries
+// rejects with a warning.
 func entry(a *core.Address) string {
 	if s := a.GetSocketAddress(); s != nil {
 		return net.JoinHostPort(s.Address, strconv.FormatUint(uint64(s.GetPortValue()), 10))

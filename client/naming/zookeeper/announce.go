@@ -12,11 +12,11 @@ import (
 	"github.com/qiao-tx/qiao/client/naming"
 )
 
-// errLost reports a listing that ZooKeeper has lost.
+// errLost means that the node's znode no longer exists.
 var errLost = errors.New("the entry is gone: the node is not listed")
 
-// Announce implements naming.Announcer. The node is listed as long as its session lives: when the
-// process dies, or cannot reach ZooKeeper for so long, ZooKeeper forgets it.
+// Announce implements naming.Announcer. The node stays registered as long as its ZooKeeper session is alive. If the
+// process dies, or cannot reach ZooKeeper for Config.SessionTimeout, ZooKeeper deletes the node's znode.
 func (r *Registry) Announce(ctx context.Context, address string, state func(error)) error {
 	entry, err := naming.ToSeata(address)
 	if err != nil {
@@ -27,24 +27,25 @@ func (r *Registry) Announce(ctx context.Context, address string, state func(erro
 	return l.deregister(ctx)
 }
 
-// registration is one node's entry.
+// registration holds the state of one Announce call, which maintains one ephemeral znode.
 type registration struct {
 	registry *Registry
 	path     string
-	listed   bool // the node has been
-	// sessions are those of this node that may own the entry: the last one that does, and later ones to which ZooKeeper's
-	// answer was lost.
+	listed   bool // listed is true if this process has created the znode at least once.
+	// sessions holds the IDs of this process's sessions that may own the znode. They are the last session that is known
+	// to have created it, and later sessions whose attempt may have succeeded although the response was lost.
 	sessions []int64
-	warned   bool // of another process under the address
+	warned   bool // warned is true once the warning about another process with the same address has been logged.
 }
 
-// owns reports whether an entry is this process's.
+// owns reports whether the znode belongs to one of this process's sessions.
 func (l *registration) owns(entry *zk.Stat) bool {
 	return slices.Contains(l.sessions, entry.EphemeralOwner)
 }
 
-// keepAlive lists the node, calls listed, and returns when the entry is gone or ctx ends. The entry belongs to a session,
-// which ends with its connection, so each new connection makes the entry again.
+// keepAlive registers the node, calls listed, and watches the znode until it is gone or ctx ends. The znode belongs to
+// a session, and this package never resumes a session on a new connection. So keepAlive creates the znode again on each
+// new connection.
 func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 	var on *zk.Conn
 	for told := false; ; told = true {
@@ -73,8 +74,8 @@ func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 	}
 }
 
-// watch returns a channel that tells of the next change of the entry, or of the end of the connection, or an error if
-// there is no entry.
+// watch returns a channel that receives an event when the znode changes or the connection ends. It returns errLost if
+// the znode does not exist, and warns once if the znode belongs to another process.
 func (l *registration) watch(c *zk.Conn) (changes <-chan zk.Event, err error) {
 	exists, stat, changes, err := c.ExistsW(l.path)
 	switch {
@@ -89,12 +90,16 @@ func (l *registration) watch(c *zk.Conn) (changes <-chan zk.Event, err error) {
 	return changes, nil
 }
 
-// register lists the node. The entry of the process that had the address before is replaced: it would go when that one's
-// session ends. (Java's server leaves it, and is not listed afterwards.) But a node that was listed leaves the entry
-// to another process that has taken it: watch reports that one.
+// register creates the node's znode.
+//
+// If an earlier process with the same address has left a znode, register replaces it, because that znode would vanish
+// when the old session expires. (Java's server keeps the old znode, and is then no longer listed.)
+//
+// But once this process has been listed, a foreign znode means that a newer process has taken over the address.
+// register then leaves the znode alone, and watch logs a warning.
 func (l *registration) register(c *zk.Conn) error {
 	defer func() {
-		if session := c.SessionID(); session != 0 { // else there was no connection
+		if session := c.SessionID(); session != 0 { // The ID is 0 if no session was established.
 			l.sessions = append(l.sessions, session)
 		}
 	}()
@@ -113,7 +118,7 @@ func (l *registration) register(c *zk.Conn) error {
 			if l.listed && !l.owns(stat) {
 				return nil
 			}
-			// At once, so that nobody finds the node missing meanwhile.
+			// Delete and create atomically, so that no client sees the node missing in between.
 			_, err = c.Multi(&zk.DeleteRequest{Path: l.path, Version: -1}, create)
 			if errors.Is(err, zk.ErrNoNode) {
 				continue
@@ -132,8 +137,8 @@ func (l *registration) register(c *zk.Conn) error {
 	}
 }
 
-// createPath creates a node and its missing ancestors. It starts at the node, as the ACLs above a root path may forbid
-// even the attempt.
+// createPath creates a persistent znode and its missing ancestors. It works from the bottom up, because the ACLs above
+// a chroot may forbid even the attempt to create a znode that already exists.
 func createPath(c *zk.Conn, node string) error {
 	for {
 		_, err := c.Create(node, []byte("true"), 0, zk.WorldACL(zk.PermAll))
@@ -149,10 +154,10 @@ func createPath(c *zk.Conn, node string) error {
 	}
 }
 
-// deregister takes the node off the list at once, unless the entry is another process's by now.
+// deregister deletes the node's znode, unless another process has taken it over.
 func (l *registration) deregister(ctx context.Context) error {
 	if len(l.sessions) == 0 {
-		return nil // it was never listed
+		return nil // The node was never registered.
 	}
 	return l.registry.call(context.WithoutCancel(ctx), "take "+l.path+" off the list; its entry ends with its session", func(c *zk.Conn) error {
 		exists, stat, err := c.Exists(l.path)

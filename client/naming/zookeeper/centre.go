@@ -20,11 +20,13 @@ import (
 )
 
 const (
-	// settingsRoot is where Java Seata keeps its settings, one in each node, and by default their document.
+	// settingsRoot is the znode under which Java Seata stores its settings, one in each child. By default the settings
+	// document is there too.
 	settingsRoot = "/seata"
-	// DefaultDocument is Java's config.zk.nodePath.
+	// DefaultDocument is the default path of the settings document. It is also the default of Java's
+	// config.zk.nodePath.
 	DefaultDocument = settingsRoot + "/seata.properties"
-	// readers is how many settings are asked for at a time, and maxSettings how many there may be.
+	// readers is the number of settings that are read concurrently, and maxSettings limits their total number.
 	readers     = 32
 	maxSettings = 10_000
 )
@@ -37,20 +39,23 @@ const (
 //   - Watch(ctx, changed) calls changed whenever the settings may have changed, until ctx ends.
 type Centre = centre.Centre
 
-// Centre returns Seata's configuration centre in this ZooKeeper, over the same connection. document is the path of the
-// document, Java's config.zk.nodePath; empty is DefaultDocument. The centre works as long as the Registry is not closed.
+// Centre returns Seata's configuration centre in the same ZooKeeper. It shares the Registry's connection, and works
+// until the Registry is closed.
+//
+// document is the path of the settings document, like Java's config.zk.nodePath. An empty string means DefaultDocument.
 func (r *Registry) Centre(document string) *Centre {
 	return centre.In(nodes{r}, cmp.Or(document, DefaultDocument))
 }
 
-// CentreFromFile returns the Config with which Seata's own configuration file reaches the configuration centre
-// (config.type zk), and the path of the document for Registry.Centre. See package file for the file formats.
+// CentreFromFile reads the location of the configuration centre from a Seata configuration file whose config.type is
+// zk. It returns the Config for New, and the document's path for Registry.Centre. See package file for the file
+// formats.
 func CentreFromFile(path string) (cfg Config, document string, err error) {
 	get, err := file.CentreSettings(path, "zk")
 	return Config{Servers: Servers(get("serverAddr")), Username: get("username"), Password: get("password")}, get("nodePath"), err
 }
 
-// nodes are ZooKeeper's, which keep texts.
+// nodes implements centre.Keeper on ZooKeeper's znodes.
 type nodes struct{ registry *Registry }
 
 // Place implements centre.Keeper.
@@ -92,7 +97,7 @@ func (n nodes) Settings(ctx context.Context) (map[string]string, error) {
 	return values, err
 }
 
-// settings returns the paths of the root's children that are settings.
+// settings returns the paths of the children of parent whose names are keys of Seata's settings.
 func settings(parent string, children []string) (paths []string, err error) {
 	for _, name := range children {
 		if slices.ContainsFunc(centre.Prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
@@ -105,7 +110,7 @@ func settings(parent string, children []string) (paths []string, err error) {
 	return paths, nil
 }
 
-// read returns the data of those nodes that exist.
+// read fetches znodes concurrently, and returns their data by path. It omits znodes that do not exist.
 func read(conn *zk.Conn, paths []string) (map[string][]byte, error) {
 	var mu sync.Mutex
 	var failure error
@@ -136,7 +141,8 @@ func read(conn *zk.Conn, paths []string) (map[string][]byte, error) {
 
 // Follow implements centre.Keeper.
 func (n nodes) Follow(ctx context.Context, node string, changed func()) {
-	watches := make(map[string]<-chan zk.Event) // by path; ZooKeeper tells each of them once
+	// watches holds the active watches by path. A ZooKeeper watch fires only once, and must then be set again.
+	watches := make(map[string]<-chan zk.Event)
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		if err := n.watch(ctx, node, watches); err != nil {
 			clear(watches)
@@ -144,7 +150,7 @@ func (n nodes) Follow(ctx context.Context, node string, changed func()) {
 			continue
 		}
 		attempt = 0
-		changed() // also at the start, and after trouble, for what happened before
+		changed() // Also called at the start and after an error, to cover changes that were made while no watch was set.
 		cases := []reflect.SelectCase{{Dir: reflect.SelectRecv, Chan: reflect.ValueOf(ctx.Done())}}
 		paths := slices.Collect(maps.Keys(watches))
 		for _, node := range paths {
@@ -156,12 +162,12 @@ func (n nodes) Follow(ctx context.Context, node string, changed func()) {
 		}
 		delete(watches, paths[told-1])
 		if e, ok := event.Interface().(zk.Event); !ok || e.Type == zk.EventNotWatching {
-			clear(watches) // the connection was given up, with all of them
+			clear(watches) // The connection was closed, which ends all its watches.
 		}
 	}
 }
 
-// watch adds the watches that are missing.
+// watch sets the watches that are missing from watches: on the settings root, on each setting, and on the document.
 func (n nodes) watch(ctx context.Context, document string, watches map[string]<-chan zk.Event) error {
 	parent := n.registry.chroot + settingsRoot
 	return n.registry.call(ctx, "watch the settings under "+parent, func(conn *zk.Conn) error {
@@ -171,7 +177,7 @@ func (n nodes) watch(ctx context.Context, document string, watches map[string]<-
 			if children, _, events, err = conn.ChildrenW(parent); errors.Is(err, zk.ErrNoNode) {
 				var exists bool
 				if exists, _, events, err = conn.ExistsW(parent); exists {
-					continue // since just now: its children must be watched
+					continue // The root has just been created, so watch its children instead.
 				}
 			}
 			watches[parent] = events

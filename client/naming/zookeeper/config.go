@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/file"
 )
 
-// DefaultSessionTimeout is what Java uses.
+// DefaultSessionTimeout is the default of Config.SessionTimeout. Java uses the same value.
 const DefaultSessionTimeout = 6 * time.Second
 
 // Config locates ZooKeeper and selects the coordinator nodes. Only Servers is required.
@@ -24,23 +24,23 @@ type Config struct {
 	// Servers are the members of ZooKeeper, each host:port. As in a connect string, the last one may end in a root path
 	// (chroot), such as zk3:2181/shop.
 	Servers []string
-	// Cluster is the name under which the coordinator's nodes are listed. Java clients find it by their transaction
-	// service group. Default "default".
+	// Cluster is the name under which the coordinator's nodes are registered. Java clients map their transaction
+	// service group to this name. Default "default".
 	Cluster string
-	// Username and Password are for ZooKeeper's scheme digest.
+	// Username and Password are the credentials for ZooKeeper's digest authentication scheme.
 	Username, Password string
-	// TLS is for a ZooKeeper with TLS, and Servers then name its secure client port.
+	// TLS enables and configures TLS. Servers must then name ZooKeeper's secure client port.
 	TLS *tls.Config
 	// SessionTimeout is how long a crashed node stays listed. ZooKeeper may choose a longer one. Default 6 s, as in
 	// Java.
 	SessionTimeout time.Duration
-	// Logger gets warnings of invalid entries, and of another process that is listed under a node's address. Nil
-	// means slog.Default.
+	// Logger receives warnings about invalid entries, and about another process that is registered with a node's
+	// address. Nil means slog.Default.
 	Logger *slog.Logger
 }
 
-// FromFile returns the Config that Seata's own configuration files give the clients of a transaction service group
-// ("" is "default_tx_group"). See package file for the file formats.
+// FromFile reads a Config from a Seata configuration file whose registry.type is zk. It selects the cluster that serves
+// the transaction service group; an empty group means "default_tx_group". See package file for the file formats.
 func FromFile(path, group string) (Config, error) {
 	s, cluster, err := file.Registry(path, "zk", group)
 	if err != nil {
@@ -60,7 +60,7 @@ func FromFile(path, group string) (Config, error) {
 	return cfg, nil
 }
 
-// Servers splits a connect string at its commas, and adds the port 2181 where there is none.
+// Servers splits a comma-separated connect string, and adds port 2181 to addresses that have no port.
 func Servers(list string) (servers []string) {
 	for _, s := range naming.List(list) {
 		host, _, _ := strings.Cut(s, "/")
@@ -79,7 +79,7 @@ func (cfg Config) ensemble() (addresses []string, chroot string) {
 	return addresses, chroot
 }
 
-// withDefaults returns a checked copy of cfg without zero values.
+// withDefaults validates cfg and returns a copy with the defaults filled in.
 func (cfg Config) withDefaults() (Config, error) {
 	if len(cfg.Servers) == 0 {
 		return cfg, errors.New("zookeeper: no server is given; name one such as 127.0.0.1:2181")

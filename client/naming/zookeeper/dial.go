@@ -12,13 +12,15 @@ import (
 	"github.com/go-zookeeper/zk"
 )
 
-// members are the servers, one after the other. They keep their names, by which TLS knows them and which
-// may lead to another address tomorrow; the library's own list has addresses.
+// members is a zk.HostProvider that offers the servers in round-robin order. The library's default provider resolves
+// host names to IP addresses once. members keeps the names, because TLS verifies them, and because a name may later
+// resolve to another address.
 type members struct {
 	mu      sync.Mutex
 	servers []string
 	next    int
-	tried   int // since the last pause
+	tried   int // tried counts the attempts since the last pause.
+	// reached is true once a session has been established.
 	reached bool
 }
 
@@ -29,7 +31,7 @@ func (m *members) Init(servers []string) error {
 
 func (m *members) Len() int { return len(m.servers) }
 
-// Next returns a server, and whether all have been tried, so that it is time for a pause.
+// Next returns the next server to try. all is true when every server has been tried, which makes the library pause.
 func (m *members) Next() (server string, all bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -48,15 +50,15 @@ func (m *members) Connected() {
 	m.reached = true
 }
 
-// joined reports whether there has been a session with one of them.
+// joined reports whether a session has ever been established.
 func (m *members) joined() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.reached
 }
 
-// dialer connects to a server, with TLS if it is configured. The library does not tell why a connection
-// fails, so the dialer keeps the reason.
+// dialer connects to a server, with TLS if it is configured. It records the last connection error, because the library
+// does not report why a connection failed.
 type dialer struct {
 	tls *tls.Config
 
@@ -64,12 +66,15 @@ type dialer struct {
 	lastError error
 }
 
-// errOnce reports a connection that was lost, and is not made again.
+// errOnce is returned when the library tries to reconnect after losing a session's connection. See dialer.once.
 var errOnce = errors.New("the connection to ZooKeeper was lost")
 
-// once returns a way to connect until there is a session, and never again. The library would resume the session and
-// ask for its watches as of the last answer that it has read. If another request is answered first, ZooKeeper says
-// nothing of the changes while there was no connection (go-zookeeper/zk, pull request 35). A new session has new watches.
+// once returns a zk.Dialer that works until a session has been established, and refuses to reconnect after that. The
+// Registry then opens a new session, with new watches.
+//
+// This avoids a bug in the library (go-zookeeper/zk, pull request 35). After reconnecting, it resumes the session and
+// restores its watches as of the last response that it has read. If the response to another request arrives first,
+// ZooKeeper never reports the changes that happened during the disconnection.
 func (d *dialer) once(hosts *members) zk.Dialer {
 	return func(network, address string, timeout time.Duration) (net.Conn, error) {
 		if hosts.joined() {
@@ -100,7 +105,7 @@ func (d *dialer) note(err error) {
 	d.lastError = err
 }
 
-// explain adds to an error why there is no connection.
+// explain adds the last connection error, if there is one, to err.
 func (d *dialer) explain(err error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -110,8 +115,8 @@ func (d *dialer) explain(err error) error {
 	return fmt.Errorf("%w: %w", err, d.lastError)
 }
 
-// connection tells the dialer what becomes of it: a server may refuse a certificate when the handshake is
-// complete for the client.
+// connection is a net.Conn that records the result of each read in its dialer. This is needed because a server may
+// reject the client's certificate after the client considers the TLS handshake complete.
 type connection struct {
 	net.Conn
 	dialer *dialer

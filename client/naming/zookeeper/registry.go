@@ -12,22 +12,22 @@ import (
 	"github.com/qiao-tx/qiao/client/naming"
 )
 
-// root is where Java Seata keeps its clusters.
+// root is the znode under which Java Seata registers its clusters.
 const root = "/registry/zk"
 
-// ErrClosed reports a Registry that is closed.
+// ErrClosed is returned when a Registry is used after Close.
 var ErrClosed = errors.New("the ZooKeeper registry is closed")
 
-// Registry is the registry of one cluster of coordinators. It is safe for concurrent use.
+// Registry finds and registers the nodes of one coordinator cluster in ZooKeeper. It is safe for concurrent use.
 type Registry struct {
 	cfg       Config
 	addresses []string
-	chroot    string // precedes every path
-	path      string // of the cluster, with chroot
+	chroot    string // chroot is prepended to every path.
+	path      string // path is the cluster's znode, including chroot.
 
 	mu     sync.Mutex
 	conn   *zk.Conn
-	known  *zk.Conn // that ZooKeeper has heard the password on
+	known  *zk.Conn // known is the connection that has already been authenticated.
 	closed bool
 
 	entries naming.Entries
@@ -79,6 +79,8 @@ type discardLogger struct{}
 
 func (discardLogger) Printf(string, ...any) {}
 
+// connected returns the current connection, and starts a new one if there is none. A connection is discarded as soon as
+// it loses its session (see dialer.once).
 func (r *Registry) connected() (*zk.Conn, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -96,7 +98,7 @@ func (r *Registry) connected() (*zk.Conn, error) {
 	}
 	r.conn = conn
 	go func() {
-		for range events { // until conn is closed
+		for range events { // The channel is closed when conn is closed.
 			if hosts.joined() && conn.State() != zk.StateHasSession {
 				r.disconnect(conn)
 			}
@@ -105,8 +107,11 @@ func (r *Registry) connected() (*zk.Conn, error) {
 	return conn, nil
 }
 
-// call makes requests that take naming.RequestWait at most. The library waits for a server without end, so
-// who waits too long gives up the connection, with all that waits there; the next use makes another.
+// call runs requests on an authenticated connection, with a timeout of naming.RequestWait. what describes the operation
+// in errors.
+//
+// The library's requests have no timeout. So when the timeout expires or ctx ends, call closes the connection, which
+// also fails all other requests that are waiting on it. The next call opens a new connection.
 func (r *Registry) call(ctx context.Context, what string, requests func(c *zk.Conn) error) error {
 	conn, err := r.connected()
 	if err != nil {
@@ -125,7 +130,8 @@ func (r *Registry) call(ctx context.Context, what string, requests func(c *zk.Co
 	select {
 	case err = <-answered:
 		if errors.Is(err, zk.ErrNoServer) {
-			// A server that has lost its data refuses connections that know of later changes.
+			// Start over with a new connection. A server that has lost its data refuses clients that have seen later
+			// changes than it has.
 			r.disconnect(conn)
 			err = r.dialer.explain(err)
 		}
@@ -157,6 +163,7 @@ func (r *Registry) authenticate(conn *zk.Conn) error {
 	return nil
 }
 
+// disconnect closes conn, so that the next call of connected opens a new connection.
 func (r *Registry) disconnect(conn *zk.Conn) {
 	r.mu.Lock()
 	if r.conn == conn {
@@ -200,7 +207,7 @@ func (r *Registry) Watch(ctx context.Context, changed func()) {
 			continue
 		}
 		attempt = 0
-		changed() // also at the start, and after trouble, for what happened before
+		changed() // Also called at the start and after an error, to cover changes that were made while no watch was set.
 		select {
 		case <-events:
 		case <-ctx.Done():
@@ -208,8 +215,8 @@ func (r *Registry) Watch(ctx context.Context, changed func()) {
 	}
 }
 
-// nextChange returns a channel that tells of the next change of the list, or that the connection was
-// given up.
+// nextChange sets a watch on the cluster's children, or on the creation of its znode if that does not exist. The
+// returned channel receives an event at the next change, or when the connection is closed.
 func (r *Registry) nextChange(ctx context.Context) (events <-chan zk.Event, err error) {
 	err = r.call(ctx, "watch "+r.path, func(c *zk.Conn) (err error) {
 		for {

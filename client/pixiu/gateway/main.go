@@ -21,7 +21,7 @@ func main() {
 	ctx := context.Background()
 	c, err := client.Open(ctx, client.Config{
 		Addresses: strings.Split(os.Getenv("COORDINATORS"), ","), ApplicationID: "gateway",
-		DoNotWait: true, // the gateway starts without a coordinator, too
+		DoNotWait: true, // Start even if no coordinator is reachable.
 	})
 	if err != nil {
 		log.Fatal(err)

@@ -1,5 +1,7 @@
 // Command qiao-relay connects services to coordinators in another network through a RocketMQ broker.
-// See docs/rocketmq.md.
+//
+// Relays work in pairs. One runs beside a service (--forward) and listens on a loopback port. The other runs in the
+// coordinators' network (--coordinator) and connects to them. See docs/rocketmq.md.
 package main
 
 import (
@@ -39,14 +41,14 @@ Flags:
 type options struct {
 	topic, brokerCA           string
 	nameServers, coordinators []string
-	forwards                  map[string]string // coordinators by local address
+	forwards                  map[string]string // forwards maps a local address to a coordinator's address.
 	tls                       certs.Files
 	json                      bool
 }
 
 func main() { os.Exit(execute(os.Args[1:], os.Stdout, os.Stderr)) }
 
-// execute returns the exit code.
+// execute runs the command and returns its exit code.
 func execute(arguments []string, stdout, stderr io.Writer) int {
 	var o options
 	flags := o.flags()
@@ -60,7 +62,8 @@ func execute(arguments []string, stdout, stderr io.Writer) int {
 		return 0
 	}
 	log := slog.New(slog.NewTextHandler(stderr, nil))
-	if o.json || slices.Contains(arguments, "--json") { // parsing stops at an error
+	if o.json || slices.Contains(arguments, "--json") {
+		// Parsing stops at the first error, so it may not have reached --json.
 		log = slog.New(slog.NewJSONHandler(stderr, nil))
 	}
 	if err := cmp.Or(err, o.check(flags.Args())); err != nil {

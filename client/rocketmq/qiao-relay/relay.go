@@ -23,7 +23,9 @@ const (
 	probeInterval    = time.Second
 )
 
-// allow is the coordinators' side: it dials the listed addresses and no others, and marks each connection as relayed.
+// allow returns the tunnel's accept function for the relay in the coordinators' network. It dials only the listed
+// addresses. Each connection starts with a preface that marks it as relayed, so that the coordinator does not treat the
+// client as local.
 func allow(coordinators []string, log *slog.Logger) func(string) tunnel.Dialer {
 	return func(target string) tunnel.Dialer {
 		if !slices.Contains(coordinators, target) {
@@ -44,23 +46,27 @@ func allow(coordinators []string, log *slog.Logger) func(string) tunnel.Dialer {
 	}
 }
 
-// forwarder is the services' side. Its TLS ends at the coordinator, so neither broker nor the other relay is trusted
-// with what the services send.
+// forwarder implements the relay that runs beside a service. It accepts plain connections on loopback ports, and
+// forwards them through the tunnel with TLS. The TLS session ends at the coordinator, so neither the broker nor the
+// other relay can read the service's traffic.
 type forwarder struct {
 	endpoint     *tunnel.Endpoint
 	certificates *certs.Source
 	log          *slog.Logger
 }
 
-// serve forwards a port's connections until ctx ends. The port is closed while the coordinator cannot be reached:
-// Java's client tries another node at once if it is refused, but waits for its time-out if it is accepted and dropped.
+// serve forwards the connections of one port to a coordinator until ctx ends.
+//
+// It closes the port while the coordinator is unreachable. Java's client tries another node at once if its connection
+// is refused, but waits for its timeout if the connection is accepted and then dropped.
 func (f forwarder) serve(ctx context.Context, l net.Listener, coordinator string) {
 	for ; l != nil; l = f.reopen(ctx, l.Addr().String(), coordinator) {
 		f.accept(ctx, l, coordinator)
 	}
 }
 
-// accept closes l and returns when a connection has failed on the coordinator's side.
+// accept accepts and forwards connections. When a connection fails on the coordinator's side, accept closes l and
+// returns.
 func (f forwarder) accept(ctx context.Context, l net.Listener, coordinator string) {
 	defer l.Close()
 	defer context.AfterFunc(ctx, func() { _ = l.Close() })()
@@ -75,14 +81,14 @@ func (f forwarder) accept(ctx context.Context, l net.Listener, coordinator strin
 		go func() {
 			defer service.Close()
 			if err := f.forward(ctx, service, coordinator); err != nil && ctx.Err() == nil {
-				_ = l.Close() // before the service can reconnect
+				_ = l.Close() // Close the port before the service can reconnect.
 				f.log.Warn("a connection failed", "coordinator", coordinator, "error", err)
 			}
 		}()
 	}
 }
 
-// reopen listens again as soon as the coordinator answers. It returns nil when ctx has ended.
+// reopen probes the coordinator until it responds, and then listens on local again. It returns nil if ctx ends first.
 func (f forwarder) reopen(ctx context.Context, local, coordinator string) net.Listener {
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		probe, err := f.dial(ctx, coordinator)
@@ -102,14 +108,15 @@ func (f forwarder) reopen(ctx context.Context, local, coordinator string) net.Li
 	return nil
 }
 
+// dial opens a tunnelled connection to the coordinator, and completes the TLS handshake.
 func (f forwarder) dial(ctx context.Context, coordinator string) (*tls.Conn, error) {
 	stream, err := f.endpoint.Dial(coordinator)
 	if err != nil {
 		return nil, err
 	}
-	host, _, _ := net.SplitHostPort(coordinator) // checked at the start
+	host, _, _ := net.SplitHostPort(coordinator) // The address was validated at startup.
 	config := f.certificates.Client(host)
-	config.MinVersion = tls.VersionTLS13 // earlier versions show the certificates to the broker
+	config.MinVersion = tls.VersionTLS13 // Earlier versions would reveal the certificates to the broker.
 	secure := tls.Client(stream, config)
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
@@ -121,7 +128,8 @@ func (f forwarder) dial(ctx context.Context, coordinator string) (*tls.Conn, err
 	return secure, nil
 }
 
-// forward returns nil if it was the service that ended the connection.
+// forward copies data between a service's connection and the coordinator until one side closes. It returns nil if the
+// service closed the connection, and an error otherwise.
 func (f forwarder) forward(ctx context.Context, service net.Conn, coordinator string) error {
 	secure, err := f.dial(ctx, coordinator)
 	if err != nil {
@@ -129,7 +137,8 @@ func (f forwarder) forward(ctx context.Context, service net.Conn, coordinator st
 	}
 	defer secure.NetConn().Close()
 	go func() {
-		if _, err := io.Copy(secure, service); !errors.Is(err, io.ErrClosedPipe) { // else the stream has ended first
+		if _, err := io.Copy(secure, service); !errors.Is(err, io.ErrClosedPipe) {
+			// The service has ended the connection. ErrClosedPipe would mean that the tunnel's stream ended first.
 			_ = secure.NetConn().Close()
 		}
 	}()

@@ -11,7 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/client/rocketmq/internal/tunnel"
 )
 
-// topic carries the tunnel's packets. A message's tag is its recipient.
+// topic carries the tunnel's packets as RocketMQ messages. A message's tag is the address of the receiving endpoint.
 type topic struct {
 	*remoting.Topic
 	group string
@@ -19,14 +19,16 @@ type topic struct {
 
 func tag(address uint64) string { return strconv.FormatUint(address, 16) }
 
-// publish makes one attempt, also while the relay stops. Send logs a failure, and the tunnel repeats what is lost.
+// publish sends a packet once, even while the relay is shutting down. It ignores errors, because Send logs them and the
+// tunnel retransmits lost packets.
 func (t topic) publish(to uint64, packet []byte) {
 	m := primitive.NewMessage("", nil).WithTag(tag(to))
 	m.WithProperty(primitive.PropertyWaitStoreMsgOk, "false")
 	_ = t.Send(context.Background(), remoting.Message{Properties: m.MarshallProperties(), Body: packet})
 }
 
-// serve gives an endpoint the new packets for its address and its aliases, until ctx and its connections have ended.
+// serve receives the new packets for e's address and for aliases, and delivers them to e. It returns when ctx and all
+// of e's connections have ended.
 func (t topic) serve(ctx context.Context, e *tunnel.Endpoint, aliases ...uint64) {
 	s := remoting.Subscription{Group: t.group, Tags: tag(e.Address)}
 	for _, alias := range aliases {
@@ -34,7 +36,8 @@ func (t topic) serve(ctx context.Context, e *tunnel.Endpoint, aliases ...uint64)
 	}
 	s.Deliver = func(_ context.Context, _ string, messages []byte) {
 		for _, m := range primitive.DecodeMessage(messages) {
-			e.Deliver(bytes.Clone(m.Body)) // a part would keep the whole answer in memory
+			// Copy the body, because a slice of it would keep the whole pull response in memory.
+			e.Deliver(bytes.Clone(m.Body))
 		}
 	}
 	t.Follow(ctx, s)

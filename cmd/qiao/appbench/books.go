@@ -9,24 +9,29 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
-// books compare the databases with what the callers were told.
+// books checks that the databases agree with the outcomes that the callers saw. It records a sum over each of the
+// workload's tables (an account) before the run. Afterwards, each sum must have changed by exactly the total of the
+// committed orders.
 type books struct {
 	pools    Pools
 	accounts []account
-	opening  []int64
+	// opening holds the sum of each account before the first order.
+	opening []int64
 }
 
+// openBooks records the initial sum of each account.
 func openBooks(ctx context.Context, p Pools, accounts []account) (b books, err error) {
 	b = books{pools: p, accounts: accounts}
 	b.opening, err = b.sums(ctx, accounts)
 	return b, err
 }
 
+// sums queries the current sum of each account.
 func (b books) sums(ctx context.Context, accounts []account) ([]int64, error) {
 	sums := make([]int64, len(accounts))
 	for i, a := range accounts {
 		query := "SELECT COALESCE(SUM(" + a.term + "), 0) FROM " + a.table
-		var text string // SQLite's sum of decimals is a float, such as 1e+06
+		var text string // The sum is scanned as text because SQLite returns a sum of decimals as a float, such as 1e+06.
 		if err := b.pools.DB[a.database].QueryRowContext(ctx, query).Scan(&text); err != nil {
 			return nil, fmt.Errorf("check the books: %w", err)
 		}
@@ -39,16 +44,19 @@ func (b books) sums(ctx context.Context, accounts []account) ([]int64, error) {
 	return sums, nil
 }
 
-// undoRecords count the branches whose phase two is outstanding. A record with status 1 is a rollback's marker.
+// undoRecords are two accounts, one per database, that count the branches still waiting for phase two. Records with
+// log_status 1 are not counted: they are only markers that a rollback has left.
 var undoRecords = []account{{0, "undo_log", "1 - log_status"}, {1, "undo_log", "1 - log_status"}}
 
-// awaitPhaseTwo waits until the undo records are gone, at most for patience.
+// awaitPhaseTwo waits until the undo records are gone or the patience timeout expires. A timeout is not an error.
 func (b books) awaitPhaseTwo(ctx context.Context, patience time.Duration) error {
 	_, _, err := books{pools: b.pools}.audit(ctx, nil, patience)
 	return err
 }
 
-// audit waits for phase two, at most for patience, and describes the accounts that did not change by committed.
+// audit polls until phase two has finished and the books balance, or until the patience timeout expires. committed
+// holds the expected change of each account. audit returns a description of each account that changed by a different
+// amount, and the number of undo records that remain.
 func (b books) audit(ctx context.Context, committed []int64, patience time.Duration) (wrong []string, undo int64, err error) {
 	for deadline := time.Now().Add(patience); ; _ = sleep.For(ctx, 50*time.Millisecond) {
 		records, err := b.sums(ctx, undoRecords)

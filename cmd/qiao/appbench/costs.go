@@ -9,18 +9,21 @@ import (
 // cpuClock returns the CPU time that a database server has used so far.
 type cpuClock func() (time.Duration, error)
 
-// costs adds up what the turns of one mode have used.
+// costs accumulates the CPU time, allocations and database traffic of one measurement over all of its turns.
 type costs struct {
 	traffic traffic
-	// database is nil if the server's processes are unknown, and databaseErr says why it could not be read.
-	database    cpuClock
+	// database reads the database server's CPU time. It is nil if the server's processes could not be identified.
+	database cpuClock
+	// databaseErr is the first error from reading that clock.
 	databaseErr error
 
 	cpu, databaseCPU                         time.Duration
 	allocations, statements, prepares, bytes int64
 }
 
-// during adds what is used while work runs. Reading the database's clock stays out of this process's share.
+// during runs work and adds its resource usage to the totals. It subtracts each counter's value before the call and
+// adds the value after it. The database's clock is read first and last, so that the cost of reading it is not charged
+// to this process.
 func (c *costs) during(work func() error) error {
 	c.addDatabase(-1)
 	c.addProcess(-1)
@@ -30,6 +33,7 @@ func (c *costs) during(work func() error) error {
 	return err
 }
 
+// addDatabase adds the database server's current CPU time to the total, multiplied by sign (1 or -1).
 func (c *costs) addDatabase(sign time.Duration) {
 	if c.database == nil {
 		return
@@ -39,6 +43,7 @@ func (c *costs) addDatabase(sign time.Duration) {
 	c.databaseErr = cmp.Or(c.databaseErr, err)
 }
 
+// addProcess adds this process's current counters to the totals, multiplied by sign (1 or -1).
 func (c *costs) addProcess(sign int64) {
 	var memory runtime.MemStats
 	runtime.ReadMemStats(&memory)
@@ -49,7 +54,9 @@ func (c *costs) addProcess(sign int64) {
 	c.bytes += sign * c.traffic.bytes.Load()
 }
 
-// divide sets the figures of r that are known. Behind a Network, those of this process would include the proxies.
+// divide divides the totals by the number of orders and stores the averages in r. Figures that were not measured stay
+// nil. If proxies is true, a Network runs in this process. The process's CPU time and allocations are then omitted,
+// because they would include the work of the proxies.
 func (c *costs) divide(r *Result, orders int64, proxies bool) {
 	if orders == 0 || r.Committed == 0 {
 		return

@@ -4,4 +4,5 @@ package appbench
 
 import "time"
 
+// cpuTime returns 0, which means that the CPU time is unknown on this platform.
 func cpuTime() time.Duration { return 0 }

@@ -20,14 +20,16 @@ import (
 	"github.com/qiao-tx/qiao/internal/bounded"
 )
 
-// serverPrograms tell a database from a proxy, a pooler or a tunnel.
+// serverPrograms are the process names of database servers. They distinguish a real server from a proxy, a connection
+// pooler or a tunnel.
 var serverPrograms = []string{"mariadbd", "mysqld", "postgres", "postmaster"}
 
 var errNotLocal = errors.New("no process of a database server is seen to hold the other end of a connection; " +
 	"connect by TCP directly to a server on this machine, as root or as the server's user")
 
-// cpuClock finds the server's processes by the socket that it has accepted. A process id that the server reports could
-// be that of another machine or container.
+// cpuClock returns a function that reads the CPU time of the database server, which must run on this machine. To
+// identify the server, it opens a connection and looks for the process that holds the other end. It does not ask the
+// server for its process id, because that id could belong to another machine or container.
 func (s Server) cpuClock(ctx context.Context) (cpuClock, error) {
 	var conn net.Conn
 	dsn, release, err := s.intercept(func(c net.Conn) net.Conn {
@@ -60,7 +62,8 @@ func serverOf(conn net.Conn) (process, bool) {
 		if inode == "" || !slices.Contains(serverPrograms, p.program) || !p.holds("socket:["+inode+"]") {
 			continue
 		}
-		if parent, err := readProcess(p.parent); err == nil && parent.program == p.program { // p is a backend of PostgreSQL
+		if parent, err := readProcess(p.parent); err == nil && parent.program == p.program {
+			// p is a PostgreSQL backend, and its parent is the main process.
 			return parent, true
 		}
 		return p, true
@@ -68,12 +71,13 @@ func serverOf(conn net.Conn) (process, bool) {
 	return process{}, false
 }
 
-// socketInode returns "" if this network namespace has no such TCP socket.
+// socketInode returns the inode of the TCP socket with the given addresses, or "" if there is none in this network
+// namespace.
 func socketInode(local, remote net.Addr) string {
 	const localField, remoteField, inodeField = 1, 2, 9
 	for file, form := range map[string]func(net.IP) net.IP{"/proc/net/tcp": net.IP.To4, "/proc/net/tcp6": net.IP.To16} {
 		ends := [2]string{procAddress(local, form), procAddress(remote, form)}
-		table, _ := bounded.Text.ReadFile(file) // a kernel without IPv6 lacks the second
+		table, _ := bounded.Text.ReadFile(file) // /proc/net/tcp6 is missing on a kernel without IPv6
 		for line := range strings.Lines(string(table)) {
 			fields := strings.Fields(line)
 			if len(fields) > inodeField && ends == [2]string{fields[localField], fields[remoteField]} {
@@ -84,7 +88,8 @@ func socketInode(local, remote net.Addr) string {
 	return ""
 }
 
-// procAddress writes an address as /proc/net does, in words of the machine's byte order.
+// procAddress formats an address as /proc/net/tcp does: the IP address as hexadecimal 32-bit words in the machine's
+// byte order, then the port. On a little-endian machine, 127.0.0.1:3306 becomes "0100007F:0CEA".
 func procAddress(address net.Addr, form func(net.IP) net.IP) (text string) {
 	tcp, ok := address.(*net.TCPAddr)
 	if !ok {
@@ -96,12 +101,13 @@ func procAddress(address net.Addr, form func(net.IP) net.IP) (text string) {
 	return fmt.Sprintf("%s:%04X", text, tcp.Port)
 }
 
+// process holds the fields of /proc/PID/stat that are needed to measure a server's CPU time.
 type process struct {
 	id, parent int
 	program    string
-	// started tells the process from a later one with its id.
+	// started is the start time. It distinguishes the process from a later process that reuses its id.
 	started string
-	// reaped is the CPU time of its children that have ended.
+	// reaped is the CPU time of the child processes that have exited.
 	reaped time.Duration
 }
 
@@ -120,7 +126,8 @@ func processes() (all []process) {
 }
 
 func readProcess(id int) (process, error) {
-	const parent, childrenUser, childrenSystem, started = 1, 13, 14, 19 // after the program's name
+	// These are indexes into the fields that follow the program's name.
+	const parent, childrenUser, childrenSystem, started = 1, 13, 14, 19
 	const tick = 10 * time.Millisecond
 	stat, err := bounded.Text.ReadFile(fmt.Sprintf("/proc/%d/stat", id))
 	if err != nil {
@@ -132,7 +139,7 @@ func readProcess(id int) (process, error) {
 		return process{}, fmt.Errorf("/proc/%d/stat has an unknown format", id)
 	}
 	number := func(field int) int {
-		n, _ := strconv.Atoi(fields[field]) // it is one
+		n, _ := strconv.Atoi(fields[field]) // these fields are always numeric
 		return n
 	}
 	return process{
@@ -141,6 +148,7 @@ func readProcess(id int) (process, error) {
 	}, nil
 }
 
+// holds reports whether the process has an open descriptor for file, such as "socket:[12345]".
 func (p process) holds(file string) bool {
 	descriptors, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", p.id)) // the pattern is valid
 	return slices.ContainsFunc(descriptors, func(descriptor string) bool {
@@ -149,7 +157,7 @@ func (p process) holds(file string) bool {
 	})
 }
 
-// cpuWithChildren returns the CPU time of p and of all children that it has had.
+// cpuWithChildren returns the CPU time of p and of all its children, both running and exited.
 func (p process) cpuWithChildren() (time.Duration, error) {
 	const attempts = 100
 	for range attempts {
@@ -159,22 +167,26 @@ func (p process) cpuWithChildren() (time.Duration, error) {
 		}
 		running, err := p.cpuOfRunning()
 		after, _ := readProcess(p.id)
-		if err == nil && after == before { // otherwise a child has ended meanwhile, and its time has moved
+		if err == nil && after == before {
+			// No child exited during the reading. An exit would have moved the child's time from running to reaped, and
+			// the loop would read again.
 			return running + before.reaped, nil
 		}
 	}
 	return 0, errors.New("the server's processes keep ending while they are read")
 }
 
-// cpuOfRunning reads the clocks of the processes, since the ticks of /proc are too coarse for a low rate.
+// cpuOfRunning returns the CPU time of p and its running children. It reads their CPU clocks, because the 10 ms ticks
+// in /proc are too coarse for a low order rate.
 func (p process) cpuOfRunning() (sum time.Duration, err error) {
 	const schedulerClock = 2
 	for _, other := range processes() {
 		if other.id != p.id && other.parent != p.id {
 			continue
 		}
+		// The clock id below is computed as in clock_getcpuclockid(3).
 		var used unix.Timespec
-		if err := unix.ClockGettime(int32(^other.id<<3|schedulerClock), &used); err != nil { // the id of clock_getcpuclockid(3)
+		if err := unix.ClockGettime(int32(^other.id<<3|schedulerClock), &used); err != nil {
 			return 0, err
 		}
 		sum += time.Duration(used.Nano())

@@ -15,14 +15,16 @@ import (
 const insertUndo = `INSERT INTO undo_log (branch_id, xid, context, rollback_info, log_status, log_created, log_modified)
 	VALUES (?, ?, 'serializer=json', ?, 0, CURRENT_TIMESTAMP, CURRENT_TIMESTAMP)`
 
-// floor does the database's share of AT by hand, with prepared statements: it reads the images, writes an undo record
-// in each local transaction, and deletes the records in batches. It parses nothing and takes no global locks.
+// floor implements the mode "floor", which shows the minimum that AT must cost in the database. It runs AT's extra SQL
+// by hand, with prepared statements: it reads the row images, writes an undo record in each local transaction, and
+// deletes the undo records in batches. It parses no SQL and takes no global locks.
 type floor struct {
 	Pools
+	// prepared maps SQL text to its prepared statement, for each database.
 	prepared [2]map[string]*sql.Stmt
 
 	mu       sync.Mutex
-	finished [2][]any // XIDs of undo records to delete
+	finished [2][]any // XIDs of the undo records to delete, for each database
 }
 
 func openFloor(ctx context.Context, s Setup) (Service, error) {
@@ -42,7 +44,8 @@ func openFloor(ctx context.Context, s Setup) (Service, error) {
 	}}, nil
 }
 
-// prepare prepares the statements of the first orders, which include every kind.
+// prepare prepares all statements that the workload uses. It finds them in the first ten orders, which include every
+// kind of statement.
 func (f *floor) prepare(ctx context.Context, w Workload) (err error) {
 	for id := range int64(10) {
 		for _, step := range w.order(id).Steps {
@@ -57,7 +60,8 @@ func (f *floor) prepare(ctx context.Context, w Workload) (err error) {
 	return err
 }
 
-// withImages adds the queries for the before and after images, which are the statements that return *.
+// withImages returns the statements together with the queries that read their before and after images. An image query
+// can be recognized by its "*" (SELECT * or RETURNING *).
 func (f *floor) withImages(statements []Statement) (all []Statement) {
 	for _, s := range statements {
 		if s.isUpdate() {
@@ -90,6 +94,7 @@ func (f *floor) place(ctx context.Context, o Order) error {
 	})
 }
 
+// branch runs one step in tx and writes an undo record with the step's row images.
 func (f *floor) branch(ctx context.Context, tx *sql.Tx, xid string, step Step) error {
 	prepared := f.prepared[step.Database]
 	var images [][]any
@@ -109,6 +114,7 @@ func (f *floor) branch(ctx context.Context, tx *sql.Tx, xid string, step Step) e
 	return err
 }
 
+// deleteUndo deletes the undo records of finished steps every 100 ms, until stop is closed.
 func (f *floor) deleteUndo(ctx context.Context, stop <-chan struct{}) error {
 	for {
 		select {

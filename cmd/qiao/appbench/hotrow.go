@@ -8,20 +8,22 @@ import (
 )
 
 const (
-	// hotCallers keep the next order waiting for the row at all times.
+	// hotCallers is the number of concurrent callers. It is large enough that an order is always waiting for the row.
 	hotCallers = 4
-	// Of hotOrders, one in hotDeclineEvery is declined. That yields about seven samples of one kind, and fourteen of the other.
+	// hotOrders is the number of orders to run, and every hotDeclineEvery-th order is declined. That yields about
+	// fourteen samples of two consecutive commits, and seven samples with a declined order between the commits.
 	hotOrders, hotDeclineEvery = 31, 4
 )
 
-// ending is the count of round trips at which an order has returned.
+// ending records an order's error, and the value of Network.Trips when the order returned.
 type ending struct {
 	trips int
 	err   error
 }
 
-// countHotRow lets orders queue for the hot row, and counts the round trips from one commit to the next. So whatever a
-// waiter can do ahead, such as queueing in the database under XA, does not count.
+// countHotRow measures how many round trips an order occupies a contended row. It makes orders queue for the row, and
+// counts the round trips from one commit to the next. Work that a waiting order can do in advance, such as queueing in
+// the database under XA, is therefore not counted. See tripsBetweenCommits for the results.
 func (m *measurement) countHotRow(ctx context.Context) (committed, declined int) {
 	m.Network.setLockstep(true)
 	defer m.Network.setLockstep(false)
@@ -34,7 +36,7 @@ func (m *measurement) countHotRow(ctx context.Context) (committed, declined int)
 	for range hotCallers {
 		callers.Go(func() {
 			for n := taken.Add(1); n <= hotOrders && ctx.Err() == nil; n = taken.Add(1) {
-				order := m.nextOrder().withoutPauses() // during a pause, the traffic of others would count
+				order := m.nextOrder().withoutPauses() // During a pause, the traffic of other orders would be counted.
 				order.Declined = n%hotDeclineEvery == 0
 				err := m.place(ctx, order, 0)
 				mu.Lock()
@@ -47,7 +49,8 @@ func (m *measurement) countHotRow(ctx context.Context) (committed, declined int)
 	return tripsBetweenCommits(endings)
 }
 
-// tripsBetweenCommits returns the median distance of consecutive commits, and what one declined order between them adds.
+// tripsBetweenCommits returns the median number of round trips between two consecutive commits, and the number that one
+// declined order between them adds. A result is 0 if there are no samples for it.
 func tripsBetweenCommits(endings []ending) (committed, declined int) {
 	var direct, overDeclined []int
 	for i, e := range endings {

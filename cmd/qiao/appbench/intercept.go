@@ -12,8 +12,10 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 )
 
-// intercept returns a DSN, valid in this process until release, whose connections pass through wrap. That costs next to
-// nothing, whereas a proxy would add to the times that are measured. wrap is above TLS on PostgreSQL, and below it on MySQL.
+// intercept returns a DSN whose connections are wrapped by wrap. The DSN is valid only in this process, and only until
+// release is called. A wrapper costs almost nothing, whereas a proxy would add to the measured latencies.
+//
+// On PostgreSQL, wrap sits above TLS and sees plain text. On MySQL, it sits below TLS and sees the encrypted bytes.
 func (s Server) intercept(wrap func(net.Conn) net.Conn) (dsn string, release func(), err error) {
 	if s.Driver == "pgx" {
 		cfg, err := pgx.ParseConfig(s.DSN)
@@ -40,7 +42,8 @@ func (s Server) intercept(wrap func(net.Conn) net.Conn) (dsn string, release fun
 	return cfg.FormatDSN(), func() { mysql.DeregisterDialContext(cfg.Net) }, nil
 }
 
-// socket lets MySQL's driver check a pooled connection before its use, as it does in an application.
+// socket adds the SyscallConn method back to a wrapped connection. The MySQL driver needs that method to check a pooled
+// connection before using it, as it does in a real application.
 type socket struct {
 	net.Conn
 	raw syscall.Conn

@@ -14,7 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
-// measurement is one workload in one mode, with databases and a service of its own.
+// measurement runs one workload in one mode. It has its own databases and its own service. Options.measure calls its
+// steps in this order: open, warmUp, takeTurn (once for each turn), conclude and close.
 type measurement struct {
 	Options
 	mode     Mode
@@ -23,10 +24,12 @@ type measurement struct {
 	service  Service
 	books    books
 	cleanups []func() error
+	// progress ticks when the next progress line is due.
 	progress <-chan time.Time
 
-	// last is the id of the latest order, and costed how many orders the costs are for.
-	last   atomic.Int64
+	// last is the id of the latest order. Ids start at 1, so it is also the number of orders so far.
+	last atomic.Int64
+	// costed is the number of orders that costs covers.
 	costed int64
 	costs  costs
 	tally  tally
@@ -41,9 +44,10 @@ func (o Options) newMeasurement(w Workload, mode Mode, database cpuClock) *measu
 	return m
 }
 
+// step is one stage of a measurement, such as warmUp.
 type step func(*measurement, context.Context) error
 
-// do runs a step under the measurement's name, for the profile and for an error.
+// do runs a step. It adds the names of the workload and the mode to the profiler's labels and to any error.
 func (m *measurement) do(ctx context.Context, step step) (err error) {
 	pprof.Do(ctx, pprof.Labels("workload", m.workload.Name, "mode", m.mode.Name), func(ctx context.Context) {
 		err = step(m, ctx)
@@ -54,7 +58,8 @@ func (m *measurement) do(ctx context.Context, step step) (err error) {
 	return nil
 }
 
-// open creates two databases with the workload's tables, and starts the service. Even if it fails, close must follow.
+// open creates two databases with the workload's tables, and starts the service. The caller must call close even if
+// open fails.
 func (m *measurement) open(ctx context.Context) error {
 	s := Setup{Driver: m.Server.Driver, Workload: m.workload}
 	for i := range s.DSN {
@@ -93,6 +98,7 @@ func (m *measurement) close(context.Context) (err error) {
 	return err
 }
 
+// warmUp counts round trips if there is a simulated network, and then runs untimed orders for the warm-up period.
 func (m *measurement) warmUp(ctx context.Context) error {
 	if m.Network != nil {
 		m.result.Trips = m.countTrips(ctx)
@@ -103,8 +109,9 @@ func (m *measurement) warmUp(ctx context.Context) error {
 	return m.settle(ctx)
 }
 
-// takeTurn begins and ends with nothing in flight, so that its costs are those of whole orders. The rate is timed once
-// the first orders have ended, or a short turn would understate that of a slow mode.
+// takeTurn runs one timed share of the measurement's duration. A turn begins and ends with no order in flight, so that
+// its costs cover only whole orders. Timing starts only when the first orders have had time to finish. Otherwise a
+// short turn would understate the throughput of a slow mode.
 func (m *measurement) takeTurn(ctx context.Context) error {
 	first := m.last.Load()
 	err := m.costs.during(func() error {
@@ -117,12 +124,13 @@ func (m *measurement) takeTurn(ctx context.Context) error {
 	return err
 }
 
-// settle waits for phase two. An interrupted run does so as well, so that it leaves nothing open at the coordinator.
+// settle waits for phase two to finish. It waits even if ctx is canceled, so that an interrupted run leaves no
+// transaction open at the coordinator.
 func (m *measurement) settle(ctx context.Context) error {
 	return errors.Join(m.books.awaitPhaseTwo(context.WithoutCancel(ctx), m.Settle), ctx.Err())
 }
 
-// conclude completes the result.
+// conclude computes the final figures of the result and checks the books.
 func (m *measurement) conclude(ctx context.Context) (err error) {
 	r := &m.result
 	m.tally.finish()
@@ -135,7 +143,8 @@ func (m *measurement) conclude(ctx context.Context) (err error) {
 	return err
 }
 
-// drive runs the callers, who begin no order after until unless MinOrders needs it.
+// drive places orders from the workload's concurrent callers, and returns when all orders have ended. No order begins
+// after until, unless fewer than MinOrders have run.
 func (m *measurement) drive(ctx context.Context, until time.Time) {
 	start, owed := time.Now(), m.MinOrders-m.last.Load()
 	var taken atomic.Int64
@@ -152,7 +161,7 @@ func (m *measurement) drive(ctx context.Context, until time.Time) {
 				if over || sleep.For(ctx, due.Sub(now)) != nil {
 					return
 				}
-				_ = m.place(ctx, m.nextOrder(), max(now.Sub(due), 0)) // the tally has it
+				_ = m.place(ctx, m.nextOrder(), max(now.Sub(due), 0)) // place records the error in the tally
 			}
 		})
 	}
@@ -177,7 +186,8 @@ func (m *measurement) nextOrder() Order {
 	return order
 }
 
-// place runs an order and records its outcome. Its latency includes how long it has waited for a free caller.
+// place runs an order and records its outcome. waited is how long the order has already waited for a free caller, and
+// counts toward its latency.
 func (m *measurement) place(ctx context.Context, order Order, waited time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), m.Timeout)
 	defer cancel()

@@ -15,33 +15,35 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// Mode is a way to run orders.
+// Mode is a way to run orders, such as AT, XA or TCC, or a baseline without a coordinator.
 type Mode struct {
 	Name, About string
-	// Baseline marks a mode that cannot roll back. None of its orders is declined.
+	// Baseline marks a mode that cannot roll back. No orders are declined in such modes.
 	Baseline bool
 	// Only names the workloads to which the mode applies. Nil means all.
 	Only []string
-	// Open starts a service for one measurement. An error that matches errors.ErrUnsupported skips it.
+	// Open starts a service for one measurement. If the error matches errors.ErrUnsupported, the measurement is
+	// skipped.
 	Open func(ctx context.Context, s Setup) (Service, error)
 
-	// holdsRows means that others wait for a changed row until the global transaction ends.
+	// holdsRows is true if a changed row stays locked against other orders until the global transaction ends.
 	holdsRows bool
 }
 
 func (m Mode) String() string { return m.Name }
 
-// Service runs orders.
+// Service is the application under test. It runs orders in one mode.
 type Service struct {
-	// Place returns nil if the order has committed. It is called concurrently.
+	// Place runs an order, and returns nil if the order has committed. It is called concurrently.
 	Place func(ctx context.Context, o Order) error
 	Close func() error
 }
 
-// Modes returns all modes. Those with a coordinator connect as cfg says at the time of their Open.
+// Modes returns all modes. A mode that needs a coordinator reads *cfg when it is opened, so the caller may still change
+// *cfg after Modes returns.
 //
-// A variant of AT is one more row: its function sets the option in the datasource.Config, and Only names the workloads
-// on which the option matters.
+// To add a variant of AT, add an entry to the list. Its function sets the option in the datasource.Config, and its Only
+// field names the workloads on which the option matters.
 func Modes(cfg *client.Config) []Mode {
 	return []Mode{
 		{Name: "none", About: "no coordinator: local transactions only", Baseline: true, Open: openPlain},
@@ -68,7 +70,8 @@ func (p Pools) service() Service {
 
 type opener = func(context.Context, Setup) (Service, error)
 
-// withDataSource runs orders through package datasource. configure may also change the workload's MaxOpenConns.
+// withDataSource returns an opener for a service that runs orders through package datasource. configure adjusts the
+// data source's configuration, and may also change the workload's MaxOpenConns.
 func withDataSource(cfg *client.Config, configure func(*datasource.Config, *Workload)) opener {
 	return withClient(cfg, func(ctx context.Context, c *client.Client, s Setup) (Service, error) {
 		source := datasource.Config{Driver: s.Driver}
@@ -78,7 +81,9 @@ func withDataSource(cfg *client.Config, configure func(*datasource.Config, *Work
 			if source.Counters != "" {
 				source.Counters = s.Workload.counters[database]
 			}
-			if s.Driver == "pgx" { // a DSN whose traffic is counted is only a name
+			if s.Driver == "pgx" {
+				// When traffic is counted, dsn is only the name of a registered pgx configuration, so the resource id
+				// is derived from the real DSN.
 				source.ResourceID, err = datasource.PostgreSQLResourceID(s.DSN[database])
 			}
 			if err != nil {
@@ -93,7 +98,7 @@ func withDataSource(cfg *client.Config, configure func(*datasource.Config, *Work
 	})
 }
 
-// withClient makes each order of a service a global transaction.
+// withClient wraps open so that the service connects to the coordinator and runs each order in a global transaction.
 func withClient(cfg *client.Config, open func(context.Context, *client.Client, Setup) (Service, error)) opener {
 	return func(ctx context.Context, s Setup) (Service, error) {
 		connecting, cancel := context.WithTimeout(ctx, patience)
@@ -110,16 +115,17 @@ func withClient(cfg *client.Config, open func(context.Context, *client.Client, S
 	}
 }
 
-// patience bounds a wait for the coordinator outside of an order.
+// patience is the timeout for waits outside of an order, such as connecting to the coordinator.
 const patience = 30 * time.Second
 
+// global wraps a service and runs each of its orders in a global transaction.
 type global struct {
 	client *client.Client
 	name   string
 	inner  Service
 
 	mu         sync.Mutex
-	rolledBack []string // XIDs
+	rolledBack []string // XIDs of the orders that did not commit; close waits for them
 }
 
 func (g *global) place(ctx context.Context, o Order) error {
@@ -131,7 +137,7 @@ func (g *global) place(ctx context.Context, o Order) error {
 	if err == nil || id == "" {
 		return err
 	}
-	if errors.Is(err, tm.ErrOutcomeUnknown) { // the books must know
+	if errors.Is(err, tm.ErrOutcomeUnknown) { // Checking the books requires the real outcome, so wait for it.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
 		defer cancel()
 		if status, _ := g.client.TM().Wait(ctx, id); status == protocol.StatusCommitted {
@@ -144,7 +150,8 @@ func (g *global) place(ctx context.Context, o Order) error {
 	return err
 }
 
-// close waits for the rollbacks, which the coordinator would retry forever once the databases are gone.
+// close waits for all rollbacks to finish, and then closes the client and the service. The databases are dropped next,
+// and after that the coordinator would retry an unfinished rollback forever.
 func (g *global) close() (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()

@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// Network is a simulated network between one client and its servers. Proxies on the loopback add a delay to each round
-// trip, and count the round trips that follow one another.
+// Network is a simulated network between one client and its servers. It consists of TCP proxies on the loopback
+// interface. The proxies add a delay to each round trip, and count sequential round trips (see Trips).
 type Network struct {
-	// afterClose is context.AfterFunc for the context that close ends.
+	// afterClose registers a function to run when the network is closed, like context.AfterFunc.
 	afterClose func(func()) (stop func() bool)
 	close      func()
 	running    sync.WaitGroup
@@ -20,9 +20,10 @@ type Network struct {
 
 	mu    sync.Mutex
 	trips int
-	// In lockstep, answers are delivered together: round is when, and as which trip.
+	// lockstep is true while responses are delivered together, in rounds. See setLockstep.
 	lockstep bool
-	round    arrival
+	// round is the delivery time and trip number of the latest round.
+	round arrival
 }
 
 // NewNetwork returns a network that adds delay to each round trip.
@@ -38,11 +39,15 @@ func (n *Network) SetDelay(delay time.Duration) time.Duration {
 	return time.Duration(n.delay.Swap(int64(delay)))
 }
 
-// Trips is a logical clock: an answer sets it to one more than it was when the request left. So requests that are in
-// flight together count once. The difference across a call is never less than the round trips that the call waited for,
-// and is more only if other traffic overtook it, or if concurrent requests left further apart than the delay.
+// Trips returns the number of sequential round trips so far. It is a logical clock: a response advances the clock to
+// one more than its value when the request was sent. Requests that are in flight together therefore count once.
+//
+// To measure a call, subtract the value before the call from the value after it. The difference is never less than the
+// number of round trips that the call waited for. It is more only if other traffic overtook the call, or if concurrent
+// requests were sent further apart than the delay.
 func (n *Network) Trips() int { return n.advance(0) }
 
+// advance raises the logical clock to at least to, and returns its value.
 func (n *Network) advance(to int) int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -50,7 +55,8 @@ func (n *Network) advance(to int) int {
 	return n.trips
 }
 
-// Proxy returns a TCP address that leads to a server, which is named as for net.Dial.
+// Proxy starts a proxy for the server at network and address, which are as for net.Dial. It returns the proxy's TCP
+// address.
 func (n *Network) Proxy(network, address string) (string, error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -75,26 +81,31 @@ func (n *Network) Close() {
 	n.running.Wait()
 }
 
-// answer is data on its way to the client.
+// answer is a piece of a server's response that is waiting to be delivered to the client.
 type answer struct {
 	data []byte
 	arrival
 }
 
+// arrival holds the time at which a response is delivered, and the value to which it advances Trips.
 type arrival struct {
 	due  time.Time
 	trip int
 }
 
-// setLockstep makes Trips count rounds of answers. That also counts a chain that leads through a server from one caller
-// to another, as when a commit frees a lock: the waiter's request has left long before, so its answer would not count.
+// setLockstep turns lockstep on or off. In lockstep, responses are delivered in rounds, and Trips counts the rounds.
+//
+// This is needed to count a chain of events that passes through a server from one caller to another, as when a commit
+// releases a lock that another caller waits for. The waiter sent its request long before, so without lockstep its
+// response would not advance the clock.
 func (n *Network) setLockstep(on bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.lockstep = on
 }
 
-// schedule returns the arrival of an answer that leaves its server now, to a request that left when Trips was asked.
+// schedule returns the arrival of a response that the server sends now. asked is the value of Trips when the request
+// was sent.
 func (n *Network) schedule(asked int) arrival {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -109,11 +120,13 @@ func (n *Network) schedule(asked int) arrival {
 	return n.round
 }
 
-// serve puts the whole delay on the way back. The client cannot tell, and one timer is more precise than two.
+// serve proxies one client connection. It applies the whole delay to the responses and none to the requests. The client
+// cannot observe the difference, and one timer is more precise than two.
 func (n *Network) serve(client net.Conn, network, address string) {
 	defer client.Close()
+	// asked is the value of Trips when the latest request was sent.
 	var asked atomic.Int64
-	asked.Store(int64(n.Trips())) // a server may speak first
+	asked.Store(int64(n.Trips())) // the server may send data before any request
 	server, err := net.DialTimeout(network, address, 10*time.Second)
 	if err != nil {
 		return
@@ -123,7 +136,7 @@ func (n *Network) serve(client net.Conn, network, address string) {
 		defer server.Close()
 		readAll(client, func(data []byte) {
 			asked.Store(int64(n.Trips()))
-			_, _ = server.Write(data) // its reader sees the error too
+			_, _ = server.Write(data) // the goroutine that reads from server sees the error too
 		})
 	})
 	answers := make(chan answer, 1024)

@@ -11,40 +11,43 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
-// ErrDeclined is the error of an order that the business itself rolls back, as after a declined payment.
+// ErrDeclined is the error of an order that the application rolls back on purpose, for example after a declined
+// payment.
 var ErrDeclined = errors.New("the order is declined")
 
-// Order is one global transaction. It is plain data, so that every mode, and a service in another language, runs
-// the same SQL.
+// Order is a customer's order, the benchmark's unit of work. It runs as one global transaction. An Order is plain data,
+// so that every mode runs the same SQL, and so does a service written in another language.
 type Order struct {
 	ID    int64
 	Steps []Step
-	// Declined rolls the order back after its last step.
+	// Declined makes the order roll back after its last step.
 	Declined bool
 
-	// amounts is what the order adds to each of the workload's accounts if it commits.
+	// amounts holds the change of each of the workload's accounts if the order commits.
 	amounts []int64
 }
 
-// Step is one local transaction.
+// Step is one local transaction of an order.
 type Step struct {
-	// Database is 0 or 1.
+	// Database is the index of the database on which the step runs: 0 or 1.
 	Database   int
 	Statements []Statement
-	// Autocommit runs the only statement without BEGIN and COMMIT.
+	// Autocommit runs the step without BEGIN and COMMIT. The step must have a single statement.
 	Autocommit bool
-	// Pause follows the step, and stands for a remote call.
+	// Pause is how long the order sleeps after the step, to simulate a remote call.
 	Pause time.Duration
 }
 
-// Statement is SQL with ? for its arguments, which are int64, string or time.Time.
+// Statement is an SQL statement with ? placeholders, and its arguments. Each argument is an int64, a string or a
+// time.Time.
 type Statement struct {
 	SQL  string
 	Args []any
 
-	// row is the row that the statement changes, and inverse the SQL, with the same Args, that reverses an UPDATE.
-	// Only the modes that do AT's work by hand use them.
-	row     row
+	// row is the row that the statement changes. The floor mode uses it to read row images, and the TCC mode to delete
+	// an inserted row.
+	row row
+	// inverse is the SQL that reverses an UPDATE when it is run with the same Args. The TCC mode uses it to cancel.
 	inverse string
 }
 
@@ -52,7 +55,7 @@ type Statement struct {
 type row struct {
 	table, where string
 	key          []any
-	// unindexed is set if finding the row takes a scan of the table.
+	// unindexed is true if finding the row requires a table scan.
 	unindexed bool
 }
 
@@ -62,17 +65,20 @@ func (r row) read(columns string) Statement {
 	return Statement{SQL: "SELECT " + columns + " FROM " + r.table + " WHERE " + r.where, Args: r.key}
 }
 
+// update returns an UPDATE of the row. set is its SET clause, and inverse is the SET clause that reverses it.
 func (r row) update(set, inverse string, args ...any) Statement {
 	text := func(set string) string { return "UPDATE " + r.table + " SET " + set + " WHERE " + r.where }
 	return Statement{SQL: text(set), Args: slices.Concat(args, r.key), row: r, inverse: text(inverse)}
 }
 
-// insert takes the values of the columns that follow those of the key.
+// insert returns an INSERT of the row. columns lists the key columns first, and values holds the values of the
+// remaining columns.
 func (r row) insert(columns string, values ...any) Statement {
 	args := slices.Concat(r.key, values)
 	return Statement{SQL: "INSERT INTO " + r.table + " (" + columns + ") VALUES " + tuple(len(args)), Args: args, row: r}
 }
 
+// tuple returns n placeholders in parentheses, such as "(?, ?, ?)".
 func tuple(n int) string { return "(?" + strings.Repeat(", ?", n-1) + ")" }
 
 func (s Statement) isQuery() bool  { return strings.HasPrefix(s.SQL, "SELECT") }
@@ -89,6 +95,8 @@ func (o Order) Run(ctx context.Context, p Pools) error {
 	})
 }
 
+// each calls run for each step and sleeps for the step's pause. After the last step, it returns ErrDeclined if the
+// order is declined.
 func (o Order) each(ctx context.Context, run func(i int, s Step) error) error {
 	for i, s := range o.Steps {
 		if err := run(i, s); err != nil {
@@ -109,7 +117,7 @@ func inTransaction(ctx context.Context, db *sql.DB, work func(*sql.Tx) error) er
 		return err
 	}
 	if err := work(tx); err != nil {
-		_ = tx.Rollback() // err is the cause
+		_ = tx.Rollback() // the original error is more useful
 		return err
 	}
 	return tx.Commit()

@@ -8,22 +8,22 @@ import (
 	"github.com/qiao-tx/qiao/internal/placeholder"
 )
 
-// Setup is what a service needs to know about one measurement.
+// Setup holds the databases and the workload of one measurement. It is passed to Mode.Open.
 type Setup struct {
 	// Driver is mysql, pgx or sqlite.
 	Driver   string
 	DSN      [2]string
 	Workload Workload
 
-	// traffic, if set, counts what the pools send.
+	// traffic, if set, counts the statements and bytes that the pools send.
 	traffic *traffic
 }
 
-// Pools are the connections of a service to its two databases.
+// Pools holds a service's connection pools for its two databases.
 type Pools struct {
 	DB     [2]*sql.DB
 	driver string
-	// releases end the counting of traffic.
+	// releases unregister the DSNs that were registered to count traffic.
 	releases []func()
 }
 
@@ -32,6 +32,7 @@ func (s Setup) Open(open func(driver, dsn string) (*sql.DB, error)) (Pools, erro
 	return s.openEach(func(_ int, dsn string) (*sql.DB, error) { return open(s.Driver, dsn) })
 }
 
+// openEach is like Open, but passes the index of the database to open.
 func (s Setup) openEach(open func(database int, dsn string) (*sql.DB, error)) (Pools, error) {
 	p := Pools{driver: s.Driver}
 	for i, dsn := range s.DSN {
@@ -96,7 +97,7 @@ func (p Pools) execute(ctx context.Context, on session, statements []Statement) 
 	return nil
 }
 
-// scanRow returns the values of a query's only row.
+// scanRow reads the result of a query that returns a single row, and returns the row's values.
 func scanRow(rows *sql.Rows, err error) ([]any, error) {
 	if err != nil {
 		return nil, err

@@ -19,19 +19,21 @@ type Result struct {
 	Workload string `json:"workload"`
 	Mode     string `json:"mode"`
 	Callers  int    `json:"callers"`
-	// Rate and the latencies are those of committed orders. Ratio compares Rate with that of the first mode.
+	// Rate is the number of committed orders per second, and Ratio is Rate divided by the first mode's Rate. P50 and
+	// P99 are latency percentiles of the committed orders.
 	Rate  float64  `json:"orders_per_s"`
 	Ratio *float64 `json:"ratio"`
 	P50   *float64 `json:"p50_ms"`
 	P99   *float64 `json:"p99_ms"`
-	// CPU and Allocations are what this process used for an order. Like the following costs, they are averages over all
-	// orders after the warm-up, and include phase two.
+	// CPU and Allocations are this process's CPU time and heap allocations per order. Like the costs below, they are
+	// averages over all orders after the warm-up, and include phase two.
 	CPU         *float64 `json:"cpu_ms_per_order"`
 	Allocations *float64 `json:"allocations_per_order"`
-	// DatabaseCPU is the time of all processes of a server on this machine. DatabaseRatio compares it with the first mode's.
+	// DatabaseCPU is the CPU time of all processes of the database server. It is measured only if the server runs on
+	// this machine. DatabaseRatio is DatabaseCPU divided by the first mode's DatabaseCPU.
 	DatabaseCPU   *float64 `json:"database_cpu_ms_per_order"`
 	DatabaseRatio *float64 `json:"database_cpu_ratio"`
-	// Statements, Prepares and Bytes are what the service sent to the server, on all of its connections.
+	// Statements, Prepares and Bytes measure the traffic from the service to the database server, over all connections.
 	Statements *float64 `json:"statements_per_order"`
 	Prepares   *float64 `json:"prepares_per_order"`
 	Bytes      *float64 `json:"bytes_per_order"`
@@ -43,6 +45,8 @@ type Result struct {
 	Failed    int       `json:"failed"`
 	Failures  []Failure `json:"failures,omitempty"`
 
+	// Balanced is true if the databases changed by exactly the total of the committed orders. Otherwise Discrepancies
+	// describes the differences.
 	Balanced      bool     `json:"balanced"`
 	Discrepancies []string `json:"discrepancies,omitempty"`
 	UndoLeft      int64    `json:"undo_records_left"`
@@ -50,6 +54,7 @@ type Result struct {
 	baseline bool
 }
 
+// compareWith sets the ratios of r relative to reference.
 func (r *Result) compareWith(reference Result) {
 	if reference.Rate > 0 {
 		r.Ratio = new(r.Rate / reference.Rate)
@@ -74,7 +79,8 @@ func (r *Report) skip(note string) {
 	}
 }
 
-// Err returns an error if the books do not balance in a mode that promises it.
+// Err returns an error if the books do not balance in some mode. Baseline modes are exempt, because they cannot roll
+// back.
 func (r Report) Err() error {
 	for _, x := range r.Results {
 		if !x.Balanced && !x.baseline {
@@ -84,7 +90,8 @@ func (r Report) Err() error {
 	return nil
 }
 
-// Markdown returns a table that is also aligned for a terminal, and a list of what went wrong.
+// Markdown formats the report as a Markdown table, followed by a list of failures and other problems. The columns are
+// padded, so that the table is also readable in a terminal.
 func (r Report) Markdown() string {
 	rows := [][]string{{"workload", "mode", "orders/s", "ratio", "p50 ms", "p99 ms", "CPU ms",
 		"allocs", "DB CPU ms", "DB ratio", "statements", "prepares", "bytes",
@@ -129,7 +136,8 @@ func count(n int) string {
 	return strconv.Itoa(n)
 }
 
-// markdownTable aligns two columns to the left and the others to the right, and omits those without values.
+// markdownTable formats rows as a table whose headings are the first row. The first two columns are left-aligned and
+// the rest are right-aligned. Columns without any values are omitted.
 func markdownTable(rows [][]string) string {
 	lines := make([]string, len(rows))
 	var rule string

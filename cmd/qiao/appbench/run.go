@@ -1,5 +1,9 @@
-// Package appbench measures what an application gets: it runs orders over two databases through the SDK, in each
-// mode, and checks the books afterwards. Package load measures the coordinator alone.
+// Package appbench measures throughput, latency and cost as an application sees them. It runs simulated customer orders
+// over two databases through the SDK, in modes such as AT, XA and TCC. Afterwards it "checks the books": it verifies
+// that the databases changed by exactly the total of the committed orders. To measure the coordinator alone, use
+// package load.
+//
+// Start with [Run]. A [Workload] defines the tables and the orders, and a [Mode] defines how the orders are executed.
 package appbench
 
 import (
@@ -11,30 +15,33 @@ import (
 	"time"
 )
 
-// Options say what to measure.
+// Options configures Run.
 type Options struct {
 	Server    Server
 	Workloads []Workload
 	Modes     []Mode
-	// Network, if set, lies between the service and its databases, and counts round trips. The modes must reach their
-	// coordinator through it too.
+	// Network, if set, is placed between the service and its databases, and counts round trips. The caller must
+	// configure the modes to reach their coordinator through the same network.
 	Network *Network
 	// Each measurement runs for Warmup, and is then timed for Duration.
 	Warmup, Duration time.Duration
-	// Turns, if more than 1, divides Duration: the modes of a workload are open together and take turns, so that a change
-	// in the machine's speed affects them alike.
+	// Turns, if more than 1, splits Duration into that many parts. All modes of a workload are then open at the same
+	// time and run in turn, so that a change in the machine's speed affects them equally.
 	Turns int
-	// Rate, if positive, is how many orders begin in a second. Otherwise each caller's next order follows at once.
+	// Rate, if positive, is the number of orders that begin per second. Otherwise each caller begins its next order as
+	// soon as the previous order ends.
 	Rate int
-	// MinOrders is how many orders run even if the time is over.
+	// MinOrders is the minimum number of orders in a measurement. They run even if the time is up.
 	MinOrders int64
-	// Timeout bounds an order, and Settle the wait for phase two after the last one.
+	// Timeout limits the duration of one order. Settle limits the wait for phase two after the last order.
 	Timeout, Settle time.Duration
-	// Progress gets a line for each measurement, and more during long ones. It must be safe for concurrent use.
+	// Progress receives a line for each measurement, and periodic lines during long measurements. It must be safe for
+	// concurrent use.
 	Progress io.Writer
 }
 
-// Run measures each workload in each mode, on new databases every time. With an error it returns the results so far.
+// Run measures each workload in each mode, and creates new databases for every measurement. If it fails, it returns the
+// results so far along with the error.
 func Run(ctx context.Context, o Options) (report Report, err error) {
 	o.Turns = max(o.Turns, 1)
 	database := o.databaseClock(ctx)
@@ -63,7 +70,8 @@ func Run(ctx context.Context, o Options) (report Report, err error) {
 	return report, nil
 }
 
-// databaseClock returns nil if the server's processes are not known for certain.
+// databaseClock returns a clock for the database server's CPU time, or nil if the server's processes cannot be
+// identified with certainty.
 func (o Options) databaseClock(ctx context.Context) cpuClock {
 	if o.Server.Driver == "sqlite" {
 		return nil
@@ -77,7 +85,8 @@ func (o Options) databaseClock(ctx context.Context) cpuClock {
 	return clock
 }
 
-// groups returns the modes that apply to a workload, with those together that take turns.
+// groups returns the modes that apply to a workload, in groups that are measured together. If the modes take turns,
+// they form a single group. Otherwise each mode is a group by itself.
 func (o Options) groups(w Workload) [][]Mode {
 	modes := slices.DeleteFunc(slices.Clone(o.Modes), func(m Mode) bool { return m.Only != nil && !slices.Contains(m.Only, w.Name) })
 	if o.Turns > 1 {
@@ -86,7 +95,8 @@ func (o Options) groups(w Workload) [][]Mode {
 	return slices.Collect(slices.Chunk(modes, 1))
 }
 
-// measure lets modes take their turns, and notes in report those that the database does not support.
+// measure runs a workload in a group of modes, which take turns. A mode that the database does not support is skipped
+// and recorded in report.
 func (o Options) measure(ctx context.Context, w Workload, modes []Mode, database cpuClock, report *Report) (results []Result, err error) {
 	var open []*measurement
 	for _, mode := range modes {
@@ -117,7 +127,8 @@ func (o Options) measure(ctx context.Context, w Workload, modes []Mode, database
 	return results, nil
 }
 
-// watchInterrupt drops the network's delay when ctx ends, and says why the run does not stop at once.
+// watchInterrupt arranges for two things to happen when ctx is canceled: the network's delay is removed to speed up the
+// shutdown, and a message explains why the run does not stop immediately. Call stop to end the watch.
 func (o Options) watchInterrupt(ctx context.Context) (stop func()) {
 	done := make(chan struct{})
 	cancel := context.AfterFunc(ctx, func() {

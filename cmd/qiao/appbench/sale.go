@@ -6,14 +6,18 @@ import (
 	"time"
 )
 
-// sale describes orders that take an item from the stock in one database, pause, and insert a row in the other.
+// sale holds the parameters of a family of workloads. An order takes an item from the stock in the first database,
+// pauses, and inserts a row in the second database.
 type sale struct {
+	// items is the number of different items. Fewer items mean more contention.
 	items int64
 	pause time.Duration
-	pool  int
+	// pool is the workload's MaxOpenConns.
+	pool int
 	// declines rolls every tenth order back.
 	declines bool
-	// ships returns to the first database, so an order needs a connection there while it holds the item's lock.
+	// ships adds a third step in the first database, so that an order needs a connection there while it holds the
+	// item's lock.
 	ships      bool
 	autocommit bool
 	// takesLast inserts the row first, and takes the item after the pause.
@@ -26,7 +30,7 @@ func (s sale) workload(name, about string) Workload {
 		Name: name, About: about, Callers: defaultCallers, MaxOpenConns: s.pool, generate: s.order, counters: [2]string{"stock.n"},
 		hotRow: s.items == 1 && s.declines,
 		tables: []table{counters("stock", s.items), {1, "orders", columns, 0, nil}, {0, "shipments", columns, 0, nil}},
-		// Weighted by id, so that a change of the wrong row shows.
+		// The sums are weighted by id, so that a change to the wrong row is detected.
 		accounts: []account{{0, "stock", "n * id"}, {1, "orders", "id"}, {0, "shipments", "id"}},
 	}
 }
@@ -56,12 +60,14 @@ func takeItem(item int64) Statement {
 	return rowOf("stock", "id = ?", item).update("n = n - 1", "n = n + 1")
 }
 
+// counters returns a table in the first database whose rows have an id and a large initial count n.
 func counters(name string, rows int64) table {
 	return table{0, name, "id BIGINT PRIMARY KEY, n BIGINT NOT NULL", rows,
 		func(i int64) string { return fmt.Sprintf("%d, 1000000000", i+1) }}
 }
 
-// twoRows has all writers take two rows in the same order, so only a rollback could cause a deadlock.
+// twoRows returns a workload in which every order updates the same two rows. All orders lock the rows in the same
+// sequence, so only a rollback could cause a deadlock.
 func twoRows() Workload {
 	count := rowOf("tally", "id = ?", int64(1)).update("n = n + 1", "n = n - 1")
 	steps := []Step{{Statements: []Statement{takeItem(1), count}}}

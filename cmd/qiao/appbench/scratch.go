@@ -15,10 +15,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource"
 )
 
-// Server is where the scratch databases of each measurement are created. They are whole databases (on PostgreSQL,
-// schemas) because undo_log has a fixed name, and that of the user's services must not be touched.
+// Server identifies the database server on which each measurement creates its scratch databases. The benchmark needs
+// whole databases (schemas on PostgreSQL), not just tables, because undo_log has a fixed name and the undo_log of the
+// user's own services must not be touched.
 type Server struct {
-	// Driver is mysql, pgx or sqlite. The caller registers the last two.
+	// Driver is mysql, pgx or sqlite. The caller must register the pgx and sqlite drivers.
 	Driver string
 	// DSN is the server's data source name; for SQLite, a directory.
 	DSN string
@@ -51,7 +52,8 @@ func (s Server) create(ctx context.Context) (dsn string, drop func() error, err 
 	}, nil
 }
 
-// exec ignores the cancellation of ctx, so that an interrupted run leaves no database behind.
+// exec runs an administrative statement on a new connection. If the statement fails, the advice in remedy is appended
+// to the error. exec ignores the cancellation of ctx, so that an interrupted run leaves no database behind.
 func (s Server) exec(ctx context.Context, statement, remedy string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
@@ -76,7 +78,8 @@ func (p Pools) populate(ctx context.Context, tables []table) error {
 		return err
 	}
 	for _, db := range p.DB {
-		if p.driver == "pgx" { // a pooler may drop search_path, which would lead to the user's own tables
+		if p.driver == "pgx" {
+			// A connection pooler may drop search_path. The benchmark would then write to the user's own tables.
 			var schema string
 			if err := db.QueryRowContext(ctx, "SELECT current_schema()").Scan(&schema); err != nil {
 				return err

@@ -11,12 +11,12 @@ const (
 	paymentCall = 100 * time.Millisecond
 )
 
-// shop has the schema of a small shop on a busy day. Every order buys the best seller and one other item, credits the
-// only merchant, and holds all of that during its payment call.
+// shop returns a workload that models a small shop on a busy day. Every order buys the best seller and one other item,
+// and credits the only merchant. It keeps all these rows locked during its payment call.
 func shop() Workload {
 	return Workload{
 		Name: "shop", About: "16 callers, 2 hot rows (best seller, merchant), foreign keys, pause 100 ms, 10 % declined",
-		Callers:  16, // more could not all have their turn at an ordinary lock within LockWait
+		Callers:  16, // With more callers, some would wait longer than LockWait for an ordinary lock.
 		hotRow:   true,
 		generate: shopOrder,
 		counters: [2]string{"stock.n, stock.sold up", "merchant.balance up"},
@@ -38,10 +38,11 @@ func shop() Workload {
 func shopOrder(id int64, random *rand.Rand) Order {
 	var goods []Statement
 	var sold, total int64
-	for _, item := range []int64{2 + random.Int64N(shopItems-1), 1} { // all orders lock in descending sequence
+	for _, item := range []int64{2 + random.Int64N(shopItems-1), 1} { // all orders lock items in descending sequence
 		n := 1 + random.Int64N(3)
 		sold, total = sold+n*item, total+n*price(item)
-		// The stock comes first: in InnoDB the line's foreign key would take a shared lock, and even plain SQL deadlocks.
+		// Update the stock before inserting the order line. Otherwise, in InnoDB, the line's foreign key takes a shared
+		// lock on the stock row first, and even plain SQL deadlocks.
 		goods = append(goods,
 			rowOf("stock", "id = ?", item).update("n = n - ?, sold = sold + ?", "n = n + ?, sold = sold - ?", n, n),
 			rowOf("order_line", "order_id = ? AND item = ?", id, item).insert("order_id, item, quantity", n))

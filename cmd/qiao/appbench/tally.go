@@ -13,24 +13,29 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// tally collects the outcomes of orders. Every order is counted, so that the warm-up hides no failure. The rate is
-// that of the commits between from and until of each turn; the latencies include the commits after until, which may be
-// the slowest.
+// tally collects the outcomes and latencies of a measurement's orders.
+//
+// The outcome of every order is counted, so that failures during the warm-up are not hidden. The rate counts only the
+// commits within the timed window of each turn. The latencies also include commits after the window, because these may
+// be the slowest.
 type tally struct {
+	// from and until delimit the timed window of the current turn.
 	from, until time.Time
-	// length is that of all turns.
+	// length is the total length of the timed windows of all turns.
 	length time.Duration
 
-	mu        sync.Mutex
-	result    *Result
-	amounts   []int64
+	mu     sync.Mutex
+	result *Result
+	// amounts holds the total of the committed orders for each account.
+	amounts []int64
+	// timed is the number of commits within the timed windows.
 	timed     int
 	latencies []time.Duration
-	// spent is the time of all orders.
+	// spent is the sum of the latencies of all orders, committed or not.
 	spent time.Duration
 }
 
-// start begins a turn.
+// start begins a turn. Its timed window opens after the duration untimed, and stays open for the duration timed.
 func (t *tally) start(untimed, timed time.Duration) {
 	t.from = time.Now().Add(untimed)
 	t.until = t.from.Add(timed)
@@ -73,9 +78,11 @@ func (t *tally) meanLatency() time.Duration {
 	return t.spent / time.Duration(max(r.Committed+r.Declined+r.Failed, 1))
 }
 
-// isDeclined compares the texts, since errors.Is would also match if the rollback had failed.
+// isDeclined reports whether an order was declined and rolled back without an error. It compares the messages, because
+// errors.Is would also match if the rollback had failed.
 func isDeclined(err error) bool { return err.Error() == ErrDeclined.Error() }
 
+// finish computes the rate and the latency percentiles, and sorts the failures by frequency.
 func (t *tally) finish() {
 	r := t.result
 	r.Rate = float64(t.timed) / t.length.Seconds()
@@ -88,7 +95,8 @@ func (t *tally) finish() {
 
 func milliseconds(d time.Duration) float64 { return d.Seconds() * 1000 }
 
-// causeOf classifies the error of an order. A service in another process names the cause with a *Failure.
+// causeOf classifies the error of a failed order. A service in another process reports the cause itself, by returning a
+// *Failure.
 func causeOf(err error) string {
 	if f, ok := errors.AsType[*Failure](err); ok {
 		return f.Cause

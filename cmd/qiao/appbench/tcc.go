@@ -12,13 +12,15 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/fence"
 )
 
-// stepID is the argument of a try. The statements follow from it.
+// stepID identifies a step of an order, and is the argument of a TCC try. Orders are generated deterministically, so
+// the step's statements can be rebuilt from it.
 type stepID struct {
 	Order int64
 	Step  int
 }
 
-// openTCC makes each step a try of its database's action.
+// openTCC starts a service that registers one fenced TCC action for each database. Each step of an order runs as a try
+// of its database's action.
 func openTCC(ctx context.Context, c *client.Client, s Setup) (Service, error) {
 	p, err := s.Open(sql.Open)
 	if err != nil {
@@ -49,10 +51,13 @@ func createFence(ctx context.Context, db *sql.DB, driver string) (*fence.Fence, 
 	return fence.New(db, "")
 }
 
+// stepAction returns an action whose try runs a step's statements and whose cancel reverses them.
 func stepAction(p Pools, w Workload) fence.Action[stepID] {
 	statements := func(id stepID) []Statement { return w.order(id.Order).Steps[id.Step].Statements }
 	return fence.Action[stepID]{
-		Name:    "qiao-bench-" + rand.Text(), // another run on the same coordinator must not get its phase two
+		// The name is random, so that another run on the same coordinator does not receive this run's phase-two
+		// requests.
+		Name:    "qiao-bench-" + rand.Text(),
 		Try:     func(ctx context.Context, tx *sql.Tx, id stepID) error { return p.execute(ctx, tx, statements(id)) },
 		Confirm: func(context.Context, *sql.Tx, stepID) error { return nil },
 		Cancel: func(ctx context.Context, tx *sql.Tx, id stepID) error {
@@ -61,8 +66,9 @@ func stepAction(p Pools, w Workload) fence.Action[stepID] {
 	}
 }
 
-// inverses keeps the sequence of the updates: they commute, and a cancel then locks rows as the tries do. It deletes in
-// reverse, children before their parents.
+// inverses returns the statements that undo the given statements. Updates are undone in their original sequence: they
+// commute, and a cancel then locks rows in the same sequence as a try. Inserted rows are deleted in reverse sequence,
+// children before their parents.
 func inverses(statements []Statement) (undo []Statement) {
 	for _, s := range statements {
 		if s.isUpdate() {

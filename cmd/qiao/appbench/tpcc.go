@@ -6,15 +6,17 @@ import (
 	"slices"
 )
 
-// The scale is small enough to load in a second. docs/benchmarks.md lists the differences from the specification.
+// These constants set the scale of the TPC-C workloads, which is small enough to load in a second. docs/benchmarks.md
+// lists the differences from the specification.
 const (
 	warehouses = 4
-	districts  = 10  // of a warehouse
-	customers  = 100 // of a district
+	districts  = 10  // per warehouse
+	customers  = 100 // per district
 	items      = 5000
 )
 
-// Amounts of money are in cents, rates in hundredths of a percent.
+// tpccTables is the TPC-C schema, split over the two databases. Amounts of money are in cents, and rates are in
+// hundredths of a percent.
 var tpccTables = []table{
 	{0, "warehouse", "w_id INT PRIMARY KEY, w_name VARCHAR(10), w_tax INT, w_ytd BIGINT",
 		warehouses, func(i int64) string { return fmt.Sprintf("%d, 'warehouse', 700, 0", i+1) }},
@@ -51,6 +53,7 @@ var tpccAccounts = []account{
 	{0, "warehouse", "w_ytd"}, {0, "district", "d_ytd"}, {1, "customer", "c_balance"}, {1, "history", "h_amount"},
 }
 
+// tpcc returns a workload on the TPC-C schema that uses the order generators in mix in rotation.
 func tpcc(name, about string, mix ...func(int64, *rand.Rand) Order) Workload {
 	return Workload{
 		Name: name, About: about, Callers: defaultCallers, tables: tpccTables, accounts: tpccAccounts,
@@ -85,6 +88,7 @@ const (
 		"s_ytd = s_ytd - ?, s_order_cnt = s_order_cnt - 1"
 )
 
+// newOrder generates TPC-C's New-Order transaction.
 func newOrder(id int64, random *rand.Rand) Order {
 	b := pickBuyer(random)
 	basket := make([]int64, 5+random.IntN(11))
@@ -121,6 +125,7 @@ func newOrder(id int64, random *rand.Rand) Order {
 	}
 }
 
+// payment generates TPC-C's Payment transaction.
 func payment(id int64, random *rand.Rand) Order {
 	b := pickBuyer(random)
 	amount := 100 + random.Int64N(499_901)

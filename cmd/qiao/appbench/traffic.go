@@ -10,10 +10,12 @@ import (
 	"github.com/go-sql-driver/mysql"
 )
 
-// traffic counts what a service sends to its databases, on all connections.
+// traffic counts the statements, prepares and bytes that a service sends to its databases, over all connections. It
+// decodes just enough of the MySQL and PostgreSQL wire protocols to do so.
 type traffic struct{ statements, prepares, bytes atomic.Int64 }
 
-// watch returns a DSN whose connections are counted, unless their traffic cannot be read.
+// watch returns a DSN for s whose connections are counted, valid until release is called. If the traffic cannot be
+// decoded (SQLite, or MySQL with TLS or compression), watch returns the original DSN.
 func (t *traffic) watch(s Server) (dsn string, release func(), err error) {
 	count := t.countPostgreSQL
 	switch s.Driver {
@@ -29,7 +31,8 @@ func (t *traffic) watch(s Server) (dsn string, release func(), err error) {
 	return s.intercept(func(conn net.Conn) net.Conn { return countedConn{conn, count} })
 }
 
-// countedConn relies on both drivers writing whole messages.
+// countedConn passes the data of each Write to count. It relies on the MySQL and pgx drivers writing only whole
+// messages.
 type countedConn struct {
 	net.Conn
 	count func([]byte)
@@ -40,12 +43,13 @@ func (c countedConn) Write(data []byte) (int, error) {
 	return c.Conn.Write(data)
 }
 
-// countMySQL counts as the server does in Questions, Com_stmt_prepare and Bytes_received, except that a quit is no statement.
+// countMySQL counts one MySQL packet. The counts match the server's status variables Questions, Com_stmt_prepare and
+// Bytes_received, except that COM_QUIT is not counted as a statement.
 func (t *traffic) countMySQL(packet []byte) {
 	const sequence, command = 3, 4
 	const query, prepare, execute = 0x03, 0x16, 0x17
 	t.bytes.Add(int64(len(packet)))
-	if len(packet) <= command || packet[sequence] != 0 { // the login, or the rest of a command
+	if len(packet) <= command || packet[sequence] != 0 { // a login packet, or the continuation of a command
 		return
 	}
 	switch packet[command] {
@@ -75,7 +79,8 @@ func (t *traffic) countPostgreSQL(messages []byte) {
 	}
 }
 
-// countText counts the statements of a text. Package sqlparse would add its allocations to those that are measured.
+// countText counts the semicolon-separated statements in an SQL text. It avoids package sqlparse, whose allocations
+// would inflate the measured allocations.
 func (t *traffic) countText(text []byte, backslashEscapes bool) {
 	for {
 		text = bytes.TrimLeft(text, "; \t\r\n\x00")
@@ -90,7 +95,8 @@ func (t *traffic) countText(text []byte, backslashEscapes bool) {
 	}
 }
 
-// afterStatement returns what follows the first semicolon outside of quotes.
+// afterStatement returns the text after the first semicolon that is outside of quotes, or nil if there is no such
+// semicolon.
 func afterStatement(text []byte, backslashEscapes bool) []byte {
 	var quote byte
 	for i := 0; i < len(text); i++ {

@@ -7,28 +7,32 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
-// Trips counts round trips. Zero means unknown.
+// Trips holds counts of sequential network round trips. Zero means unknown.
 type Trips struct {
-	// Order are those that an order waits for when it runs alone.
+	// Order is the number of round trips that an order waits for when it runs alone.
 	Order int `json:"order,omitempty"`
-	// Holding are those from its first UPDATE until the commit that frees the row has returned.
+	// Holding is the number of round trips from the order's first UPDATE until the commit that unlocks the row has
+	// returned.
 	Holding int `json:"holding_row,omitempty"`
-	// First are those of the service's first order, which opens connections and reads the schema.
+	// First is the number of round trips of the service's first order, which also opens connections and reads the
+	// schema.
 	First int `json:"first_order,omitempty"`
-	// HotCommitted are those between two commits while orders queue for a hot row. A declined order between the two adds
-	// HotDeclined.
+	// HotCommitted is the number of round trips between two commits while orders queue for a hot row.
 	HotCommitted int `json:"hot_row_committed,omitempty"`
-	HotDeclined  int `json:"hot_row_declined,omitempty"`
+	// HotDeclined is the number of round trips that a declined order between those two commits adds.
+	HotDeclined int `json:"hot_row_declined,omitempty"`
 }
 
 const (
-	// countedOrders run one at a time. Background traffic can only add to a count, so the smallest one is reported.
+	// countedOrders is the number of orders that countAlone runs. Background traffic can only increase a count, so the
+	// smallest count is reported.
 	countedOrders = 8
-	// countingDelay keeps requests that are sent concurrently in flight together, also on a busy machine.
+	// countingDelay is the network delay while round trips are counted. It is long enough that concurrent requests are
+	// in flight together, even on a busy machine.
 	countingDelay = 10 * time.Millisecond
 )
 
-// countTrips runs the first orders of a service.
+// countTrips counts round trips by running the service's first orders.
 func (m *measurement) countTrips(ctx context.Context) Trips {
 	delay := m.Network.SetDelay(countingDelay)
 	trips := m.countAlone(ctx)
@@ -36,12 +40,14 @@ func (m *measurement) countTrips(ctx context.Context) Trips {
 		trips.HotCommitted, trips.HotDeclined = m.countHotRow(ctx)
 	}
 	m.Network.SetDelay(delay)
-	if ctx.Err() != nil { // checked last, so that watchInterrupt is never undone
+	if ctx.Err() != nil {
+		// Check for an interrupt last, so that restoring the delay never undoes the SetDelay(0) of watchInterrupt.
 		m.Network.SetDelay(0)
 	}
 	return trips
 }
 
+// countAlone runs orders one at a time, and returns the First, Order and Holding counts.
 func (m *measurement) countAlone(ctx context.Context) (trips Trips) {
 	for i := 0; i < countedOrders && ctx.Err() == nil; i++ {
 		hold := &rowHold{network: m.Network}
@@ -58,13 +64,15 @@ func (m *measurement) countAlone(ctx context.Context) (trips Trips) {
 		} else if trips.Order == 0 || ended-began < trips.Order {
 			trips.Order, trips.Holding = ended-began, hold.until-hold.from
 		}
-		_ = sleep.For(ctx, 3*countingDelay) // for phase two
+		_ = sleep.For(ctx, 3*countingDelay) // let phase two finish
 	}
 	return trips
 }
 
-// rowHold notes the count of round trips at an order's first UPDATE, and after the local commit that follows. It is nil
-// for orders that are not counted.
+// rowHold measures for how many round trips an order keeps a row locked. It records Network.Trips at the order's first
+// UPDATE (from) and after the local commit that follows (until).
+//
+// A rowHold is carried in the order's context. For orders that are not counted it is nil, and its methods do nothing.
 type rowHold struct {
 	network     *Network
 	locked      bool

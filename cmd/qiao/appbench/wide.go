@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// wideRows is the number of products, and of members.
+// wideRows is the number of rows in each of the tables product and members.
 const wideRows = 5000
 
 const (
@@ -49,7 +49,8 @@ var wideTables = []table{
 		}},
 }
 
-// wide has the rows and arguments of a shop's services: decimals are bound as strings, and times as time.Time.
+// wide returns a workload with wide rows and argument types like those of a real shop's services. Decimals are bound as
+// strings, and times as time.Time.
 func wide() Workload {
 	return Workload{
 		Name: "wide", About: "2 UPDATEs and 3 INSERTs on rows of 18 to 21 columns (Chinese text, decimals, times)", Callers: defaultCallers,
@@ -62,7 +63,8 @@ func wide() Workload {
 	}
 }
 
-// wideEpoch is when the first order is placed. An order must be the same in every run, so it does not read the clock.
+// wideEpoch is the time from which the timestamps of orders are computed. Orders must be identical in every run, so
+// they do not read the clock.
 var wideEpoch = time.Date(2026, time.June, 18, 10, 0, 0, 0, time.UTC)
 
 func wideOrder(id int64, random *rand.Rand) Order {
@@ -102,6 +104,7 @@ func wideOrder(id int64, random *rand.Rand) Order {
 	}
 }
 
+// yuan formats cents as a decimal amount, for example 650 as "6.50".
 func yuan(cents int64) string { return fmt.Sprintf("%d.%02d", cents/100, cents%100) }
 func sku(item int64) string   { return "SKU" + strconv.FormatInt(1_000_000+item, 10) }
 func title(item int64) string {

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// Workload is a schema, the orders that run on it, and the accounts by which their effects are checked.
+// Workload defines a benchmark scenario: a schema, a generator of orders, and the sums (accounts) by which the effects
+// of the orders are verified.
 type Workload struct {
 	Name, About string
 	// Callers is how many orders run at once.
@@ -16,30 +17,33 @@ type Workload struct {
 	// MaxOpenConns limits each pool, if it is positive.
 	MaxOpenConns int
 
-	// hotRow means that all orders change the same row, and that some are declined.
+	// hotRow is true if all orders change the same row and some orders are declined.
 	hotRow   bool
 	tables   []table
 	accounts []account
-	// counters are the declarations of the mode at-counter, for each database.
+	// counters holds the value of datasource.Config.Counters for each database in the mode at-counter.
 	counters [2]string
 	generate func(id int64, random *rand.Rand) Order
 }
 
+// table describes a table of a workload and its initial rows.
 type table struct {
 	database      int
 	name, columns string
-	// rows is the number of initial rows; values returns the SQL for one of them, counted from 0.
-	rows   int64
+	// rows is the number of initial rows.
+	rows int64
+	// values returns the comma-separated SQL values of row i, counted from 0.
 	values func(i int64) string
 }
 
-// account is a sum over a table, which only committed orders may change.
+// account is the sum of the SQL expression term over a table, such as SUM(n * id) of stock. Only committed orders may
+// change it.
 type account struct {
 	database    int
 	table, term string
 }
 
-// order returns the same order for an id in every mode and run.
+// order generates the order with the given id. An id yields the same order in every mode and every run.
 func (w Workload) order(id int64) Order {
 	o := w.generate(id, rand.New(rand.NewPCG(uint64(id), 0)))
 	o.ID = id
@@ -73,7 +77,7 @@ func Workloads() []Workload {
 
 func (w Workload) String() string { return w.Name }
 
-// Select returns the workloads or modes with the given names; "all" names every one.
+// Select returns the workloads or modes with the given names. The name "all" selects all of them.
 func Select[T fmt.Stringer](all []T, names []string) (selected []T, err error) {
 	var known []string
 	for _, item := range all {

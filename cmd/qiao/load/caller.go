@@ -16,29 +16,32 @@ import (
 )
 
 const (
-	// txTimeoutMillis is how long the server keeps a transaction that the load
-	// left behind.
+	// txTimeoutMillis is the timeout of each transaction. It determines how long the server keeps a transaction that
+	// the load generator has abandoned.
 	txTimeoutMillis = 60_000
-	// hotRows are shared by the transactions that Options.Conflict chooses.
+	// hotRows is the number of rows for which transactions compete when Options.Conflict is set.
 	hotRows = 8
-	// errorPause keeps callers from flooding a server that refuses them.
+	// errorPause is the delay after an error. It keeps callers from flooding a server that rejects them.
 	errorPause = 10 * time.Millisecond
 )
 
-// caller runs one transaction after the other.
+// caller is one simulated client, which runs transactions one after another. A run has Options.Concurrency callers, and
+// they share a few connections.
 type caller struct {
-	o       Options
-	conn    *rpc.Conn
-	web     *httpConn // with Options.Participant; conn then only shows that the server lives
-	target  string    // where conn leads
+	o    Options
+	conn *rpc.Conn
+	// web carries the requests if Options.Participant is set. conn then serves only to detect that the server is gone.
+	web     *httpConn
+	target  string // address of the server
 	counts  *tally
-	nextRow *atomic.Int64 // shared: gives every branch a row of its own
-	arrived *atomic.Int64 // shared: the transactions that Options.Rate has had begin
+	nextRow *atomic.Int64 // nextRow is shared by all callers, and gives every branch a distinct row.
+	arrived *atomic.Int64 // arrived is shared by all callers, and counts the transactions scheduled under Options.Rate.
 	random  *rand.Rand
 }
 
-// next waits until the next transaction is to begin, and returns when that was to be: who
-// counts from a later moment, because no caller was free, hides how long a user waits.
+// next waits until the next transaction is due, and returns its scheduled start time. That time is in the past if no
+// caller was free. Latency is measured from the scheduled time, because the actual start would hide the time that a
+// user spends waiting.
 func (c *caller) next(ctx context.Context, start time.Time) time.Time {
 	if c.o.Rate == 0 {
 		return time.Now()
@@ -51,10 +54,10 @@ func (c *caller) next(ctx context.Context, start time.Time) time.Time {
 	return due
 }
 
-// run calls until the time is over. The error says that the connection is lost.
+// run runs transactions until the load's duration is over. It returns an error only if the connection is lost.
 func (c *caller) run(ctx context.Context, start time.Time) error {
 	until := start.Add(c.o.Duration)
-	if c.o.Rate == 0 { // it calls for the whole time, however late it was given a processor
+	if c.o.Rate == 0 { // Run for the full duration, even if this goroutine was scheduled late.
 		until = time.Now().Add(c.o.Duration)
 	}
 	for begin := c.next(ctx, start); begin.Before(until) && time.Now().Before(until) && ctx.Err() == nil; begin = c.next(ctx, start) {
@@ -81,11 +84,11 @@ func (c *caller) run(ctx context.Context, start time.Time) error {
 	return nil
 }
 
-// errNotBegun: the server refused to begin a transaction.
+// errNotBegun means that the server refused to begin a transaction.
 var errNotBegun = errors.New("no transaction began")
 
-// transaction is one begin, register..., commit. Neither committed nor an
-// error means a lock conflict, rolled back.
+// transaction begins a global transaction, registers its branches, and commits it. After a lock conflict it rolls the
+// transaction back, and returns false and no error.
 func (c *caller) transaction(ctx context.Context) (committed bool, err error) {
 	if c.o.Participant != "" {
 		return c.httpTransaction(ctx)
@@ -134,6 +137,7 @@ func (c *caller) rollback(ctx context.Context, global protocol.Global, registere
 	return check(done.TxResult)
 }
 
+// register registers a branch. With Options.Reserve, it first reserves the branch's row.
 func (c *caller) register(ctx context.Context, xid string, branch int) (*protocol.BranchRegisterResult, error) {
 	m := c.registration(xid, branch)
 	if !c.o.Reserve {
@@ -142,12 +146,16 @@ func (c *caller) register(ctx context.Context, xid string, branch int) (*protoco
 	holder := strconv.FormatUint(c.random.Uint64(), 36)
 	query := &protocol.GlobalLockQuery{XID: xid, Type: m.Type, ResourceID: m.ResourceID, LockKey: m.LockKey}
 	head := ext.Reserve{Holder: holder, Wait: ext.MillisOf(time.Second)}.Head()
-	if _, err := c.conn.Call(ctx, query, head); err != nil { // after a refusal the registration reports the conflict
+	if _, err := c.conn.Call(ctx, query, head); err != nil {
+		// Only a failed call ends up here. If the server refuses the reservation, the registration below reports the
+		// conflict.
 		return nil, err
 	}
 	return askWith[*protocol.BranchRegisterResult](ctx, c.conn, m, ext.Register{RequestKey: holder}.Head())
 }
 
+// registration builds the request that registers a branch. An AT branch locks a new row, or a hot row with the
+// probability Options.Conflict if it is the first branch.
 func (c *caller) registration(xid string, branch int) *protocol.BranchRegister {
 	m := &protocol.BranchRegister{XID: xid, Type: c.o.branchType(), ResourceID: c.o.resourceID()}
 	switch {
@@ -161,12 +169,12 @@ func (c *caller) registration(xid string, branch int) *protocol.BranchRegister {
 	return m
 }
 
-// ask sends a request and wants an answer of the type R.
+// ask sends a request and returns its response, which must be of type R.
 func ask[R protocol.Message](ctx context.Context, conn *rpc.Conn, m protocol.Message) (R, error) {
 	return askWith[R](ctx, conn, m, nil)
 }
 
-// askWith is ask with a head map.
+// askWith is like ask, but also sends the head map, the frame's key-value headers.
 func askWith[R protocol.Message](ctx context.Context, conn *rpc.Conn, m protocol.Message, head map[string]string) (R, error) {
 	var none R
 	response, err := conn.Call(ctx, m, head)

@@ -16,14 +16,14 @@ type histogram struct {
 // Each power of two is divided into 1<<subBits buckets.
 const subBits = 7
 
-// bucketOf maps microseconds to a bucket: small values exactly, others by
-// their leading subBits+1 bits.
+// bucketOf returns the bucket for a duration in microseconds. Each small value has its own bucket. Larger values are
+// grouped by their leading subBits+1 bits.
 func bucketOf(us uint64) int {
 	shift := max(0, bits.Len64(us)-subBits-1)
 	return shift<<subBits + int(us>>shift)
 }
 
-// valueOf is the middle of a bucket, in microseconds.
+// valueOf returns the midpoint of a bucket, in microseconds.
 func valueOf(bucket int) float64 {
 	if bucket < 2<<subBits {
 		return float64(bucket)
@@ -45,7 +45,7 @@ func (h *histogram) merge(other *histogram) {
 	h.total += other.total
 }
 
-// quantileMS is the q-quantile in milliseconds; 0 when nothing was counted.
+// quantileMS returns the q-quantile in milliseconds, or 0 if the histogram is empty.
 func (h *histogram) quantileMS(q float64) float64 {
 	rank := uint64(q * float64(h.total))
 	var seen uint64
@@ -57,7 +57,8 @@ func (h *histogram) quantileMS(q float64) float64 {
 	return 0
 }
 
-// latencies are those of all callers.
+// latencies collects the latencies of all callers. now covers the current progress interval, and before covers all
+// earlier intervals.
 type latencies struct {
 	mu          sync.Mutex
 	before, now histogram
@@ -69,7 +70,7 @@ func (l *latencies) add(d time.Duration) {
 	l.now.add(d)
 }
 
-// recent returns those since the last call.
+// recent returns the latencies recorded since the previous call, and starts a new interval.
 func (l *latencies) recent() *histogram {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -79,7 +80,7 @@ func (l *latencies) recent() *histogram {
 	return &recent
 }
 
-// whole returns all of them.
+// whole returns the latencies of the whole run.
 func (l *latencies) whole() *histogram {
 	l.recent()
 	return &l.before

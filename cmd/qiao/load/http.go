@@ -10,7 +10,8 @@ import (
 	"net/http"
 )
 
-// serveParticipant answers the server's calls to branches that are enlisted over HTTP, until it is closed.
+// serveParticipant starts an HTTP server that acknowledges the coordinator's phase-two calls for branches that were
+// enlisted over HTTP. It runs until the returned Closer is closed.
 func serveParticipant(address string, counts *tally) (io.Closer, error) {
 	listener, err := net.Listen("tcp", address)
 	if err != nil {
@@ -24,7 +25,8 @@ func serveParticipant(address string, counts *tally) (io.Closer, error) {
 	return server, nil
 }
 
-// httpConn is a caller's own connection. An http.Client would take much of the processor time that is being measured.
+// httpConn is a minimal HTTP/1.1 client connection that belongs to one caller. An http.Client would use much of the CPU
+// time that is being measured.
 type httpConn struct {
 	net.Conn
 	reader *bufio.Reader
@@ -35,7 +37,7 @@ type httpAnswer struct {
 	Done                         bool
 }
 
-// httpTransaction is transaction over HTTP.
+// httpTransaction is like transaction, but uses the server's HTTP API.
 func (c *caller) httpTransaction(ctx context.Context) (committed bool, err error) {
 	begun, err := c.post(ctx, "", `{"name":"bench"}`)
 	if err != nil {

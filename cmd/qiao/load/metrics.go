@@ -8,7 +8,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/scrape"
 )
 
-// serverFigures is what a server says of itself at one moment.
+// serverFigures is a snapshot of the server metrics that the report uses.
 type serverFigures struct {
 	cpuSeconds, rssBytes, batches float64
 }

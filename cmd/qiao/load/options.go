@@ -12,62 +12,61 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Mode is the kind of branches.
+// Mode selects the type of the transactions' branches.
 type Mode string
 
-// Modes.
+// The supported modes.
 const (
-	// AT branches each lock one row; the commit is answered before phase two.
+	// AT branches each lock one row. The server responds to the commit before phase two.
 	AT Mode = "at"
-	// TCC branches have no locks; the commit is answered after phase two.
+	// TCC branches lock nothing. The server responds to the commit after phase two.
 	TCC Mode = "tcc"
-	// Empty transactions have no branches: begin and commit alone.
+	// Empty transactions have no branches, only a begin and a commit.
 	Empty Mode = "empty"
 )
 
-// Options says what load to make. The zero value of a field that has a default
-// means the default.
+// Options configures the load. If a field has a default, its zero value selects that default.
 type Options struct {
-	// Target is the coordinator's host:port, or those of several that share their
-	// transactions, with commas between: connections go to each in turn.
+	// Target is the coordinator's host:port. It can also be a comma-separated list of coordinators that share their
+	// transactions. Connections are then distributed round-robin.
 	Target string
-	// Secure connects to the servers with TLS; nil is without.
+	// Secure opens TLS connections to the servers. If it is nil, TLS is not used.
 	Secure scrape.Dialer
-	// Application is the one that makes the load: default qiao-bench.
+	// Application is the application name under which the load generator registers. The default is qiao-bench.
 	Application string
-	// Token is the secret by which the server knows the application, if it wants one.
+	// Token authenticates the application, if the server requires that.
 	Token string
-	// Metrics is the URL of the server's Prometheus metrics, or as many as there are
-	// targets; default http://Target/metrics of each, or https with Secure.
+	// Metrics is the URL of the server's Prometheus metrics, or a comma-separated list with one URL per target. The
+	// default is http://TARGET/metrics for each target, or https if Secure is set.
 	Metrics string
-	// Participant, a host:port, has the transactions run over HTTP: the load listens there for the server's calls.
-	// Each caller then has a connection of its own.
+	// Participant, if set, makes the transactions run over the HTTP API. It is the host:port on which the load
+	// generator listens for the server's phase-two calls. Each caller then has its own connection.
 	Participant string
-	// Mode: default AT.
+	// Mode is the type of the branches. The default is AT.
 	Mode Mode
-	// Branches of each transaction: default 2; ignored when Mode is Empty.
+	// Branches is the number of branches per transaction. The default is 2. It is ignored if Mode is Empty.
 	Branches int
-	// Concurrency is the number of callers, each with one transaction at a time:
-	// default 64.
+	// Concurrency is the number of callers, each of which runs one transaction at a time. The default is 64.
 	Concurrency int
-	// Connections that the callers share: default 4, or two for each target;
-	// at most Concurrency.
+	// Connections is the number of connections that the callers share, at most Concurrency. The default is 4, or two
+	// per target if that is more.
 	Connections int
-	// Duration of the load, without the drain: default 10 s.
+	// Duration is how long the load lasts, not counting the final wait for phase two. The default is 10 s.
 	Duration time.Duration
-	// Conflict is the share of transactions, 0 to 1, whose first branch locks one
-	// of a few hot rows. On a lock conflict the caller rolls back. AT only.
+	// Conflict is the fraction of transactions, from 0 to 1, whose first branch locks one of a few hot rows. After a
+	// lock conflict the caller rolls back. It applies only to AT.
 	Conflict float64
-	// Reserve has each row reserved before its branch is registered, as the Go SDK does. AT only.
+	// Reserve makes callers reserve each row before they register its branch, as the Go SDK does. It applies only to
+	// AT.
 	Reserve bool
-	// Rate is how many transactions begin a second, whatever the server's speed, as long as
-	// a caller is free; 0: each caller begins the next when one has ended.
+	// Rate is the number of transactions to begin per second, regardless of the server's speed, as long as a caller is
+	// free. If it is 0, each caller begins its next transaction as soon as the previous one ends.
 	Rate float64
-	// DrainTimeout bounds the wait for phase-two orders after the load: default 60 s.
+	// DrainTimeout limits the wait for outstanding phase-two requests after the load. The default is 60 s.
 	DrainTimeout time.Duration
 }
 
-// ErrOptions reports options that make no sense.
+// ErrOptions means that the options are invalid.
 var ErrOptions = errors.New("options")
 
 func (o Options) withDefaults() (Options, error) {
@@ -145,9 +144,9 @@ func (o Options) check() error {
 		return fmt.Errorf("%w: over HTTP the application and its token must be one line each", ErrOptions)
 	case o.Duration < 0:
 		return fmt.Errorf("%w: duration %s is negative", ErrOptions, o.Duration)
-	case !(o.Rate >= 0 && o.Rate <= 1e6): // NaN too
+	case !(o.Rate >= 0 && o.Rate <= 1e6): // also rejects NaN
 		return fmt.Errorf("%w: rate %g: want 0 to 1,000,000 transactions a second", ErrOptions, o.Rate)
-	case !(o.Conflict >= 0 && o.Conflict <= 1): // NaN too
+	case !(o.Conflict >= 0 && o.Conflict <= 1): // also rejects NaN
 		return fmt.Errorf("%w: conflict %g: want a share from 0 to 1", ErrOptions, o.Conflict)
 	case o.Conflict > 0 && o.Mode != AT:
 		return fmt.Errorf("%w: conflict needs mode at: branches of mode %s lock nothing", ErrOptions, o.Mode)
@@ -162,7 +161,7 @@ func (o Options) branchType() protocol.BranchType {
 	return protocol.TypeAT
 }
 
-// resourceID has the form that resources of the mode have in real programs.
+// resourceID returns a resource id of the same form as real programs use in this mode.
 func (o Options) resourceID() string {
 	if o.Mode == TCC {
 		return "benchAction"

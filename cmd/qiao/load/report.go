@@ -6,30 +6,30 @@ import (
 	"time"
 )
 
-// Report is what a run showed. Server figures are nil when the target does not
-// publish them.
+// Report holds the results of a run. The figures from the server's metrics are nil if the target does not publish them.
 type Report struct {
 	Mode        Mode `json:"mode"`
 	Branches    int  `json:"branches"`
 	Concurrency int  `json:"concurrency"`
 	Connections int  `json:"connections"`
-	// Committed transactions, all of those that TxPerS counts.
+	// Committed is the number of committed transactions, and TxPerS is that number per second.
 	Committed uint64  `json:"committed_total"`
 	TxPerS    float64 `json:"tx_per_s"`
-	// Latency of a committed transaction, from begin to the answer to commit.
+	// P50MS and P99MS are latency percentiles of committed transactions, from the begin to the response to the commit.
 	P50MS float64 `json:"p50_ms"`
 	P99MS float64 `json:"p99_ms"`
-	// Errors are requests without a proper answer; a lock conflict is none.
+	// Errors is the number of failed requests. Lock conflicts are not errors, and are counted in Conflicts.
 	Errors    uint64 `json:"errors"`
 	Conflicts uint64 `json:"conflicts"`
-	// Refused are those of the Errors with which the server began no transaction, as one that is overloaded does.
+	// Refused is the part of Errors in which the server refused to begin a transaction, as it does under overload.
 	Refused uint64 `json:"refused"`
-	// FirstError is the text of the first of the Errors.
+	// FirstError is the message of the first error.
 	FirstError string `json:"first_error,omitempty"`
-	// Registered branches, and the phase-two orders that came for them.
+	// Registered is the number of registered branches, and Callbacks the number of phase-two requests received for
+	// them.
 	Registered uint64 `json:"registered_total"`
 	Callbacks  uint64 `json:"callbacks_total"`
-	// DrainS is how long orders kept coming after the last commit was answered.
+	// DrainS is the number of seconds for which phase-two requests kept arriving after the response to the last commit.
 	DrainS               float64  `json:"drain_s"`
 	BatchesPerTx         *float64 `json:"batches_per_tx"`
 	ServerCPUSPer1000Tx  *float64 `json:"server_cpu_s_per_1000tx"`
@@ -37,8 +37,7 @@ type Report struct {
 	serverFiguresMissing error
 }
 
-// ServerFiguresMissing says why the report has no figures of the server; nil
-// when it has.
+// ServerFiguresMissing returns the error that prevented reading the server's metrics, or nil if the report has them.
 func (r *Report) ServerFiguresMissing() error { return r.serverFiguresMissing }
 
 func (r *Report) setServerFigures(before, after serverFigures) {
@@ -49,7 +48,7 @@ func (r *Report) setServerFigures(before, after serverFigures) {
 	}
 }
 
-// WriteTo prints the report for people.
+// WriteTo writes the report in a human-readable form.
 func (r *Report) WriteTo(w io.Writer) (int64, error) {
 	figure := func(p *float64, format string) string {
 		if p == nil {
@@ -76,25 +75,25 @@ mode %s, %d branches, %d callers on %d connections
 	return int64(n), err
 }
 
-// Progress is the state of a run under way.
+// Progress is a snapshot of a run in progress.
 type Progress struct {
 	Elapsed   time.Duration
 	Committed uint64
-	// Rate is of committed transactions a second since the progress before.
+	// Rate is the number of commits per second since the previous Progress.
 	Rate float64
-	// Latency of the transactions that committed since then.
+	// P50MS and P99MS are latency percentiles of the transactions that committed since the previous Progress.
 	P50MS, P99MS float64
-	// Refused is how many a second the server did not begin since then.
+	// Refused is the number of refused begins per second since the previous Progress.
 	Refused   float64
 	Conflicts uint64
 	Errors    uint64
-	// Backlog is how many branches of decided transactions wait for their order.
+	// Backlog is the number of branches of decided transactions that have not yet received their phase-two request.
 	Backlog int64
-	// Draining: the load is over.
+	// Draining is true once the load has ended and the run only waits for phase two.
 	Draining bool
 }
 
-// String is one line.
+// String formats the progress as one line.
 func (p Progress) String() string {
 	doing := fmt.Sprintf("%.0f tx/s, p50 %.1f ms, p99 %.1f ms, %.0f refused/s", p.Rate, p.P50MS, p.P99MS, p.Refused)
 	if p.Draining {

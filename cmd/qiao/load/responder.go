@@ -16,23 +16,23 @@ import (
 )
 
 const (
-	// recordBytes is about what a coordinator writes for one step.
+	// recordBytes is roughly the size of the record that a real coordinator writes for one step.
 	recordBytes = 150
-	// logBytes is the size of the responder's file, made in advance and written
-	// round and round, as a log writes into segments made in advance.
+	// logBytes is the size of the responder's file. The file is preallocated and reused as a ring, to imitate a log
+	// that writes into preallocated segments.
 	logBytes = 64 << 20
 	// firstID gives XIDs and branch ids the length of real ones.
 	firstID = 2612341069705662466
-	// orderTimeout is a resource manager's time to answer.
+	// orderTimeout is how long a resource manager may take to respond to a phase-two request.
 	orderTimeout = 15 * time.Second
 )
 
-// Responder answers the load's requests, over the same protocol code as the
-// server, with nothing behind it: no state, no locks, no decisions. Like a
-// durable coordinator it answers begin, register and commit only when a record
-// of the step is on the disk, and one write and one fsync carry all records that
-// wait. What it reaches is what this machine can do at best for the same round
-// trips.
+// Responder is a dummy coordinator. Its throughput is the best that this machine can achieve for a coordinator's round
+// trips and fsyncs.
+//
+// It uses the same protocol code as the real server, but has no state, no locks and no decisions. Like a durable
+// coordinator, it responds to a begin, a registration or a commit only after a record of that step is on disk. All
+// waiting records share one write and one fsync.
 type Responder struct {
 	file     *os.File
 	branches int
@@ -44,16 +44,16 @@ type Responder struct {
 	wake    chan struct{} // capacity 1
 }
 
-// step waits for its record. A step without a request is the end of a
-// transaction: nobody waits for its record.
+// step is a request and its prepared response, waiting for their record to be written. A step without a request stands
+// for the end of a transaction, whose record no client waits for.
 type step struct {
 	conn    *rpc.Conn
 	request rpc.Request
 	answer  protocol.Message
 }
 
-// NewResponder makes a responder that keeps its records in the file and orders
-// phase two for so many branches of each transaction.
+// NewResponder returns a Responder that writes its records to file. Since it keeps no state, it must be given the
+// number of branches per transaction. It sends that many phase-two requests after each commit.
 func NewResponder(file *os.File, branches int) (*Responder, error) {
 	if _, err := file.WriteAt(make([]byte, logBytes), 0); err != nil {
 		return nil, fmt.Errorf("make the file: %w", err)
@@ -63,10 +63,10 @@ func NewResponder(file *os.File, branches int) (*Responder, error) {
 	return r, nil
 }
 
-// Records counts the records written.
+// Records returns the number of records written so far.
 func (r *Responder) Records() uint64 { return r.records.Load() }
 
-// Serve answers until ctx ends, and then closes the listener and its connections.
+// Serve handles connections until ctx ends, and then closes the listener and the connections.
 func (r *Responder) Serve(ctx context.Context, listener net.Listener) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -93,7 +93,7 @@ func (r *Responder) Serve(ctx context.Context, listener net.Listener) error {
 	}
 }
 
-// handle queues the answer behind the record.
+// handle builds the response to a request, and queues it until its record is written.
 func (r *Responder) handle(conn *rpc.Conn, request rpc.Request) {
 	ok := protocol.OK()
 	s := step{conn: conn, request: request}
@@ -109,7 +109,7 @@ func (r *Responder) handle(conn *rpc.Conn, request rpc.Request) {
 	case *protocol.GlobalCommit:
 		s.answer = &protocol.GlobalCommitResult{TxResult: ok, Status: protocol.StatusCommitted}
 	default:
-		return // not a part of the load
+		return // other requests are not supported
 	}
 	r.enqueue(s)
 }
@@ -124,8 +124,7 @@ func (r *Responder) enqueue(s step) {
 	}
 }
 
-// write is the log writer: it makes one record of each waiting step durable,
-// then answers them all.
+// write is the log writer's loop. It writes and syncs one record for each waiting step, and then sends their responses.
 func (r *Responder) write(ctx context.Context) error {
 	var steps []step
 	var records []byte
@@ -161,8 +160,8 @@ func (r *Responder) write(ctx context.Context) error {
 	}
 }
 
-// carryOut answers a step and, after a commit, orders phase two. A connection
-// that cannot be written to is closed, and the load at its other end knows.
+// carryOut sends a step's response and, after a commit, the phase-two requests. Write errors are ignored: the
+// connection is closed after such an error, and the load generator notices that.
 func (r *Responder) carryOut(s step) {
 	if s.answer == nil {
 		return
@@ -173,8 +172,8 @@ func (r *Responder) carryOut(s step) {
 	}
 }
 
-// order orders phase two of a transaction. The answers share one record, as in
-// the coordinator.
+// order sends the phase-two requests of a transaction. When all responses have arrived, it queues a single record for
+// them, as the coordinator does.
 func (r *Responder) order(conn *rpc.Conn, xid string) {
 	open := new(atomic.Int64)
 	open.Store(int64(r.branches))

@@ -13,23 +13,23 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// ErrNotDrained reports that phase-two orders are missing after DrainTimeout.
+// ErrNotDrained means that some phase-two requests had still not arrived after DrainTimeout.
 var ErrNotDrained = errors.New("phase-two orders are missing")
 
-// ErrNoneCommitted reports that requests failed and no transaction committed.
+// ErrNoneCommitted means that requests failed and no transaction committed.
 var ErrNoneCommitted = errors.New("no transaction committed")
 
-// answerTimeout is how long the last answers may take after the load.
+// answerTimeout limits the wait for the last responses after the load has ended. It also limits connecting.
 const answerTimeout = 30 * time.Second
 
-// progressEvery is how often Run reports.
+// progressEvery is the interval between progress reports.
 const progressEvery = time.Second
 
-// Run puts the load on the target, waits for the phase-two orders of all
-// transactions it decided, and reports. Progress, which may be nil, is called
-// from one goroutine, once a second. The error wraps ErrOptions, ErrNotDrained
-// or ErrNoneCommitted (the report is complete then), ctx's error, or is that of a
-// connection.
+// Run generates the load, waits for the phase-two requests of all transactions that it has decided, and returns a
+// report. If progress is not nil, it is called once a second, always from the same goroutine.
+//
+// If the error wraps ErrNotDrained or ErrNoneCommitted, the report is still complete. Any other error wraps ErrOptions
+// or ctx's error, or is a connection error.
 func Run(ctx context.Context, o Options, progress func(Progress)) (*Report, error) {
 	o, err := o.withDefaults()
 	if err != nil {
@@ -144,7 +144,7 @@ func call(ctx context.Context, o Options, conns []*rpc.Conn, counts *tally, star
 	return ctx.Err()
 }
 
-// drain waits until every branch of a decided transaction has had its order.
+// drain waits until every branch of a decided transaction has received its phase-two request.
 func drain(ctx context.Context, o Options, counts *tally) error {
 	ctx, cancel := context.WithTimeout(ctx, o.DrainTimeout)
 	defer cancel()
@@ -156,7 +156,7 @@ func drain(ctx context.Context, o Options, counts *tally) error {
 	return nil
 }
 
-// watch reports the progress once a second on a goroutine of its own.
+// watch is a background goroutine that reports the progress once a second.
 type watch struct {
 	draining atomic.Bool
 	quit     chan struct{}

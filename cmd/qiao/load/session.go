@@ -15,36 +15,35 @@ import (
 
 const (
 	group = "default_tx_group"
-	// heartbeat is what Seata's clients do; the server gives up a connection
-	// after three times as long in silence.
+	// heartbeat is the heartbeat interval of Seata's clients. The server closes a connection that is silent for three
+	// intervals.
 	heartbeat = 5 * time.Second
 )
 
-// tally counts what all connections and callers of a run do.
+// tally holds the counters that all connections and callers of a run share.
 type tally struct {
 	committed, conflicts, errors atomic.Uint64
 	registered, callbacks        atomic.Uint64
-	// refused are those of the errors with which no transaction began.
+	// refused counts the errors in which the server refused to begin a transaction.
 	refused atomic.Uint64
 	latency latencies
-	// expected orders: the branches of decided transactions.
+	// expected counts the branches of decided transactions. Each is due one phase-two request.
 	expected atomic.Uint64
-	// firstError is why the first of the errors was one.
+	// firstError is the first error passed to fail.
 	firstError atomic.Pointer[error]
 }
 
-// fail counts a request without a proper answer.
+// fail counts a failed request.
 func (n *tally) fail(err error) {
 	n.errors.Add(1)
 	n.firstError.CompareAndSwap(nil, &err)
 }
 
-// backlog is how many orders are still to come. Some come before the answer to
-// the commit that makes them expected.
+// backlog returns the number of phase-two requests that have yet to arrive. It is clamped at 0, because a request can
+// arrive before the commit response that makes it expected.
 func (n *tally) backlog() int64 { return max(0, int64(n.expected.Load())-int64(n.callbacks.Load())) }
 
-// connect opens a connection that is a transaction manager and a resource
-// manager at once.
+// connect opens a connection and registers it as both a transaction manager and a resource manager.
 func connect(ctx context.Context, o Options, target string, counts *tally) (*rpc.Conn, error) {
 	nc, err := o.dial(ctx, target)
 	if insecure := new(certs.Error); errors.As(err, &insecure) {
@@ -67,7 +66,9 @@ func disconnect(conn *rpc.Conn) {
 
 func register(ctx context.Context, conn *rpc.Conn, o Options, target string) error {
 	identity := protocol.Identity{Version: protocol.SeataVersion, ApplicationID: o.Application, Group: group}
-	can := ext.Extended.If(o.Rate > 0) // to be refused as promptly as the Go SDK; the begins of Seata's clients queue for seconds
+	// At a fixed rate, announce Qiao's extensions, so that an overloaded server refuses begins as promptly as it does
+	// for the Go SDK. The begins of Seata's clients queue for seconds instead.
+	can := ext.Extended.If(o.Rate > 0)
 	tm, err := conn.Call(ctx, &protocol.RegisterTM{Identity: identity}, ext.Hello{Capabilities: can, Token: o.Token}.Head())
 	if err != nil {
 		return fmt.Errorf("register at %s: %w", target, err)
@@ -85,8 +86,9 @@ func register(ctx context.Context, conn *rpc.Conn, o Options, target string) err
 	return nil
 }
 
-// refusal is why the server refuses a registration. Of a program's credentials it tells that only to clients
-// that are Qiao's, which the load may not be: so it is asked again.
+// refusal returns the reason why the server refused a registration. The server explains a problem with credentials only
+// to clients that announce Qiao's extensions, which the load generator does not always do. If answer has no reason,
+// refusal therefore registers again with the extensions.
 func refusal(ctx context.Context, conn *rpc.Conn, identity protocol.Identity, token string, answer rpc.Response) error {
 	if ext.ParseWelcome(answer.Head).Reason == "" {
 		asking := ext.Hello{Capabilities: ext.Extended, Token: token}.Head()
@@ -100,8 +102,7 @@ func refusal(ctx context.Context, conn *rpc.Conn, identity protocol.Identity, to
 
 var errRefused = errors.New("the server refused the registration; its log says why (a server that wants TLS needs --tls-ca-file)")
 
-// handle answers the server's orders at once: a branch of the load has nothing
-// to do in phase two.
+// handle responds to the server's phase-two requests immediately, because the generated branches have no work to do.
 func (n *tally) handle(conn *rpc.Conn, r rpc.Request) {
 	var answer protocol.Message
 	switch m := r.Message.(type) {
@@ -109,7 +110,7 @@ func (n *tally) handle(conn *rpc.Conn, r rpc.Request) {
 		answer = &protocol.BranchCommitResult{BranchOutcome: outcome(m.BranchOrder, protocol.BranchPhaseTwoCommitted)}
 	case *protocol.BranchRollback:
 		answer = &protocol.BranchRollbackResult{BranchOutcome: outcome(m.BranchOrder, protocol.BranchPhaseTwoRollbacked)}
-	default: // the daily UndoLogDelete
+	default: // such as the daily UndoLogDelete
 		return
 	}
 	n.callbacks.Add(1)

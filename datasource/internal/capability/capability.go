@@ -1,4 +1,7 @@
-// Package capability finds the optional methods of an rm.Coordinator, also behind wrappers.
+// Package capability finds the optional interfaces that an rm.Coordinator implements, such as the lock queue.
+//
+// An application may wrap its coordinator, for example for tracing, and a plain type assertion would then miss these
+// interfaces. So [Of] follows the wrappers' Unwrap methods, and returns the interfaces that it finds as a [Set].
 package capability
 
 import (
@@ -10,10 +13,10 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// Remedy tells the author of a wrapper how to keep what it hides.
+// Remedy is the advice for the author of a wrapper that hides optional interfaces.
 const Remedy = "if it wraps another coordinator, give it a method Unwrap() rm.Coordinator that returns that one"
 
-// Set has the optional interfaces of a coordinator. Those that it lacks are nil.
+// Set holds a coordinator's optional interfaces. A field is nil if the coordinator does not implement it.
 type Set struct {
 	Awaiter        rm.LockAwaiter
 	HoldingAwaiter rm.HoldingAwaiter
@@ -22,7 +25,7 @@ type Set struct {
 	TableChecker   rm.TableChecker
 	Closer         interface{ AfterClose(func()) }
 	ReadTracker    ReadTracker
-	// DecisionChecker is never nil: it falls back on CheckLocks.
+	// DecisionChecker is never nil. If the coordinator lacks it, a fallback that calls CheckLocks is used.
 	DecisionChecker DecisionChecker
 	queue           interface{ Reservations() (bool, bool) }
 
@@ -30,26 +33,29 @@ type Set struct {
 	Missing []string
 }
 
-// DecisionChecker sends an ext.CheckDecided. A held row is a *rm.LockConflict.
+// DecisionChecker sends an ext.CheckDecided request, which asks whether other transactions hold the given rows. A held
+// row is reported as a *rm.LockConflict error.
 type DecisionChecker interface {
 	CheckDecided(ctx context.Context, xid, resourceID, lockKey string, q ext.CheckDecided) (ext.Decided, error)
 }
 
-// ReadTracker sends the requests of preset 2. They fail with errors.ErrUnsupported unless the coordinator TracksReads.
+// ReadTracker sends the requests with which preset 2 checks reads and writes. CheckRead and CheckWrites fail with
+// errors.ErrUnsupported unless TracksReads reports true.
 type ReadTracker interface {
 	TracksReads(ctx context.Context) (bool, error)
 	CheckRead(ctx context.Context, xid, resourceID, lockKey string, q ext.CheckDecided, read ext.CheckRead) (ext.Decided, ext.ReadChecked, error)
 	CheckWrites(ctx context.Context, xid, resourceID string, writes ext.CheckWrites) (*ext.StaleWrite, error)
 }
 
-// lockChecker answers as a coordinator without that extension does.
+// lockChecker is the fallback DecisionChecker. It behaves like a coordinator without the extension, and only checks the
+// locks.
 type lockChecker struct{ rm.Coordinator }
 
 func (c lockChecker) CheckDecided(ctx context.Context, xid, resourceID, lockKey string, _ ext.CheckDecided) (ext.Decided, error) {
 	return ext.Decided{}, c.CheckLocks(ctx, xid, protocol.TypeAT, resourceID, lockKey)
 }
 
-// Of takes each interface from the outermost wrapper that has it.
+// Of returns the optional interfaces of c. It takes each interface from the outermost wrapper that implements it.
 func Of(c rm.Coordinator) (s Set) {
 	note := func(name string, found bool) {
 		if !found {
@@ -70,8 +76,8 @@ func Of(c rm.Coordinator) (s Set) {
 	return s
 }
 
-// Safeguards returns those of the coordinator's client. A wrapper that hides them must not turn them off, so then those
-// of the process apply.
+// Safeguards returns the safeguards (the preset's safe defaults) of the coordinator's client. If a wrapper hides the
+// client, the safeguards of the process are returned instead, because wrapping must not turn them off.
 func Safeguards(c rm.Coordinator) preset.Safeguard {
 	var p preset.Provider
 	if !find(c, &p) {
@@ -80,6 +86,8 @@ func Safeguards(c rm.Coordinator) preset.Safeguard {
 	return p.Safeguards()
 }
 
+// find sets *target to the outermost coordinator in c's chain of wrappers that implements T, and reports whether there
+// is one.
 func find[T any](c rm.Coordinator, target *T) (found bool) {
 	if *target, found = c.(T); found {
 		return true
@@ -88,7 +96,9 @@ func find[T any](c rm.Coordinator, target *T) (found bool) {
 	return ok && find(wrapper.Unwrap(), target)
 }
 
-// Reservations reports whether the coordinator queues writers now, and whether a registration would pass that queue unseen.
+// Reservations reports whether the coordinator currently supports reservations, by which writers queue for rows.
+// bypassed is true if a branch registration does not go through that queue, as on a shared store. A writer should then
+// always reserve first.
 func (s *Set) Reservations() (supported, bypassed bool) {
 	if s.Reserver != nil && s.queue != nil {
 		return s.queue.Reservations()

@@ -24,10 +24,10 @@ var (
 	servers   = map[serverKey]*server{}
 )
 
-// addressInID matches the host and port in the default resource ids, and in those of seata-go.
+// addressInID matches the host and port in a default resource ID, or in a resource ID of seata-go.
 var addressInID = regexp.MustCompile(`://[^/]*|tcp\([^)]*\)`)
 
-// Account is one data source's share in the budget of its server.
+// Account is one data source's membership in the connection budget of its server.
 type Account struct {
 	key    serverKey
 	server *server
@@ -51,7 +51,7 @@ func Join(d schema.Dialect, resourceID string) *Account {
 	return &Account{key: key, server: servers[key]}
 }
 
-// Alone returns an account that shares its budget with nobody, and so has no limit.
+// Alone returns an account that does not share its budget, and so has no limit.
 func Alone() *Account { return &Account{server: newServer()} }
 
 // Leave removes the data source from the budget.
@@ -66,10 +66,12 @@ func (a *Account) Leave() {
 	})
 }
 
-// RunJob runs work that all data sources may start at the same moment, such as opening, a few at a time. They would
-// otherwise take each other's connections between their statements, and fill the queue that rollbacks wait in.
+// RunJob runs job, but lets only maxJobs jobs of a server run at a time. Use it for work that all data sources may
+// start at the same moment, such as opening. Otherwise the jobs would take each other's connections between statements,
+// and fill the queue in which rollbacks wait.
 //
-// A job does not wait for jobs that hang: they may wait for a lock, or for another server if the ids have no address.
+// If no running job ends within jobsStallAfter, job starts anyway. The running jobs may be waiting for a lock, or for a
+// different server if the resource IDs contain no address.
 func (a *Account) RunJob(ctx context.Context, job func() error) error {
 	s := a.server
 	for {
@@ -94,7 +96,7 @@ func (a *Account) RunJob(ctx context.Context, job func() error) error {
 // Tracker counts idle connections that are kept outside of a Pool.
 type Tracker struct{ holder holder }
 
-// Track returns a Tracker for the connections that count reports and closeAll closes.
+// Track returns a Tracker for a set of idle connections. count must return their number, and closeAll must close them.
 func (a *Account) Track(count func() int, closeAll func()) *Tracker {
 	return &Tracker{holder{account: a, closeIdle: closeAll, count: func() (open, idle int) {
 		n := count()
@@ -102,7 +104,8 @@ func (a *Account) Track(count func() int, closeAll func()) *Tracker {
 	}}}
 }
 
-// Added must be called after each addition to the idle connections.
+// Added must be called after each addition to the idle connections. If the budget is then exceeded, it closes idle
+// connections of other data sources.
 func (t *Tracker) Added() {
 	h := &t.holder
 	s := h.account.server
@@ -117,13 +120,14 @@ func (t *Tracker) Added() {
 }
 
 const (
-	// closeLag is how long a server may go on counting a connection that was closed.
+	// closeLag is how long a server may still count a connection after it was closed.
 	closeLag      = time.Second
 	retryInterval = 10 * time.Millisecond
 )
 
-// Displace calls connect. If the server is full, it closes the idle connections of the other data sources, and calls
-// connect again. It returns the last error of connect.
+// Displace calls connect. If that fails because the server has too many connections, and the budget is in force, it
+// closes the idle connections of the other data sources and retries for up to closeLag. It returns connect's last
+// error.
 func (a *Account) Displace(ctx context.Context, connect func() error) error {
 	err := connect()
 	for began := time.Now(); sqlerr.TooManyConnections(err) && a.server.crowded() && time.Since(began) < closeLag; {
@@ -135,7 +139,7 @@ func (a *Account) Displace(ctx context.Context, connect func() error) error {
 	return err
 }
 
-// Displacing returns a connector that connects by Displace.
+// Displacing wraps inner so that each Connect goes through Displace.
 func (a *Account) Displacing(inner driver.Connector) driver.Connector { return displacing{inner, a} }
 
 type displacing struct {

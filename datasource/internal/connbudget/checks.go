@@ -7,23 +7,27 @@ import (
 )
 
 const (
-	// maxPolling is the number of data sources up to which each fail-over watcher polls at its own interval of 3 s.
+	// maxPolling is the largest number of data sources on a server for which each failover watcher polls at its own
+	// interval of 3 s.
 	maxPolling = 30
-	// checkSpacing is the average time between the checks of all watchers of a server, if there are more.
+	// checkSpacing applies above maxPolling. It is the average time between two checks of a server, counting all of its
+	// watchers together.
 	checkSpacing = 100 * time.Millisecond
-	// watchFor is how long after its last use a database is checked.
+	// watchFor is how long a database is still checked after its last use.
 	watchFor = time.Minute
 )
 
-// Watcher is a failover.Watcher.
+// Watcher is the part of failover.Watcher that this package calls. A watcher checks whether a database's address still
+// leads to the same server.
 type Watcher interface {
-	// Used makes it poll for a minute, and Refresh makes it check once.
+	// Used makes the watcher poll for a minute, and Refresh makes it check once.
 	Used()
 	Refresh()
 }
 
-// Watch keeps a data source's fail-over watcher going after a phase two. Among many data sources nearly every check
-// opens a connection, and 500 watchers would open 167 a second. So there the checks are spread out.
+// Watch keeps a data source's failover watcher active after a phase-two request. If the server has many data sources,
+// it spreads their checks out. Nearly every check then has to open a connection, and 500 watchers would open 167
+// connections a second.
 func (a *Account) Watch(w Watcher) {
 	sources := a.server.sources.Load()
 	if sources <= maxPolling {
@@ -33,8 +37,8 @@ func (a *Account) Watch(w Watcher) {
 	a.checks.start(w, time.Duration(sources)*checkSpacing, true)
 }
 
-// Check asks a fail-over watcher for one check, which is spread out as in Watch. The coordinator requests one from all
-// data sources of a server whenever a further one registers.
+// Check asks a failover watcher for one check, which may be delayed as in Watch. This matters because the coordinator
+// requests a check from all data sources of a server whenever another data source registers.
 func (a *Account) Check(w Watcher) {
 	sources := a.server.sources.Load()
 	if sources <= maxPolling {
@@ -44,7 +48,8 @@ func (a *Account) Check(w Watcher) {
 	a.checks.start(w, time.Duration(sources)*checkSpacing, false)
 }
 
-// checkSchedule asks a watcher for checks at random intervals, until one falls watchFor after the last use.
+// checkSchedule triggers a watcher's checks at random intervals. It stops after the first check that comes at least
+// watchFor after the last use.
 type checkSchedule struct {
 	mu     sync.Mutex
 	usedAt time.Time
@@ -52,7 +57,7 @@ type checkSchedule struct {
 	timer *time.Timer
 }
 
-// start plans a check unless one is planned.
+// start schedules a check, unless one is already scheduled. If used is set, it also records a use of the database.
 func (c *checkSchedule) start(w Watcher, meanInterval time.Duration, used bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -11,8 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// Purpose chooses the queue in which a pool waits. Statements have their own, so that a backlog of phase two does not
-// delay them.
+// Purpose selects the queue in which a pool waits for the budget. Pools that serve the application's statements have a
+// separate queue, so that a backlog of phase-two work does not delay them.
 type Purpose uint8
 
 // The purposes of a pool.
@@ -21,14 +21,14 @@ const (
 	ForStatements
 )
 
-// Pool is a wrap.OpenSidePool whose connections count against a budget.
+// Pool is a pool from wrap.OpenSidePool whose connections count against a budget.
 type Pool struct {
 	*sql.DB
 	holder     holder
 	connecting atomic.Int32
 
 	mu sync.Mutex
-	// keepsNone is the last argument of KeepNoIdle.
+	// keepsNone is the value most recently passed to KeepNoIdle.
 	keepsNone bool
 }
 
@@ -44,6 +44,7 @@ func (a *Account) OpenPool(inner driver.Connector, purpose Purpose) *Pool {
 	return p
 }
 
+// admitting is a connector that waits for room in the budget before it connects.
 type admitting struct {
 	driver.Connector
 	pool  *Pool
@@ -60,7 +61,7 @@ func (c admitting) Connect(ctx context.Context) (driver.Conn, error) {
 	return c.Connector.Connect(ctx)
 }
 
-// Conn is sql.DB.Conn, and marks the pool as recently used.
+// Conn calls sql.DB.Conn, and marks the pool as recently used.
 func (p *Pool) Conn(ctx context.Context) (*sql.Conn, error) {
 	conn, err := p.DB.Conn(ctx)
 	p.holder.touch()
@@ -70,7 +71,8 @@ func (p *Pool) Conn(ctx context.Context) (*sql.Conn, error) {
 // Connecting reports whether a connection is being opened, or waits for room in the budget.
 func (p *Pool) Connecting() bool { return p.connecting.Load() > 0 }
 
-// KeepNoIdle makes the pool close each connection when it is released, or keep connections again.
+// KeepNoIdle(true) makes the pool close each connection when it is released. KeepNoIdle(false) lets it keep idle
+// connections again.
 func (p *Pool) KeepNoIdle(keepsNone bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -98,7 +100,8 @@ func (p *Pool) count() (open, idle int) {
 	return stats.OpenConnections, stats.Idle
 }
 
-// ReadServerLimit reads max_connections, if the budget needs and lacks it. Without an answer the lowest limit applies.
+// ReadServerLimit reads the server's max_connections, if the budget is in force and does not know it yet. If the query
+// fails, minLimit applies.
 func (p *Pool) ReadServerLimit(ctx context.Context) {
 	a := p.holder.account
 	if !a.server.crowded() || a.server.maxConnections.Load() != 0 {

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// fewSources is the number of data sources up to which a server has no limit.
+	// fewSources is the largest number of data sources for which a server has no limit.
 	fewSources = 8
 	// The limit is the server's max_connections divided by shareOfServer, and at least minLimit. The rest is left to the
 	// application's pools, to its other replicas, and to other programs.
@@ -20,26 +20,26 @@ const (
 	maxJobs = 8
 
 	pollInterval = 2 * time.Millisecond
-	// Each waiter that has seen no connection become free for stallAfter raises the limit by one for raiseFor. Otherwise a
-	// few tenants whose rollbacks wait for row locks would stop phase two of all others.
+	// A waiter that has seen no connection become free for stallAfter raises the limit by one, for the duration
+	// raiseFor. Otherwise a few tenants whose rollbacks wait for row locks would block phase two for all other tenants.
 	stallAfter = time.Second
 	raiseFor   = 10 * time.Second
-	// jobsStallAfter is how long a job waits for its turn while no other one ends.
+	// jobsStallAfter is how long a job waits for its turn if no other job ends in that time.
 	jobsStallAfter = 2 * time.Second
 )
 
-// server is the budget of one database server.
+// server holds the connection budget of one database server. All accounts for that server share it.
 type server struct {
 	sources atomic.Int32
 	// maxConnections is the server's setting, or 0 until it has been read.
 	maxConnections atomic.Int32
 	// jobs, statementQueue and backgroundQueue are semaphores. Each queue admits one waiter at a time, in order.
 	jobs, statementQueue, backgroundQueue chan struct{}
-	// jobsEnded counts the jobs that have given their turn back.
+	// jobsEnded counts the jobs that have released the jobs semaphore.
 	jobsEnded atomic.Int64
 
 	mu sync.Mutex
-	// holders has those that may have connections.
+	// holders is the set of holders that may have open connections.
 	holders     map[*holder]struct{}
 	raisedLimit int
 	raisedUntil time.Time
@@ -59,7 +59,7 @@ func newServer() *server {
 // holder is a pool or another set of connections that counts against the budget.
 type holder struct {
 	account *Account
-	// count returns the connections, including those being opened, and how many of them are idle.
+	// count returns the number of connections, including those being opened, and how many of them are idle.
 	count     func() (open, idle int)
 	closeIdle func()
 	// usedAt is the time of the last use, in Unix nanoseconds.
@@ -70,6 +70,7 @@ type holder struct {
 
 func (h *holder) touch() { h.usedAt.Store(time.Now().UnixNano()) }
 
+// crowded reports whether the server has so many data sources that the limit is in force.
 func (s *server) crowded() bool { return s.sources.Load() > fewSources }
 
 // limit returns the current limit. The caller holds mu.
@@ -81,9 +82,9 @@ func (s *server) limit() int {
 	return limit
 }
 
-// usage is the state of the budget, as one account sees it.
+// usage is a snapshot of the budget, from the point of view of one account.
 type usage struct {
-	// total counts all connections, and ofOthers those of other accounts.
+	// total counts all connections, and ofOthers counts the connections of other accounts.
 	total, ofOthers int
 	// oldestIdle is the least recently used holder of another account that has idle connections, or nil.
 	oldestIdle *holder
@@ -110,7 +111,7 @@ func (s *server) usage(own *Account) (u usage) {
 	return u
 }
 
-// admit waits in a queue until h may open a connection, which h.count must include already.
+// admit waits in queue until h may open a connection. h.count must already include that connection.
 func (s *server) admit(ctx context.Context, h *holder, queue chan struct{}) error {
 	s.mu.Lock()
 	s.holders[h] = struct{}{}
@@ -148,8 +149,8 @@ func (s *server) waitForRoom(ctx context.Context, h *holder, queue chan struct{}
 	}
 }
 
-// tryAdmit admits a connection of h, which has waited since began, if there is room. Otherwise it returns the holder that
-// can make room, if any.
+// tryAdmit admits a connection of h, which has waited since began, if there is room or the wait has stalled. Otherwise
+// it returns a holder whose idle connections the caller should close to make room, or nil if there is none.
 func (s *server) tryAdmit(h *holder, began time.Time) (admitted bool, victim *holder) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -180,7 +181,8 @@ func (s *server) trim(own *Account) {
 	}
 }
 
-// clear closes all idle connections of other accounts. It returns when this or an earlier call last found any.
+// clear closes all idle connections of other accounts. It returns the last time at which this or an earlier call found
+// connections to close.
 func (s *server) clear(own *Account) time.Time {
 	var victims []*holder
 	s.mu.Lock()

@@ -9,8 +9,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Advice returns what Config.Counters lacks for a statement to be a debit, such as "stock.n, stock.sold up". It is "" if
-// the statement is one already, or if no addition would make it one. The catalogue may still leave the table Unshared.
+// Advice returns the declarations that must be added to Config.Counters for a statement to count as a debit, such as
+// "stock.n, stock.sold up". It returns "" if the statement is already a debit, or if no addition would make it one.
+//
+// Even with the declaration, the table's constraints or triggers may still prevent sharing; see schema.Table.Unshared.
 func Advice(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Value) string) string {
 	declared := *t
 	declared.Counters = slices.Clone(t.Counters)
@@ -35,7 +37,7 @@ func Advice(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Value) 
 	return Declaration(&declared)
 }
 
-// Declaration writes the counters of a table as Config.Counters has them.
+// Declaration formats the counters of a table in the syntax of Config.Counters.
 func Declaration(t *schema.Table) string {
 	items := make([]string, len(t.Counters))
 	for i, name := range t.Counters {
@@ -47,7 +49,7 @@ func Declaration(t *schema.Table) string {
 	return strings.Join(items, ", ")
 }
 
-// declarable reports whether Config.Counters, which has no quotes, can express the names.
+// declarable reports whether the names can be written in Config.Counters, whose syntax has no quoting.
 func declarable(names ...string) bool {
 	return !strings.ContainsFunc(strings.Join(names, ""), func(c rune) bool { return unicode.IsSpace(c) || strings.ContainsRune(".,;\"`", c) })
 }

@@ -1,5 +1,11 @@
-// Package counter decides which changes are debits of counters, and computes their undo. It does no I/O. DESIGN.md
-// explains why such changes may share a row. The debit of a counter that is declared "up" is an increment.
+// Package counter decides which changes are debits of counters, and computes how to undo them. It does no I/O.
+//
+// A counter is a column declared in Config.Counters. A debit is a change such as "UPDATE stock SET n = n - 1". For a
+// counter that is declared "up", an increment counts as a debit instead. Debits from several global transactions may
+// share a row's lock, because each is undone by adding its amount back; DESIGN.md explains why that is safe.
+//
+// [Fallback] checks a statement's text before it runs, [Mark] checks its images afterwards, and [Rebase] prepares the
+// undo.
 package counter
 
 import (
@@ -13,8 +19,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/rowdiff"
 )
 
-// Fallback returns why a statement on a table with counters needs an exclusive lock, or "" if it is a debit. given
-// returns the value of a placeholder or literal as text.
+// Fallback returns the reason why a statement on a table with counters needs an exclusive lock, or "" if the statement
+// is a debit. given must return the value of a placeholder or literal as text.
 func Fallback(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Value) string) string {
 	switch {
 	case t.Unshared != "":
@@ -54,7 +60,7 @@ func Fallback(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Value
 	return ""
 }
 
-// signedAmount is negative if the delta lowers its column.
+// signedAmount returns the amount that d adds to its column, which is negative if d lowers the column.
 func signedAmount(d sqlparse.Delta, given func(sqlparse.Value) string) (float64, error) {
 	amount, err := strconv.ParseFloat(given(d.Amount), 64)
 	if d.Minus {
@@ -63,8 +69,9 @@ func signedAmount(d sqlparse.Delta, given func(sqlparse.Value) string) (float64,
 	return amount, err
 }
 
-// Threshold reports whether an UPDATE is for rows whose counters have reached a limit, as with WHERE n <= 0. If it
-// misses a row, it would also miss it without the pending debits.
+// Threshold reports whether an UPDATE applies only to rows whose counters have reached a limit, as with WHERE n <= 0.
+// If such an UPDATE does not match a row, it would not match after a rollback of the pending debits either. So it need
+// not wait for them.
 func Threshold(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Value) string) bool {
 	hasCounter := func(names []string) bool {
 		return slices.ContainsFunc(names, func(name string) bool { return isCounter(t, name) })
@@ -86,7 +93,9 @@ func Threshold(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Valu
 	return t.Unshared == "" && limits > 0 && unexplained == 0
 }
 
-// Group names the lock group of a table's debits. All SDKs must agree on it: see ext.Register.
+// Group returns the name of the lock group for a table's debits. Only transactions in the same group may share a row.
+// The name lists the table's "up" counters, so that all members move each counter in the same direction. All SDKs must
+// compute the same name; see ext.Register.
 func Group(t *schema.Table) string {
 	names := make([]string, len(t.Rising))
 	for i, name := range t.Rising {
@@ -96,6 +105,7 @@ func Group(t *schema.Table) string {
 	return strings.Join(names, "&")
 }
 
+// rises reports whether column is a counter that is declared "up".
 func rises(t *schema.Table, column string) bool {
 	return slices.ContainsFunc(t.Rising, func(name string) bool { return strings.EqualFold(name, column) })
 }
@@ -104,7 +114,8 @@ func isCounter(t *schema.Table, column string) bool {
 	return slices.ContainsFunc(t.Counters, func(name string) bool { return strings.EqualFold(name, column) })
 }
 
-// IsTimestamp reports whether a column only says when the row was last changed.
+// IsTimestamp reports whether a column only records when the row was last changed, like updated_at. A debit may assign
+// such columns too.
 func IsTimestamp(t *schema.Table, column string) bool {
 	c, found := t.Column(column)
 	return found && !isCounter(t, column) && !t.IsUnique(column) && (c.OnUpdate || c.Stamped || rowdiff.IsUpdateTime(column) ||

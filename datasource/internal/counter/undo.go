@@ -11,8 +11,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
-// Mark turns the entry of an UPDATE into an undo.Debit, if its images show only debited counters and new timestamps.
-// It reports whether it did.
+// Mark turns the undo entry of an UPDATE into an undo.Debit, if its images show only debited counters and new
+// timestamps. It reports whether it did. A timestamp column is marked by a NULL in one of the two images; see
+// undo.Debit.
 func Mark(t *schema.Table, e *undo.Entry) bool {
 	after, err := image.Matching(t, e.After, e.Before)
 	if err != nil || e.Extension != "" {
@@ -40,7 +41,7 @@ func Mark(t *schema.Table, e *undo.Entry) bool {
 	return true
 }
 
-// Columns lists a debit's counters, and the timestamps that the database does not set by itself.
+// Columns returns the counter columns of a debit, and the timestamp columns that the database does not set by itself.
 func Columns(t *schema.Table, debit undo.Entry) (counters, timestamps []string) {
 	for _, f := range image.Untimed(t, debit.Before).Rows[0] {
 		switch left, _ := debit.After.Rows[0].Field(f.Name); {
@@ -54,8 +55,12 @@ func Columns(t *schema.Table, debit undo.Entry) (counters, timestamps []string) 
 	return counters, timestamps
 }
 
-// Rebase returns the ordinary entry that a debit would have, had it led to the current rows. Its timestamps keep their
-// current values unless restoreTimestamps is set. It fails if a row is gone, or a counter is no exact number any more.
+// Rebase converts a debit to an ordinary undo entry whose after image is the current rows. For example, if the debit
+// changed n from 10 to 7 and n is currently 5, the result describes a change from 8 to 5. Undoing that entry adds the 3
+// back.
+//
+// Timestamps keep their current values unless restoreTimestamps is set. Rebase fails if a row is gone, or if a counter
+// is no longer an exact number.
 func Rebase(t *schema.Table, debit undo.Entry, current image.Image, restoreTimestamps bool) (undo.Entry, error) {
 	current, err := image.Matching(t, current, debit.Before)
 	if err != nil {
@@ -83,7 +88,8 @@ func Rebase(t *schema.Table, debit undo.Entry, current image.Image, restoreTimes
 	return e, nil
 }
 
-// refunded returns now + (before - after) as a value of now's kind, or nil if there is none.
+// refunded returns now + (before - after), as the same kind of number as now. It returns nil if an operand is not
+// exact, or the result does not fit.
 func refunded(now, before, after any) any {
 	sum, exact := difference(before, after)
 	value, isNumber := number(now)
@@ -115,7 +121,8 @@ func difference(before, after any) (_ *big.Rat, exact bool) {
 	return a.Sub(a, b), true
 }
 
-// number converts an image's integer or decimal. Floats, NULL and NaN are not exact.
+// number converts an integer or decimal image value to a big.Rat. It reports false for floats, NULL and NaN, which are
+// not exact.
 func number(v any) (_ *big.Rat, exact bool) {
 	switch v.(type) {
 	case int32, int64, uint64, image.Decimal:

@@ -8,19 +8,23 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Capabilities are the ways in which servers behave differently.
+// Capabilities lists the ways in which database servers behave differently. The rest of AT tests these fields instead
+// of asking which database it is on.
 type Capabilities struct {
-	// RowLocks means that transactions lock rows. Otherwise a writer locks the whole database, from its BEGIN on.
+	// RowLocks means that transactions lock individual rows. Otherwise a writer locks the whole database from its BEGIN
+	// on, as in SQLite.
 	RowLocks bool
-	// ScanLocks means that a locking read locks all that it scans, and that a plain read starts the transaction's snapshot.
+	// ScanLocks means that a locking read locks every row that it scans, and that a plain read starts the transaction's
+	// snapshot, as in InnoDB.
 	ScanLocks bool
 	// UnionLookups means that rows are best locked by a UNION with one SELECT for each key.
 	UnionLookups bool
-	// ErrorAborts means that any failed statement aborts the transaction, back to a savepoint.
+	// ErrorAborts means that any failed statement aborts the transaction, until it is rolled back to a savepoint.
 	ErrorAborts bool
 	// LateErrors means that the server may roll the transaction back after it has sent a query's first rows.
 	LateErrors bool
-	// RollbackProves means that ROLLBACK fails without a transaction, so one that succeeds has undone it.
+	// RollbackProves means that ROLLBACK fails if no transaction is open. So after a failed COMMIT, a successful
+	// ROLLBACK proves that nothing was committed.
 	RollbackProves bool
 	// ExactSavepoints means that the names of savepoints are case-sensitive.
 	ExactSavepoints bool
@@ -29,13 +33,13 @@ type Capabilities struct {
 
 	// ReturnsImages means that the dialect implements ImageReturner. Otherwise it implements KeyFinder.
 	ReturnsImages bool
-	// InsertReturns means that INSERT takes RETURNING. Otherwise the dialect implements RowPredictor.
+	// InsertReturns means that INSERT supports RETURNING. Otherwise the dialect implements RowPredictor.
 	InsertReturns bool
 	// ReturnsOld means that RETURNING can name a row's former values, as old.column.
 	ReturnsOld bool
-	// MergeReturns means that MERGE takes RETURNING.
+	// MergeReturns means that MERGE supports RETURNING.
 	MergeReturns bool
-	// BareReturning means that RETURNING does not know the table's alias.
+	// BareReturning means that a RETURNING clause cannot use the table's alias.
 	BareReturning bool
 	// TriggersAssignLate means that triggers change a row only after RETURNING has seen it.
 	TriggersAssignLate bool
@@ -43,14 +47,16 @@ type Capabilities struct {
 	StatementTriggers bool
 	// MultiTableWrites means that one UPDATE or DELETE can change several tables.
 	MultiTableWrites bool
-	// CountsChanged means that, depending on the connection, an UPDATE may count only rows whose values differ.
+	// CountsChanged means that, depending on the connection's settings, an UPDATE's count of affected rows may leave
+	// out matched rows whose values did not change.
 	CountsChanged bool
 
-	// AutoIncrement means that 0 asks for a generated key, and that an INSERT reports the first key that it generated.
+	// AutoIncrement means that inserting 0 requests a generated key, and that an INSERT reports the first key that it
+	// generated.
 	AutoIncrement bool
 	// ShortRows means that an INSERT without a column list may leave out the last columns.
 	ShortRows bool
-	// DynamicTypes means that a column keeps a value as the driver sends it.
+	// DynamicTypes means that a column stores a value with the type in which the driver sends it.
 	DynamicTypes bool
 	// ReplaceDefaultsNull means that REPLACE writes the default of a NOT NULL column in place of NULL.
 	ReplaceDefaultsNull bool
@@ -72,120 +78,135 @@ type Capabilities struct {
 
 	// Pipelining means that it is safe to send several statements in one round trip.
 	Pipelining bool
-	// OneTrip means that a change may be among them, between its images, and that the dialect implements KeyNamer.
+	// OneTrip means that a change can be pipelined together with the queries for its before and after images, and that
+	// the dialect implements KeyNamer.
 	OneTrip bool
-	// CountChecks means that the server can fail a write that affects an unexpected number of rows, so that COMMIT may be
-	// among them.
+	// CountChecks means that the server can be made to fail a write that affects an unexpected number of rows. COMMIT
+	// can then be pipelined with the write, without waiting for the row count.
 	CountChecks bool
-	// TextRounds means that only prepared statements return all digits of a floating-point number.
+	// TextRounds means that unprepared queries round floating-point numbers. Only prepared statements return all
+	// digits.
 	TextRounds bool
 	// StatefulStatements means that the arguments of a prepared statement may affect its later executions.
 	StatefulStatements bool
-	// Embedded means that there is no server: parsing costs more than executing, and the driver splits
-	// multi-statement texts, of which it returns the last result.
+	// Embedded means that the database runs inside the process. Parsing a statement then costs more than executing it.
+	// Also, the driver itself splits a multi-statement text, and returns only the last result.
 	Embedded bool
-	// AtomicScripts means that a multi-statement text is one transaction, and cannot be run as a query.
+	// AtomicScripts means that a multi-statement text runs as one transaction, and cannot be run as a query.
 	AtomicScripts bool
-	// MaxKeys bounds the keys in one condition.
+	// MaxKeys is the largest number of keys to put into one condition.
 	MaxKeys int
 }
 
-// ImageReturner is a database whose statements return the rows that they change.
+// ImageReturner is implemented by a dialect whose statements can return the rows that they change, as with PostgreSQL's
+// RETURNING.
 type ImageReturner interface {
-	// RowOrigin returns two result columns: the OID of the row's table, and "0" unless an upsert has updated the row.
+	// RowOrigin returns the SQL for two result columns. The first is the OID of the row's table. The second is "0"
+	// unless an upsert has updated the row rather than inserted it.
 	RowOrigin(table *schema.Table, qualifier string) string
-	// CountUpdated counts the rows among keys that an upsert has updated, where RowOrigin cannot tell: in partitions.
+	// CountUpdated counts the rows among keys that an upsert has updated. It is for partitioned tables, where RowOrigin
+	// cannot distinguish updates from inserts.
 	CountUpdated(ctx context.Context, s Session, table *schema.Table, keys [][]any) (int, error)
-	// RowVersions locks rows and returns a text for each that changes whenever the row is updated.
+	// RowVersions locks the rows with the given keys, and returns a version text for each. The text changes whenever
+	// the row is updated.
 	RowVersions(ctx context.Context, s Session, table *schema.Table, keys [][]any) ([][]any, error)
-	// Isolation asks for the level of the session's transaction, in lower case.
+	// Isolation returns the isolation level of the session's transaction, in lower case.
 	Isolation(ctx context.Context, s Session) (string, error)
-	// CTE rewrites a statement so that it also returns both images. tables has one for each query that writes.
+	// CTE rewrites a statement so that it also returns the before and after images. tables must have one entry for each
+	// of the statement's queries that writes.
 	CTE(statement *sqlparse.Wrapped, tables []*schema.Table) CTE
 }
 
 // CTE is a statement that was rewritten as writable common table expressions.
 type CTE struct {
 	SQL string
-	// Extra counts the columns behind the application's own.
+	// Extra is the number of result columns that were added after the application's columns.
 	Extra int
-	// Decode reads those columns of one row.
+	// Decode converts the extra columns of one result row.
 	Decode func(extra []any) (ChangedRow, error)
 }
 
 // ChangedRow is a result row of a CTE.
 type ChangedRow struct {
-	// Visible reports that the row belongs to the application's result.
+	// Visible is true if the row belongs to the application's result.
 	Visible bool
-	// Kind is what was done to the row, 0 for nothing. Table is an index into the CTE's tables.
+	// Kind is the kind of change to the row, or 0 if it was not changed. Table is an index into the CTE's tables.
 	Kind          sqlparse.Kind
 	Table         int
 	OID           string
 	Before, After image.Row
 }
 
-// KeyFinder is a database in which AT has to work out the keys of inserted rows.
+// KeyFinder is implemented by a dialect that is not an ImageReturner, so that AT has to work out the keys of inserted
+// rows.
 type KeyFinder interface {
-	// GeneratedKeys returns the first of n consecutive keys, and their distance, from the INSERT's LastInsertId.
+	// GeneratedKeys returns the first of the n keys that an INSERT generated, and the step between them. reported is
+	// the INSERT's LastInsertId.
 	GeneratedKeys(ctx context.Context, s Session, reported int64, n int) (first, step int64, err error)
-	// Interleaves reports whether other transactions may take keys between those of an INSERT … SELECT.
+	// Interleaves reports whether the keys that an INSERT … SELECT generates may be interleaved with the keys of other
+	// transactions.
 	Interleaves(ctx context.Context, s Session) (bool, error)
-	// ZeroIsKey reports whether the session stores 0 in a column with generated keys.
+	// ZeroIsKey reports whether the session stores an inserted 0 as it is, instead of generating a key.
 	ZeroIsKey(ctx context.Context, s Session) (bool, error)
-	// LastInsertID is the query for the session's last generated key.
+	// LastInsertID returns the query that reads the session's last generated key.
 	LastInsertID() string
-	// Evaluate is the result column that computes an expression.
+	// Evaluate returns the SQL for a result column that computes an expression.
 	Evaluate(expression string) string
-	// Evaluated converts that column's value, which is not NULL, and returns it also as a literal for the column c.
+	// Evaluated decodes the non-NULL value of a column from Evaluate. It returns the value, and also an SQL literal
+	// that writes the value into column c.
 	Evaluated(c schema.Column, v any) (value any, literal string, err error)
 }
 
-// MySQLSummary are the result columns that tell how many rows the preceding statement has affected, and the last generated key.
-// They are named as in image.AppendUnnamed.
+// MySQLSummary is the SQL for two result columns: the number of rows that the preceding statement affected, and the
+// last generated key. Both are named x, for the reason given at image.AppendUnnamed.
 const MySQLSummary = "ROW_COUNT() AS x, LAST_INSERT_ID() AS x"
 
-// KeyNamer is a database in which a query can name the keys that the preceding INSERT has generated.
+// KeyNamer is implemented by a dialect in which a query can refer to the keys that the preceding INSERT generated.
 type KeyNamer interface {
-	// GeneratedKey is the expression for the key of its row i, counted from 0.
+	// GeneratedKey returns the SQL expression for the key of the INSERT's row i, counted from 0.
 	GeneratedKey(i int) string
 }
 
-// UpsertGuard is a database in which the search for a missing row locks a gap, and an upsert can be made to fail instead.
+// UpsertGuard is implemented by a dialect in which a locking read of a missing row takes a gap lock, which can cause
+// deadlocks. AT avoids that read before an upsert by adding a guard: an assignment that fails the upsert if it would
+// update an unexpected row.
 type UpsertGuard interface {
 	// CanGuard reports whether FailUnless works for a table.
 	CanGuard(table *schema.Table) bool
 	// FailUnless returns an assignment that changes nothing, and fails its statement unless the row has one of the keys.
 	FailUnless(qualifier string, table *schema.Table, keys [][]any) Statement
-	// ForShare is the clause of a read that takes shared locks.
+	// ForShare returns the clause that makes a SELECT take shared locks.
 	ForShare() string
 }
 
-// SelectTimer is a database in which a session may limit the time of queries, but not that of writes.
+// SelectTimer is implemented by a dialect in which a session may have a timeout that applies to queries but not to
+// writes.
 type SelectTimer interface {
-	// Untimed exempts a query from that limit.
+	// Untimed rewrites a query so that the timeout does not apply to it.
 	Untimed(query string, mode sqlparse.Mode) string
 }
 
-// ReadOnlyRunner is a database in which a part of a transaction can be read-only.
+// ReadOnlyRunner is implemented by a dialect in which a part of a transaction can be made read-only.
 type ReadOnlyRunner interface {
-	// ReadOnly is the statement that forbids writes until the latest savepoint is released or rolled back to.
+	// ReadOnly returns the statement that forbids writes until the latest savepoint is released or rolled back to.
 	ReadOnly() string
 }
 
-// SnapshotWriter is a database whose writes may work from a snapshot.
+// SnapshotWriter is implemented by a dialect whose writes may choose their rows from a snapshot.
 type SnapshotWriter interface {
 	// SerializationFailure returns the driver's error for a write whose snapshot is outdated.
 	SerializationFailure() error
 }
 
-// WriteCounter is a database that may hide triggers from a user, but counts what they write.
+// WriteCounter is implemented by a dialect that may hide triggers from a user, but counts the rows that they write. AT
+// uses the counts to notice hidden writes.
 type WriteCounter interface {
-	// Written returns what the session has inserted, updated and deleted so far.
+	// Written returns the counts of the session's inserts, updates and deletes so far.
 	Written(ctx context.Context, s Session) (Writes, error)
 }
 
-// Writes counts rows and the statements that write them, including those of triggers.
-// Inserted is a part of Rows. MySQL includes the rows of its internal temporary tables, as for GROUP BY.
+// Writes counts written rows and the statements that wrote them, including writes by triggers. Inserted is included in
+// Rows. MySQL also counts the rows of its internal temporary tables, such as those for GROUP BY.
 type Writes struct{ Rows, Inserted, Statements int }
 
 // Plus returns w with n times other added.
@@ -193,29 +214,37 @@ func (w Writes) Plus(n int, other Writes) Writes {
 	return Writes{w.Rows + n*other.Rows, w.Inserted + n*other.Inserted, w.Statements + n*other.Statements}
 }
 
-// TableWriteCounter is a database whose snapshots may hide a foreign key or a trigger, but which shows what these have changed.
+// TableWriteCounter is implemented by a dialect that counts writes for each table. A transaction's snapshot may hide a
+// new foreign key or trigger, but the counts still reveal the rows that it has changed.
 type TableWriteCounter interface {
-	// WrittenTables has, for each table that the transaction has opened for writing, its counts of written rows.
-	// It may include those of the session's earlier transactions.
+	// WrittenTables returns the counts of written rows for each table that the transaction has opened for writing. The
+	// counts may include the session's earlier transactions.
 	WrittenTables(ctx context.Context, s Session) (map[WrittenTable]Writes, error)
 }
 
-// WrittenTable has the full names of a table and of the root of its partitions, which may be itself.
+// WrittenTable holds the full name of a table, and of the root of its partition tree. For a table that is not a
+// partition, both names are the same.
 type WrittenTable struct{ Name, Root string }
 
-// SessionSwitcher is a database in which a session's role and settings decide what a statement sees and does. A path
-// is a result of Settings.SearchPath.
+// SessionSwitcher is implemented by a dialect in which a session's role and settings affect the result of a statement,
+// as with row-level security. AT records these settings in the undo record, and applies them again for the rollback.
+//
+// In these methods, path is a result of Settings.SearchPath.
 type SessionSwitcher interface {
-	// Path converts a result of meta.Probe.Session.
+	// Path converts a result of meta.Probe.Session to a path.
 	Path(session string) string
-	// Recorded returns the undo.Entry.Session for a change of a table.
+	// Recorded returns the settings to store in undo.Entry.Session for a change of table.
 	Recorded(path string, table *schema.Table) map[string]string
-	// TableSettings reads those of table.Settings that the session has.
+	// TableSettings reads the session's values of the settings listed in table.Settings. It omits settings that are not
+	// set.
 	TableSettings(ctx context.Context, s Session, table *schema.Table) (map[string]string, error)
-	// Switch replaces the settings from with those of to until the transaction ends, and returns the new path. What
-	// either lacks is as on AT's own connections. So is the role if the user may not take it.
+	// Switch changes the session's settings from the values in from to the values in to, until the transaction ends. It
+	// returns the new path.
+	//
+	// A setting that is missing from either map has the same value as on AT's internal connections. If the user may not
+	// assume the role in to, the role of AT's internal connections is used.
 	Switch(ctx context.Context, s Session, path string, from, to map[string]string) (string, error)
-	// AsOwnRole takes the role of AT's own connections for the INSERT of an undo record. It returns the statement in a
-	// form that switches back.
+	// AsOwnRole switches to the role of AT's internal connections, for the INSERT of an undo record. It returns a form
+	// of insert that also switches back.
 	AsOwnRole(ctx context.Context, s Session, path string, insert Statement) (Statement, error)
 }

@@ -1,7 +1,9 @@
-// Package dialect is the boundary between AT and a database.
+// Package dialect defines the interfaces between AT and a specific kind of database. Its subpackages mysql, postgres
+// and sqlite implement them.
 //
-// [Dialect] has no default implementation: each package below this one answers every question for its database. The
-// planner, the executor and the rollback ask for behaviour, and never which database they are on.
+// The planner, the executor and the rollback ask a [Dialect] for SQL and for its [Capabilities], and never which
+// database they are on. Dialect deliberately has no default implementation: each subpackage must implement every method
+// for its database. Features that only some databases have are optional interfaces, most of them in capabilities.go.
 package dialect
 
 import (
@@ -13,29 +15,30 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Dialect is one opened database. It is safe for concurrent use once Open has returned.
+// Dialect holds AT's knowledge of one opened database. It is safe for concurrent use once Open has returned.
 type Dialect interface {
 	Syntax
 	Catalog
 	Settings
 	PhaseTwo
 
-	// Open checks that the database can take part, and probes its capabilities. It returns the resource ID, which it
-	// derives if the given one is empty.
+	// Open checks that AT can be used on the database, and detects its capabilities. It returns the resource ID, which
+	// it derives from the database if resourceID is empty.
 	Open(ctx context.Context, s Session, resourceID string) (string, error)
-	// Fingerprint asks a session, outside of a transaction, which database it is on.
+	// Fingerprint identifies the database that a session is connected to. The session must not be in a transaction.
 	Fingerprint(ctx context.Context, s Session) Fingerprint
-	// ResourceIDForm shows what a resource ID looks like. It is empty if Open can derive one.
+	// ResourceIDForm returns a sample resource ID for error messages. It returns "" if Open can derive the ID.
 	ResourceIDForm() string
-	// Classify returns what an error of the driver means. It accepts nil.
+	// Classify returns the properties of an error from the driver. err may be nil.
 	Classify(err error) Class
 }
 
-// Fingerprint identifies a database, whatever its address. A part is empty if the server does not say.
+// Fingerprint identifies a database independently of its address. A field is empty if the server does not provide the
+// information.
 type Fingerprint struct {
-	// Server is shared by no two databases. A restart or a fail-over may change it.
+	// Server is different for every database. A restart or a failover may change it.
 	Server string `json:"server,omitempty"`
-	// Lineage survives both, but copies of the database's files share it.
+	// Lineage stays the same after a restart or a failover, but copies of the database's files have the same Lineage.
 	Lineage string `json:"lineage,omitempty"`
 }
 
@@ -46,25 +49,28 @@ type Syntax interface {
 
 	Capabilities() Capabilities
 	Parse(query string, mode sqlparse.Mode) (*sqlparse.Statement, error)
-	// CheckSchema refuses a table that is outside of the resource, and so of its global locks.
+	// CheckSchema returns an error if a table is outside of the resource, where the resource's global locks do not
+	// cover it.
 	CheckSchema(schemaName, table string) error
-	// LastStatementFunction returns what to use instead of a function that reports on the previous statement, if that
-	// may be one of AT's own. It returns "" for other functions.
+	// LastStatementFunction checks for an SQL function that reports on the previous statement, such as ROW_COUNT. If
+	// the previous statement may be one that AT added, the function would give a wrong result, and
+	// LastStatementFunction returns an alternative to suggest to the user. Otherwise it returns "".
 	LastStatementFunction(name string, afterUndoRecord bool) string
 
-	// Begin starts a transaction of AT's own that will write.
+	// Begin returns the statement that starts one of AT's internal write transactions.
 	Begin() string
-	// ForUpdate makes a SELECT lock its rows, and read them as they are now instead of from a snapshot. With of, only
-	// the rows of that table need to be locked.
+	// ForUpdate returns the clause that makes a SELECT lock its rows, and read their latest values instead of a
+	// snapshot. If of names a table, only that table's rows need to be locked.
 	ForUpdate(lock Lock, of string) string
-	// NoLimit makes a SELECT return all rows, whatever the session's default limit is.
+	// NoLimit returns the clause that makes a SELECT return all rows, even if the session has a default limit.
 	NoLimit() string
 	// UnionAll combines queries, each of which may have a limit and a locking clause.
 	UnionAll(queries []string) string
-	// AnyOf combines queries that each select a number. They must see the latest committed rows; if a replica has
-	// answered, the result contains -1.
+	// AnyOf combines queries that each select a number, and makes them see the latest committed rows. If the combined
+	// query has run on a replica, its result contains -1.
 	AnyOf(queries []string) string
-	// WhereRefers is the condition for rows whose foreign key has one of the values. Its first argument has the number first.
+	// WhereRefers returns a condition that matches the rows whose foreign key has one of the values, and its arguments.
+	// first is the number of the first placeholder.
 	WhereRefers(parent *schema.Table, key schema.Reference, values [][]any, first int) (string, []any)
 }
 
@@ -72,69 +78,81 @@ type Syntax interface {
 type Lock uint8
 
 const (
-	// LockRow also keeps other rows from starting to refer to the row.
+	// LockRow is the strongest lock. It also blocks new foreign key references to the row.
 	LockRow Lock = iota
-	// LockValues is what an UPDATE of ordinary columns takes.
+	// LockValues is the lock that an UPDATE of non-key columns takes.
 	LockValues
 )
 
-// Catalog reads what a database says about its objects.
+// Catalog reads the definitions of a database's tables and functions.
 type Catalog interface {
-	// Tables is the cache of table definitions.
+	// Tables returns the cache of table definitions.
 	Tables() *meta.Cache
-	// IsTemporary reports whether a name means a temporary table of the session.
+	// IsTemporary reports whether a name refers to a temporary table of the session.
 	IsTemporary(ctx context.Context, s Session, schemaName, table string) (bool, error)
-	// Function reads what the stored functions of a name do.
+	// Function inspects the stored functions that call may refer to.
 	Function(ctx context.Context, q meta.Queryer, scratch Scratch, call sqlparse.Call) (Function, error)
 }
 
 // Scratch runs work in a transaction on another connection.
 type Scratch func(ctx context.Context, work func(Session) error) error
 
-// Function is what the stored functions of a name do.
+// Function describes the behavior of the stored functions that have a given name. A property is set if any overload has
+// it.
 type Function struct {
+	// Writes means that the function may change rows.
 	Writes bool
-	// Dynamic means that it runs SQL which it builds or is given, and otherwise changes no rows. Only a ReadOnlyRunner has
-	// such functions. Catches means that it may hide an error from its caller.
+	// Dynamic means that the function runs SQL that it builds or is given, and apart from that changes no rows. It is
+	// set only by a dialect that implements ReadOnlyRunner. Catches means that the function may hide an error from its
+	// caller.
 	Dynamic, Catches bool
-	// Reads means that it may read tables. The executor finds that out, under LockReads only.
+	// Reads means that the function may read tables. The executor sets this field, and only under LockReads.
 	Reads bool
-	// Effects are found out by the executor, under a preset only.
+	// Effects is filled in by the executor, and only under a preset.
 	meta.Effects
-	// Suspect means that it may write against its declaration. Programs issue numbers that way, so it is only reported.
+	// Suspect means that the function may write although it is declared not to. Programs use such functions to issue
+	// sequence numbers, so AT only reports the call and does not refuse it.
 	Suspect bool
-	// Sets means that it may change settings of the session.
-	Sets  bool
+	// Sets means that the function may change session settings.
+	Sets bool
+	// Calls lists the functions that this function calls.
 	Calls []sqlparse.Call
-	// Remedy says how to declare that it does not write.
+	// Remedy tells the user how to declare that the function does not write.
 	Remedy string
 }
 
-// Settings reads the state of an application's session. A database without such a setting answers without a query.
+// Settings reads the state of an application's session. If a database does not have a given setting, the method returns
+// without a query.
 type Settings interface {
-	// QuoteMode returns how the session reads quotes and backslashes.
+	// QuoteMode returns how the session parses quotes and backslashes.
 	QuoteMode(ctx context.Context, s Session) (sqlparse.Mode, error)
-	// SearchPath returns a text that differs between sessions in which a table's name may mean different tables, or
-	// different privileges. It is "" for a session like AT's own. The error is sqlparse.ErrUnsupported if the session has left the resource.
+	// SearchPath returns a text that identifies how the session resolves table names, and with which privileges.
+	// Sessions that may differ in either get different texts. The text is "" for a session that is like AT's internal
+	// sessions.
+	//
+	// The error is sqlparse.ErrUnsupported if the session has switched to a database outside of the resource.
 	SearchPath(ctx context.Context, s Session) (string, error)
-	// PhantomLevel returns the isolation level if, under it, a row that others insert after a locking read could go
-	// unnoticed. Otherwise it returns "".
+	// PhantomLevel returns the name of the isolation level if it allows phantoms: rows that another transaction inserts
+	// after a locking read, and that AT could then miss. Otherwise it returns "".
 	PhantomLevel(ctx context.Context, s Session, requested sql.IsolationLevel) (string, error)
-	// ForeignKeysAct reports whether foreign keys change rows in this session.
+	// ForeignKeysAct reports whether foreign key actions, such as ON DELETE CASCADE, are enabled in this session.
 	ForeignKeysAct(ctx context.Context, s Session) (bool, error)
-	// ScriptArgs checks that the driver takes a multi-statement text. It reports whether each statement then counts
-	// the arguments from the first.
+	// ScriptArgs checks that the driver accepts a multi-statement text. shared is true if each statement in the text
+	// takes its arguments from the start of the argument list, rather than continuing after the previous statement's
+	// arguments.
 	ScriptArgs(ctx context.Context, s Session, withArgs bool) (shared bool, err error)
 }
 
-// ProxyDetector is a Dialect whose protocol sharding proxies speak.
+// ProxyDetector is implemented by a Dialect whose server may really be a sharding proxy.
 type ProxyDetector interface {
-	// ShardingProxy returns the name of the sharding proxy at the other end, or "". An error means that it is unknown.
+	// ShardingProxy returns the name of the sharding proxy that conn is connected to, or "" if there is none. An error
+	// means that this could not be determined.
 	ShardingProxy(ctx context.Context, conn *sql.Conn) (string, error)
 }
 
-// LockChecker is a Dialect of which some servers lack the shared row locks that AT uses.
+// LockChecker is implemented by a Dialect if some of its servers lack the shared row locks that AT uses.
 type LockChecker interface {
-	// CheckSharedLocks returns an error with the remedy if the server lacks them, or if that is unknown.
+	// CheckSharedLocks returns an error if the server lacks shared row locks, or if that cannot be determined. The
+	// error includes the remedy.
 	CheckSharedLocks(ctx context.Context, s Session) error
 }

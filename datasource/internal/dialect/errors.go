@@ -12,19 +12,19 @@ const (
 	Recoverable
 	// NotCommitted errors of COMMIT prove that nothing was committed.
 	NotCommitted
-	// Deadlock errors end a transaction that conflicted with others, and may be retried.
+	// Deadlock errors end a transaction that conflicted with other transactions. The transaction may be retried.
 	Deadlock
-	// Victim errors are those of them that resolve a cycle of waits, as opposed to serialization failures.
+	// Victim errors are the Deadlock errors that break a cycle of waits, as opposed to serialization failures.
 	Victim
 	// Duplicate errors violate a unique key.
 	Duplicate
 	// Constraint errors violate a unique or a foreign key.
 	Constraint
-	// ForeignKey errors violate a foreign key. Only databases with row-level security report them.
+	// ForeignKey errors violate a foreign key. Only dialects with row-level security set this property.
 	ForeignKey
 	// Busy errors say that another connection holds the write lock of the whole database.
 	Busy
-	// StaleSchema errors name a column that is gone, or has another type.
+	// StaleSchema errors refer to a column that no longer exists, or whose type has changed.
 	StaleSchema
 	// Denied errors say that the user lacks a privilege on a table.
 	Denied

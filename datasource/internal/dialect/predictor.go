@@ -10,23 +10,31 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// RowPredictor is a database that may lack InsertReturns. Only a scan could then read a new row without a key, so AT
-// works out its values beforehand.
+// RowPredictor is implemented by a dialect whose INSERT may not support RETURNING. In a table without a key, only a
+// table scan could then read a new row back. So AT predicts the row's stored values before the INSERT instead.
 type RowPredictor interface {
-	// PredictRows replaces each argument in rows with what the select list of its column would read once it is stored.
-	// It refuses values for which that is not certain. strict reports that the session rejects values that do not fit.
+	// PredictRows replaces each argument in rows with the value that the column's select list would return once the
+	// argument is stored. It returns an error for a value that it cannot predict with certainty. strict is true if the
+	// session rejects values that do not fit their column, rather than adjusting them.
 	PredictRows(ctx context.Context, s Session, table *schema.Table, columns []schema.Column, rows [][]any) (strict bool, err error)
-	// SelectArgs returns the rows of an INSERT's query as arguments that write the same values into its columns.
+	// SelectArgs runs the query of an INSERT … SELECT. It returns the rows as arguments that would write the same
+	// values into the given columns.
 	SelectArgs(ctx context.Context, s Session, query Statement, table *schema.Table, columns []string) ([][]any, error)
-	// Adjusted returns the warning, if any, with which the last statement changed a value that did not fit.
+	// Adjusted returns the warning with which the last statement reported adjusting a value that did not fit, or "" if
+	// there is none.
 	Adjusted(ctx context.Context, s Session) (string, error)
 }
 
-// Literal marks a value for PredictRows that stands in the statement's text, where it may mean something else.
+// Literal marks a value for PredictRows that is written in the statement's text. The server may convert a literal
+// differently from an argument with the same value.
 type Literal struct{ Value any }
 
-// SelectIntegers runs the application's query for a RowPredictor, whose driver may turn every TINYINT(1) but 0 into true.
-// If that has lost a value, the rows are those of a wider query, which has no order.
+// SelectIntegers runs the application's query for a RowPredictor, and works around drivers that return every non-zero
+// TINYINT(1) as true.
+//
+// If the result contains true, it runs the query again within a UNION that widens those columns. If that reveals a
+// value other than 0 or 1, it returns the rows of the UNION and ordered is false, because a UNION does not keep the
+// query's order.
 func SelectIntegers(ctx context.Context, s Session, query Statement) (rows [][]any, ordered bool, err error) {
 	if rows, err = s.Query(ctx, query.SQL, query.Args...); err != nil || len(rows) == 0 {
 		return nil, true, err

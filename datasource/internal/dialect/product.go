@@ -4,6 +4,7 @@ import "regexp"
 
 var imitations = regexp.MustCompile(`(?i)OceanBase|seekdb|TiDB|Vitess|ShardingSphere|ProxySQL`)
 
-// ImitatesMySQL reports whether a version names a server with its own ROW_COUNT and PREPARE, or a proxy that stops sharing
-// a connection once it has seen a user variable.
+// ImitatesMySQL reports whether a version string belongs to a product that only imitates MySQL. That is either a server
+// with its own implementation of ROW_COUNT and PREPARE, or a proxy that stops sharing a connection once it has seen a
+// user variable.
 func ImitatesMySQL(version string) bool { return imitations.MatchString(version) }

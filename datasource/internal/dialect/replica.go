@@ -2,7 +2,7 @@ package dialect
 
 import "context"
 
-// ReplicaDetector is a Dialect whose servers can be read-only replicas.
+// ReplicaDetector is implemented by a Dialect whose servers can be read-only replicas.
 type ReplicaDetector interface {
 	// IsReplica reports whether a session is connected to a read-only server. A read-only transaction or user on the primary
 	// does not count. It uses SHOW, which needs no privilege and does not start the snapshot of an open transaction.

@@ -8,7 +8,8 @@ import (
 	"strconv"
 )
 
-// Session runs AT's own statements: in phase one on the application's connection, in phase two on one of AT's.
+// Session runs the statements that AT itself generates. In phase one it is the application's connection, and in phase
+// two it is one of AT's internal connections.
 type Session interface {
 	// Query returns values as the driver gives them: text may be string or []byte, and numbers may be text.
 	Query(ctx context.Context, query string, args ...any) ([][]any, error)
@@ -18,11 +19,13 @@ type Session interface {
 
 // WriteDeferrer is a Session that can send a write along with later statements.
 type WriteDeferrer interface {
-	// DeferWrite has the transaction fail, before it commits, unless the write affects count rows.
+	// DeferWrite queues a write. If the write does not affect exactly count rows, the transaction fails before it
+	// commits.
 	DeferWrite(ctx context.Context, write Statement, count int64) error
 }
 
-// ExecExpecting is Session.Exec for a write that should affect count rows. A WriteDeferrer may send it later.
+// ExecExpecting runs a write that should affect count rows, and returns the number of affected rows. If s is a
+// WriteDeferrer, the write may be sent later. ExecExpecting then returns count, and a mismatch fails the transaction.
 func ExecExpecting(ctx context.Context, s Session, write Statement, count int64) (int64, error) {
 	if d, ok := s.(WriteDeferrer); ok {
 		return count, d.DeferWrite(ctx, write, count)
@@ -36,7 +39,7 @@ type Statement struct {
 	Args []any
 }
 
-// Text converts a driver's text or number. NULL becomes "".
+// Text converts a text or number from a driver to a string. NULL becomes "".
 func Text(v any) string {
 	switch v := v.(type) {
 	case string:
@@ -49,7 +52,7 @@ func Text(v any) string {
 	return fmt.Sprint(v)
 }
 
-// Int converts a driver's integer.
+// Int converts an integer from a driver, which may arrive as text, to an int64.
 func Int(v any) (int64, error) { return strconv.ParseInt(Text(v), 10, 64) }
 
 // QueryText returns the first value of a query, or "" if there is no row.
@@ -61,8 +64,8 @@ func QueryText(ctx context.Context, s Session, query string, args ...any) (strin
 	return Text(rows[0][0]), nil
 }
 
-// HashAnswer hashes the answer to a query, for a Fingerprint. It returns "" for a proxy, or
-// another server that only speaks the language.
+// HashAnswer runs a query and returns a hash of its first value, for use in a Fingerprint. It returns "" if the query
+// fails or returns nothing, as it may on a proxy or on a server that is only compatible.
 func HashAnswer(ctx context.Context, s Session, query string) string {
 	answer, err := QueryText(ctx, s, query)
 	if err != nil || answer == "" {

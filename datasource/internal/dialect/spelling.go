@@ -15,8 +15,8 @@ type KeySpeller interface {
 	// CanonicalKey returns the value as the column stores it, if that is certain without a query. It never rounds a
 	// decimal or truncates a text, which would give the key of another row. The given value must not be NULL.
 	CanonicalKey(c schema.Column, given any) (value any, certain bool)
-	// ConvertKey returns an expression with which the database converts a value that CanonicalKey is not certain of.
-	// FromRow decodes the result. The expression's first argument has the number first.
+	// ConvertKey returns an expression that makes the database convert a value, for cases where CanonicalKey is not
+	// certain. FromRow decodes the result. first is the number of the expression's first placeholder.
 	ConvertKey(c schema.Column, given any, first int) Statement
 }
 

@@ -7,7 +7,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Values moves names and values between SQL, the driver and row images. Package image documents the methods.
+// Values converts names and values between SQL, the driver and row images. The methods are documented at the functions
+// of the same names in package image.
 type Values interface {
 	// ID selects the database's grammar, catalogue reader and codecs in packages sqlparse, meta, image and undo.
 	ID() schema.Dialect
@@ -45,7 +46,8 @@ func (c Codec) Stored(column schema.Column, value any) (any, error) {
 	return image.Stored(c.Dialect, column, value)
 }
 
-// Plain reduces an argument to a basic type where it can. Some drivers leave pointers and Valuers as they are.
+// Plain converts an argument to a basic driver type if it can, and otherwise returns it unchanged. It is needed because
+// some drivers leave pointers and Valuers unconverted.
 func Plain(arg any) any {
 	if plain, err := driver.DefaultParameterConverter.ConvertValue(arg); err == nil {
 		return plain
@@ -53,7 +55,8 @@ func Plain(arg any) any {
 	return arg
 }
 
-// Referrer describes the columns of a foreign key as the primary key of their table, for a condition on them.
+// Referrer builds a stand-in for the table that has the foreign key, with the foreign key's columns as its primary key.
+// This lets image.WhereKeys build a condition on those columns.
 func Referrer(parent *schema.Table, key schema.Reference) *schema.Table {
 	t := &schema.Table{Name: key.Table, Schema: key.Schema, PrimaryKey: key.Columns}
 	for i, to := range key.To {

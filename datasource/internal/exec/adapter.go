@@ -10,7 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// An adapter needs these of the subpackages, which document them.
+// These aliases let an adapter (for database/sql or pgx) import this package alone. The subpackages document the types.
 type (
 	Config    = config.Source
 	Scope     = txstate.Scope
@@ -33,7 +33,7 @@ const (
 	Stream  = session.Stream
 )
 
-// ErrRowsMoved means that a statement changed other rows than its images show.
+// ErrRowsMoved means that a statement changed rows that are missing from its before and after images.
 var ErrRowsMoved = journal.ErrRowsMoved
 
 // ErrTooManyRows means that a result exceeds Command.MaxRows.
@@ -42,16 +42,19 @@ var ErrTooManyRows = session.ErrTooManyRows
 // IsPlain reports whether a text is a single statement that changes no setting.
 func IsPlain(d schema.Dialect, query string) bool { return session.IsPlain(d, query) }
 
-// LeavesState reports whether a text may change its session beyond the end of the transaction.
+// LeavesState reports whether a SQL text may change the database session in a way that outlasts the transaction, for
+// example by setting a variable or creating a temporary table.
 func (c *Conn) LeavesState(query string) bool { return c.session.LeavesState(query) }
 
-// SessionCache is what a Conn knows of its database session, for adapters whose sessions outlive their Conns.
+// SessionCache holds a Conn's cached knowledge of its database session: the settings and the parsed statements. An
+// adapter uses it to keep that knowledge with a physical connection that outlives the Conn.
 type SessionCache struct {
 	session.Settings
 	parsed lru.Cache[*sqlparse.Statement]
 }
 
-// Swap exchanges what c knows with the cache. An adapter calls it when it takes a session, and when it returns it.
+// Swap exchanges the settings and parsed statements of c with the contents of cache. An adapter calls it when it takes
+// a physical connection, and again when it returns that connection.
 func (c *Conn) Swap(cache *SessionCache) {
 	c.session.Swap(&cache.Settings)
 	c.parsed, cache.parsed = cache.parsed, c.parsed

@@ -13,12 +13,16 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 )
 
-// autocommit runs work in a local transaction of its own, and in a new one while other global transactions hold its rows or
-// the database reports a deadlock. In between it holds no local locks.
+// autocommit runs work in a new local transaction and commits it. It serves calls that the application makes outside of
+// a local transaction.
+//
+// If other global transactions hold the rows, or the database reports a deadlock, autocommit rolls back and retries in
+// a new transaction, for up to LockWait. It holds no database locks between these transactions.
 func (c *Conn) autocommit(ctx context.Context, kind txstate.Kind, scope Scope, work func(*Tx) error) error {
 	s := c.source
 	call := autocommitCall{conn: c, kind: kind, scope: scope, work: work}
-	// Our coordinator answers when it grants the rows. Others answer at once, and are polled.
+	// Qiao's coordinator delays its response until it grants the rows. Other coordinators respond at once, so they must
+	// be polled.
 	poller := sidepool.Poller{For: "global locks", Wait: scope.Timeout.LimitWait(s.LockWait), Interval: s.LockPoll, Retry: c.lostToOthers}
 	err := poller.Do(ctx, func(left time.Duration) error { return call.runUntil(ctx, time.Now().Add(left)) })
 	if call.pause != nil {
@@ -33,26 +37,30 @@ func (c *Conn) autocommit(ctx context.Context, kind txstate.Kind, scope Scope, w
 	return err
 }
 
-// lostToOthers reports whether a transaction has failed only because of others that ran at the same time.
+// lostToOthers reports whether err is only due to concurrent transactions: a global lock conflict that waiting may
+// resolve, or a deadlock in the database.
 func (c *Conn) lostToOthers(err error) bool {
 	return rowlock.CanWait(err) || c.dialect.Classify(err).Is(dialect.Deadlock)
 }
 
-// autocommitCall is what lasts over the transactions of one call.
+// autocommitCall holds the state of one call of Conn.autocommit, which may run several local transactions in turn.
 type autocommitCall struct {
 	conn  *Conn
 	kind  txstate.Kind
 	scope Scope
 	work  func(*Tx) error
 
-	// taken are the rows that the last transaction did not get, or nil.
+	// taken names the rows that the previous transaction failed to lock. It is nil if there are no rows to wait for.
 	taken *rowlock.Taken
-	// pause is the wait for them, which lasts over the intervals of polling. poll asks once within it.
+	// pause is the current wait for the rows in taken. It spans all polling intervals.
 	pause *rowlock.Pause
-	poll  func(next *Tx, wait time.Duration) (again bool, _ error)
+	// poll asks the coordinator for the rows once, as a part of pause. again is true if they are still taken and
+	// further waiting may help.
+	poll func(next *Tx, wait time.Duration) (again bool, _ error)
 }
 
-// runUntil runs transactions for as long as each fails for rows that the coordinator can queue it for.
+// runUntil runs the work in a new transaction. If that fails on global locks and the coordinator supports waiting, it
+// waits for the rows and tries again, until the deadline end.
 func (a *autocommitCall) runUntil(ctx context.Context, end time.Time) error {
 	for {
 		t := a.conn.newTx(a.kind, a.scope)
@@ -82,14 +90,15 @@ func (a *autocommitCall) runOnce(ctx context.Context, t *Tx) error {
 	return t.Commit(ctx)
 }
 
-// awaitTaken waits for the rows on behalf of the next transaction.
+// awaitTaken waits for the rows in a.taken, and reserves them for the transaction next if the coordinator supports
+// reservations.
 func (a *autocommitCall) awaitTaken(ctx context.Context, next *Tx, wait time.Duration) error {
 	if a.pause == nil {
 		a.startPause(ctx)
 	}
 	again, err := a.poll(next, wait)
 	if again {
-		return a.taken // which names the row
+		return a.taken // this error names the contended row
 	}
 	if err := a.pause.End(err); err != nil {
 		return err

@@ -7,8 +7,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/txstate"
 )
 
-// ExecuteBatch runs single statements in a protected scope, all or none, and buffers their rows. If one fails, it
-// returns the results of those before it. If the commit fails, it returns none.
+// ExecuteBatch runs a batch atomically in a protected scope, and buffers the result rows. Each request must be a single
+// statement.
+//
+// If a statement fails, ExecuteBatch returns the results of the statements before it, along with the error. If the
+// commit fails, it returns no results.
 func (c *Conn) ExecuteBatch(ctx context.Context, scope Scope, batch []Request) (results []Result, err error) {
 	for i := range batch {
 		batch[i].Parsed, err = c.Parse(ctx, batch[i].SQL)
@@ -41,7 +44,8 @@ func (c *Conn) ExecuteBatch(ctx context.Context, scope Scope, batch []Request) (
 	return results, err
 }
 
-// executeBatch runs the statements in segments where it can.
+// executeBatch runs the statements in order. Where possible, it groups consecutive statements into a segment, which
+// shares its round trips to the database. The remaining statements run one by one.
 func (t *Tx) executeBatch(ctx context.Context, batch []Request) (results []Result, _ error) {
 	t.locks.StartBatch()
 	for len(results) < len(batch) {

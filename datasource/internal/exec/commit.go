@@ -13,11 +13,13 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// Commit registers the branch, writes its undo record and commits, in this order: a branch without a record is undone
-// by doing nothing, but a record without a branch would never be undone. After an error the local transaction has been
-// rolled back, unless it is wrap.ErrOutcomeUnknown.
+// Commit commits the local transaction. If the transaction has changed rows in a global transaction, Commit registers a
+// branch, writes the undo record, and then commits. The order matters after a crash: a branch without an undo record is
+// rolled back by doing nothing, but an undo record without a branch would never be applied.
+//
+// After an error the local transaction has been rolled back, unless the error is wrap.ErrOutcomeUnknown.
 func (t *Tx) Commit(ctx context.Context) (err error) {
-	t.op.AbortsWith(nil) // the outcome is open from here on
+	t.op.AbortsWith(nil) // from here on, a cancelled context does not imply a rollback
 	defer func() {
 		err = withPointer(wrap.BlameContext(ctx, err))
 		t.op.Done(err)
@@ -43,11 +45,14 @@ func (t *Tx) Commit(ctx context.Context) (err error) {
 	}
 	t.schema.Forget()
 	if err := t.inner.Commit(); err != nil {
-		return t.abort(wrap.NotRepeatable(err)) // it may have written what needs no image
+		// Do not let database/sql retry: the transaction may have made writes that need no image.
+		return t.abort(wrap.NotRepeatable(err))
 	}
 	return nil
 }
 
+// commitBranch registers the transaction as a branch, writes its undo record and commits. If the commit is known to
+// have failed, it reports the branch as failed to the coordinator.
 func (t *Tx) commitBranch(ctx context.Context) error {
 	c := t.conn
 	xid := t.state.Scope().XID
@@ -80,7 +85,7 @@ func (t *Tx) commitBranch(ctx context.Context) error {
 		c.source.UndoLog.Expect(undolog.Key{XID: xid, BranchID: id})
 		return nil
 	}
-	// No error of COMMIT may look like driver.ErrBadConn, for which database/sql would run the statement again.
+	// An error from COMMIT must never match driver.ErrBadConn, because database/sql would then run the statement again.
 	switch undone := t.rollback() == nil && c.caps.RollbackProves; {
 	case c.dialect.Classify(err).Is(dialect.Duplicate):
 		err = fmt.Errorf("%w: branch %d of %s was rolled back before it committed", rm.ErrNotActive, id, xid)
@@ -97,7 +102,8 @@ func (t *Tx) commitBranch(ctx context.Context) error {
 	return err
 }
 
-// commitAfter is Pipeline.CommitAfter on any connection.
+// commitAfter runs the statement last and then commits, in a single round trip if the connection has a pipeline that
+// supports it. It returns the errors of the statement and of COMMIT separately.
 func (t *Tx) commitAfter(ctx context.Context, last dialect.Statement) (err, commitErr error) {
 	if p := t.conn.session.Pipeline(); p != nil {
 		err, commitErr = p.CommitAfter(ctx, last)

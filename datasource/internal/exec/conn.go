@@ -19,38 +19,45 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// Conn is the executor on one connection. One goroutine at a time may use it.
+// Conn runs the application's statements on one database connection. An adapter calls Enter before each SQL text, and
+// then Execute if the returned scope is protected. A scope is protected if the work belongs to a global transaction or
+// must respect global locks.
+//
+// Conn is not safe for concurrent use.
 type Conn struct {
 	source  *Source
 	dialect dialect.Dialect
 	caps    dialect.Capabilities
 	session session.Session
-	parsed  lru.Cache[*sqlparse.Statement]
+	// parsed caches parsed statements by their text.
+	parsed lru.Cache[*sqlparse.Statement]
 	// tx is the open local transaction, or nil.
 	tx *Tx
-	// broken means that the connection should be closed: a ROLLBACK has failed, or its server is a replica.
+	// broken is true if the connection should be closed, because a ROLLBACK has failed or its server turned out to be a
+	// replica.
 	broken bool
 }
 
-// NewConn returns the executor for a new connection.
+// NewConn returns the Conn that runs statements on a new driver connection.
 func (s *Source) NewConn(driver Driver) *Conn {
 	return &Conn{source: s, dialect: s.Dialect, caps: s.Dialect.Capabilities(), session: session.New(&s.Config, driver)}
 }
 
-// watch notes a text that is about to run.
+// watch must be called before a SQL text runs. It lets the session note possible changes of settings, and clears the
+// schema cache if the text is DDL.
 func (c *Conn) watch(query string) {
 	if c.session.Watch(query) {
 		c.source.forgetSchema()
 	}
 }
 
-// Enter must precede each text that the application runs. If the scope is protected, the text goes to Execute, and
-// otherwise straight to the driver.
+// Enter returns the scope in which a SQL text runs. The adapter must call it before each text of the application. If
+// the scope is protected, the adapter passes the text to Execute. Otherwise it passes the text straight to the driver.
 func (c *Conn) Enter(ctx context.Context, query string) (Scope, error) {
 	c.watch(query)
 	scope, err := c.scopeOf(ctx, query)
 	if c.tx != nil {
-		c.tx.joinable = false // no image would cover this statement
+		c.tx.joinable = false // if the transaction joined later, no image would cover this statement
 		if !scope.Protected() {
 			c.tx.runsUnseen()
 		}
@@ -58,19 +65,20 @@ func (c *Conn) Enter(ctx context.Context, query string) (Scope, error) {
 	return scope, withPointer(err)
 }
 
-// Prepare must precede the preparing of a text. It returns nil in an unprotected scope, where the text is not parsed.
+// Prepare parses a SQL text that the application is about to prepare. The adapter must call it first. In an unprotected
+// scope, the text is not parsed and the result is nil.
 func (c *Conn) Prepare(ctx context.Context, query string) (*sqlparse.Statement, error) {
 	scope, err := c.scopeOf(ctx, query)
 	if err != nil || !scope.Protected() {
 		return nil, withPointer(err)
 	}
-	if err := c.session.Flush(ctx); err != nil { // a pooler keeps a statement within a transaction only
+	if err := c.session.Flush(ctx); err != nil { // poolers keep a prepared statement only after BEGIN
 		return nil, err
 	}
 	return c.Parse(ctx, query)
 }
 
-// Execute runs a request in a protected scope.
+// Execute runs a request in a protected scope. The request's text may contain several statements.
 func (c *Conn) Execute(ctx context.Context, scope Scope, r Request) (result Result, err error) {
 	defer func() { err = c.advise(ctx, r.SQL, wrap.BlameContext(ctx, c.markDeadlock(err))) }()
 	script, err := c.split(ctx, scope, r)
@@ -88,7 +96,9 @@ func (c *Conn) Execute(ctx context.Context, scope Scope, r Request) (result Resu
 	return c.execute(ctx, scope, script[0], Stream)
 }
 
-// admit precedes the parsed statements of one call. The caller must end the returned operation, which may be nil.
+// admit must be called before the parsed statements of one call run. It lets the pool's deadlock handling refuse them,
+// and makes the global commit wait for them if they write. The caller must end the returned operation, which may be
+// nil.
 func (c *Conn) admit(scope Scope, statements []Request) (*inflight.Op, error) {
 	writes := slices.ContainsFunc(statements, func(r Request) bool { return plan.Writes(r.Parsed) })
 	if err := c.source.Watch.Admit(scope.XID, writes); err != nil || scope.XID == "" || !writes {
@@ -97,7 +107,8 @@ func (c *Conn) admit(scope Scope, statements []Request) (*inflight.Op, error) {
 	return c.track(scope)
 }
 
-// execute runs one parsed statement. fetch is how the rows of a plain query are fetched.
+// execute runs one parsed statement. If it is a plain query, fetch determines whether its rows are streamed or
+// buffered.
 func (c *Conn) execute(ctx context.Context, scope Scope, r Request, fetch session.Fetch) (result Result, err error) {
 	c.session.ServesWrite = plan.Writes(r.Parsed)
 	call, calls, err := c.examine(ctx, scope, r)
@@ -106,7 +117,8 @@ func (c *Conn) execute(ctx context.Context, scope Scope, r Request, fetch sessio
 		result, err = c.dispatch(ctx, scope, call, calls.Unproven)
 	}
 	if c.tx != nil && c.caps.TransactionalSettings && (calls.Set || r.Parsed.Kind == sqlparse.Local && r.Parsed.Savepoint.Verb == 0) {
-		// The statement may have changed the role or the path. The next change probes its table again, and so the session.
+		// The statement may have changed the session's role or search path. Forget the schema checks, so that the next
+		// write probes its table again. That probe also reads the role and the search path.
 		c.session.DoubtPath()
 		c.tx.schema.Forget()
 	}
@@ -114,7 +126,8 @@ func (c *Conn) execute(ctx context.Context, scope Scope, r Request, fetch sessio
 	return result, c.withServerError(ctx, r, err)
 }
 
-// examine refuses what a statement's text, arguments and functions rule out.
+// examine prepares a statement for execution: it decides whether its reads must be protected, orders its arguments, and
+// looks up the functions that it calls. It refuses the statement if AT cannot support its text, arguments or functions.
 func (c *Conn) examine(ctx context.Context, scope Scope, r Request) (call strategy.Call, calls schemacheck.Calls, err error) {
 	call = strategy.Call{Request: r, Fetch: session.Buffer}
 	call.LocksReads, err = c.mustLock(ctx, scope, r.Parsed)
@@ -138,14 +151,19 @@ func (c *Conn) examine(ctx context.Context, scope Scope, r Request) (call strate
 	return call, calls, err
 }
 
-// dispatch runs a statement in the open transaction, in one of its own, or in none.
+// dispatch runs a statement in the open local transaction. Without one, it wraps the statement in an implicit
+// transaction, or sends it directly if it needs no protection.
+//
+// unproven is non-nil if the statement calls functions that may write; see schemacheck.Calls.
 func (c *Conn) dispatch(ctx context.Context, scope Scope, call strategy.Call, unproven error) (Result, error) {
 	switch st := call.Request.Parsed; {
 	case unproven != nil:
 		return c.executeWatched(ctx, scope, call, unproven)
 	case c.tx != nil:
 		return c.tx.execute(ctx, call)
-	case st.Savepoint.Verb != 0: // it might begin a transaction, which would go back to the pool
+	case st.Savepoint.Verb != 0:
+		// A savepoint might begin a transaction, and the connection would return to the pool with that transaction
+		// open.
 		return Result{}, sqlparse.Refuse("a savepoint outside of a local transaction", "begin one with BeginTx and execute it there")
 	case !plan.Protected(st) && !call.LocksReads:
 		return c.session.Run(ctx, call.Request.Command(call.Fetch))
@@ -158,7 +176,8 @@ func (c *Conn) executeAutocommit(ctx context.Context, scope Scope, call strategy
 	if !plan.Protected(call.Request.Parsed) && (call.MayRunTwice || call.ChecksReads) {
 		kind = txstate.AutocommitQuery
 	} else {
-		// Rows are buffered, so the caller can update each on another connection while it reads, as on the plain driver.
+		// Buffer the rows, so that the caller can update each row on another connection while it iterates, as it can
+		// with the plain driver.
 		call.Fetch = session.Buffer
 	}
 	err = c.autocommit(ctx, kind, scope, func(tx *Tx) (err error) {
@@ -168,8 +187,11 @@ func (c *Conn) executeAutocommit(ctx context.Context, scope Scope, call strategy
 	return result, err
 }
 
-// track makes the global commit wait for a write. The caller must end the returned operation. That is nil in an explicit
-// transaction, which is one operation from its first write on.
+// track registers a write in progress, so that the global commit waits for it. The caller must end the returned
+// operation.
+//
+// In an explicit transaction the result is nil. The whole transaction counts as one operation, from its first write
+// until it ends.
 func (c *Conn) track(scope Scope) (op *inflight.Op, err error) {
 	if c.tx == nil {
 		op, err = scope.Caller.StartWrite(scope.XID, c.source.StatementName)
@@ -183,7 +205,8 @@ func (c *Conn) track(scope Scope) (op *inflight.Op, err error) {
 	return op, nil
 }
 
-// Lend runs work that uses the driver's connection directly. No image covers it, so a global transaction refuses it.
+// Lend runs work, which uses the driver's connection directly. AT cannot take images of such work, so Lend refuses it
+// inside a global transaction.
 func (c *Conn) Lend(ctx context.Context, work func() error) error {
 	if c.tx != nil {
 		c.tx.joinable = false
@@ -202,7 +225,9 @@ func (c *Conn) Lend(ctx context.Context, work func() error) error {
 	return work()
 }
 
-// BoundXID returns the global transaction of the open local one. bound is false if a statement's context decides.
+// BoundXID returns the XID of the global transaction to which the open local transaction belongs, or "" if it belongs
+// to none. bound is false if the context of the next statement decides instead, because no local transaction is open or
+// the open one can still join a global transaction.
 func (c *Conn) BoundXID() (xid string, bound bool) {
 	if c.tx == nil {
 		return "", false
@@ -210,19 +235,20 @@ func (c *Conn) BoundXID() (xid string, bound bool) {
 	return c.tx.state.Scope().XID, !c.tx.joinable
 }
 
-// Idle reports whether the connection is outside of any transaction.
+// Idle reports whether the connection is usable and has no open transaction.
 func (c *Conn) Idle() bool { return c.tx == nil && !c.broken }
 
-// Release is called when the connection returns to its pool. It reports whether it may be used again.
+// Release must be called when the connection returns to its pool. It reports whether the connection may be reused.
 func (c *Conn) Release() bool {
-	if c.session.Migrated() { // others may have read the schema before the migration committed
+	if c.session.Migrated() { // other connections may have cached the schema before the migration committed
 		c.session.ForgetMigration()
 		c.source.forgetSchema()
 	}
 	return !c.broken
 }
 
-// Close calls closeDriver, which makes the database roll back what is open.
+// Close calls closeDriver and discards any open transaction. The database rolls that transaction back when the
+// connection closes.
 func (c *Conn) Close(closeDriver func() error) error {
 	if t := c.tx; t != nil {
 		t.schema.Forget()

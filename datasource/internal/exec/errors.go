@@ -17,7 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// entries are the entries of the error reference that the errors of statements point to.
+// entries maps the errors that statements can return to their entries in the manual's error reference.
 var entries = errdoc.Table{
 	{Sentinel: rm.ErrDeadlock, Entry: errdoc.Deadlock},
 	{Sentinel: rm.ErrLockConflict, Entry: errdoc.LockConflict},
@@ -30,21 +30,23 @@ var entries = errdoc.Table{
 	{Sentinel: wrap.ErrMismatch, Entry: errdoc.ContextMismatch},
 }
 
-// withPointer ends an error with a pointer to the error reference.
+// withPointer appends a pointer to the error reference to err's message, if entries has a match.
 func withPointer(err error) error {
 	switch err.(type) {
-	case *rm.LockConflict, *rm.Unavailable: // programs may assert these types
+	case *rm.LockConflict, *rm.Unavailable: // left unwrapped, because programs may use type assertions on these
 		return err
 	}
 	return entries.Wrap(err)
 }
 
-// advise completes the error of a statement for the application. query may be empty.
+// advise prepares a statement's error for the application. It adds a suggested workaround and a pointer to the error
+// reference. query may be empty.
 func (c *Conn) advise(ctx context.Context, query string, err error) error {
 	return withPointer(c.addWayOut(ctx, query, err))
 }
 
-// addWayOut adds a way out to the refusal of a statement, if there is one.
+// addWayOut appends a workaround, such as running under XA, to an error that refuses a statement. It returns err
+// unchanged if err is no refusal or no workaround applies.
 func (c *Conn) addWayOut(ctx context.Context, query string, err error) error {
 	if !sqlerr.IsAny(err, sqlparse.ErrUnsupported, sqlparse.ErrSyntax, plan.ErrPrimaryKeyChanged,
 		meta.ErrNoPrimaryKey, meta.ErrNotATable, image.ErrUnlockable) || isInvalid(err) {
@@ -54,14 +56,16 @@ func (c *Conn) addWayOut(ctx context.Context, query string, err error) error {
 	case scope.LocksOnly:
 		return fmt.Errorf("the global locks of the statement's rows cannot be checked: %w; "+
 			"or pass a context of datasource.WithoutGlobalLocks: the statement then runs without regard to global locks", err)
-	case c.caps.XA && !c.source.OnlyAT && (!c.source.LockReads || c.source.PresetReads) && !c.session.EndsTransaction(query): // which no branch under XA may do either
+	case c.caps.XA && !c.source.OnlyAT && (!c.source.LockReads || c.source.PresetReads) && !c.session.EndsTransaction(query):
+		// XA is no workaround for a statement that ends the transaction, because an XA branch must not do that either.
 		return fmt.Errorf("%w; or run the local transaction under XA, with Config.AlsoXA in datasource.Open and a context of datasource.WithXA "+
 			"(triggers and routines also need its option NoIsolation, and rows that no AT branch changes)", err)
 	}
 	return err
 }
 
-// deadlockVictim is the error of a statement that the database has ended to resolve a deadlock.
+// deadlockVictim wraps the error of a statement that the database has aborted to resolve a deadlock. It also matches
+// rm.ErrLockConflict and rm.ErrDeadlock.
 type deadlockVictim struct{ error }
 
 func (d deadlockVictim) Unwrap() error { return d.error }
@@ -69,7 +73,9 @@ func (deadlockVictim) Is(target error) bool {
 	return target == rm.ErrLockConflict || target == rm.ErrDeadlock
 }
 
-// markDeadlock lets callers retry a deadlock in the database as they do one of global locks.
+// markDeadlock wraps a database deadlock error in deadlockVictim, so that callers can retry it like a deadlock on
+// global locks. With BareDeadlockErrors, it unwraps err down to the driver's own error instead. Other errors are
+// returned unchanged.
 func (c *Conn) markDeadlock(err error) error {
 	if err == nil || !c.dialect.Classify(err).Is(dialect.Victim) {
 		return err
@@ -83,8 +89,9 @@ func (c *Conn) markDeadlock(err error) error {
 	return err
 }
 
-// clusterConflict is the error of a COMMIT that a cluster has refused, and that is proven to have had no effect. It also
-// matches ErrOutcomeUnknown, by which programs have recognized it since before there was that proof.
+// clusterConflict wraps the error of a COMMIT that a database cluster has refused, and that is proven to have had no
+// effect. It matches rm.ErrLockConflict. For compatibility it also matches ErrOutcomeUnknown, by which existing
+// programs recognize this case.
 type clusterConflict struct{ error }
 
 func (c clusterConflict) Unwrap() error { return c.error }
@@ -92,7 +99,8 @@ func (clusterConflict) Is(target error) bool {
 	return target == rm.ErrLockConflict || target == wrap.ErrOutcomeUnknown
 }
 
-// serializationFailure is an error of AT that errors.As also finds as the driver's.
+// serializationFailure wraps an error of AT so that errors.As also finds the driver's error for a serialization
+// failure.
 type serializationFailure struct {
 	error
 	driver error
@@ -101,7 +109,8 @@ type serializationFailure struct {
 func (f serializationFailure) Unwrap() error      { return f.error }
 func (f serializationFailure) As(target any) bool { return errors.As(f.driver, target) }
 
-// markSerializationFailure lets callers retry an outdated snapshot as they do when the database finds one.
+// markSerializationFailure wraps an error that is due to an outdated snapshot. Callers can then retry it with the same
+// code that handles the database's own serialization failures.
 func (t *Tx) markSerializationFailure(err error) error {
 	d, ok := t.conn.dialect.(dialect.SnapshotWriter)
 	if !ok || t.state.Implicit() || !t.conn.session.KnowsOfSnapshot() || !errors.Is(err, answer.ErrWrong) {

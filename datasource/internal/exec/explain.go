@@ -20,26 +20,30 @@ import (
 
 // Explanation describes how a statement would run in a global transaction.
 type Explanation struct {
-	// Strategy names the plan. If the plan depends on an answer of the database, it names each stage.
+	// Strategy is the name of the planned strategy. If the plan depends on the result of a query, it lists each stage.
 	Strategy string `json:"strategy,omitempty"`
-	// Refusal says why AT would not run the statement, and what to do instead. The other fields are empty then.
+	// Refusal explains why AT would not run the statement, and suggests an alternative. If it is set, the other fields
+	// are empty.
 	Refusal string `json:"refusal,omitempty"`
-	// Tables are those whose rows the statement changes or locks.
+	// Tables lists the tables whose rows the statement changes or locks.
 	Tables []string `json:"tables,omitempty"`
-	// LockKey has the global locks that are known beforehand, and Locks describes the others.
+	// LockKey lists the global locks that are known before the statement runs. Locks describes the remaining locks in
+	// words.
 	LockKey string   `json:"lockKey,omitempty"`
 	Locks   []string `json:"locks,omitempty"`
-	// RoundTrips are those to the database, in autocommit mode on a connection that has run the statement before, for
-	// a single row to which nothing refers.
+	// RoundTrips lists the round trips to the database. It assumes autocommit mode, a connection that has run the
+	// statement before, and a single row that no foreign key refers to.
 	RoundTrips []string `json:"roundTrips,omitempty"`
 	Notes      []string `json:"notes,omitempty"`
-	// Counters is what Config.Counters lacks for the statement to share its rows, and CounterCondition says when adding it
-	// is safe. Both are empty if it shares them already, or if no declaration would let it.
+	// Counters is the declaration to add to Config.Counters so that the statement takes shared locks on its rows.
+	// CounterCondition states when adding it is safe. Both are empty if the statement already takes shared locks, or if
+	// no declaration would help.
 	Counters         string `json:"counters,omitempty"`
 	CounterCondition string `json:"counterCondition,omitempty"`
 }
 
-// Explain plans a statement without running it. It reads the catalogue only. The arguments may be left out.
+// Explain plans a statement without running it, and reads only the database's catalogue. If args is empty, each
+// placeholder is assumed to be 1.
 func (c *Conn) Explain(ctx context.Context, query string, args []any) (Explanation, error) {
 	e, err := c.explain(ctx, query, args)
 	if plan.IsRefusal(err) || errors.Is(err, sqlparse.ErrSyntax) {
@@ -113,6 +117,7 @@ func (c *Conn) explain(ctx context.Context, query string, args []any) (e Explana
 	return e, err
 }
 
+// adviseCounters sets e.Counters if declaring a counter would let the statement take shared locks.
 func (c *Conn) adviseCounters(ctx context.Context, p plan.Plan, e *Explanation) {
 	advice := p.CounterAdvice()
 	if advice == "" {
@@ -127,7 +132,8 @@ func (c *Conn) adviseCounters(ctx context.Context, p plan.Plan, e *Explanation) 
 	}
 }
 
-// hiddenWrites describes the functions that may change rows when a text uses the objects that it names.
+// hiddenWrites returns a note for each function that may change rows and that is called implicitly by an object named
+// in text, for example by a view or a table's column default.
 func (c *Conn) hiddenWrites(ctx context.Context, text string) (notes []string) {
 	hidden, err := meta.HiddenWrites(ctx, c.session.Catalog(), c.dialect.ID())
 	if err != nil {

@@ -13,7 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// checkCalls finds out what the functions of a statement do, unless the transaction has failed and can tell nothing.
+// checkCalls looks up the effects of the functions that a statement calls. It skips the lookup in a failed transaction,
+// which cannot run the necessary queries.
 func (c *Conn) checkCalls(ctx context.Context, scope Scope, st *sqlparse.Statement) (schemacheck.Calls, error) {
 	if c.tx != nil && c.tx.state.Failed() {
 		return schemacheck.Calls{}, nil
@@ -21,7 +22,8 @@ func (c *Conn) checkCalls(ctx context.Context, scope Scope, st *sqlparse.Stateme
 	return c.source.schemas.CheckCalls(ctx, &c.session, st, c.tx == nil && !scope.LocksOnly)
 }
 
-// executeWatched runs a statement whose functions may write, and returns refusal if they do.
+// executeWatched runs a statement whose functions may change rows, and watches for such changes. If a function writes,
+// it returns the error refusal.
 func (c *Conn) executeWatched(ctx context.Context, scope Scope, call strategy.Call, refusal error) (result Result, err error) {
 	call.Fetch = session.Buffer
 	watched := func(tx *Tx) (err error) {
@@ -40,9 +42,12 @@ func (c *Conn) executeWatched(ctx context.Context, scope Scope, call strategy.Ca
 	return result, err
 }
 
-// executeCounted makes the transaction rollback-only if a function has written.
+// executeCounted runs the statement and compares the server's write counters before and after it. If a function has
+// written, it makes the transaction rollback-only and returns refusal.
 func (t *Tx) executeCounted(ctx context.Context, call strategy.Call, refusal error) (result Result, err error) {
-	var failure error // an image may have called the function before that
+	// Writes are counted even if the statement fails, because an image query may have called the function before the
+	// failure.
+	var failure error
 	written, err := t.conn.session.CountWrites(ctx, func() error {
 		result, failure = t.execute(ctx, call)
 		return nil
@@ -54,7 +59,8 @@ func (t *Tx) executeCounted(ctx context.Context, call strategy.Call, refusal err
 	return result, cmp.Or(failure, err)
 }
 
-// executeReadOnly has the server stop a plain query at its first write. The transaction can go on after that.
+// executeReadOnly runs a plain query in read-only mode behind a savepoint, so that the server stops it at its first
+// write. In that case it returns refusal, and the transaction stays usable.
 func (t *Tx) executeReadOnly(ctx context.Context, d dialect.ReadOnlyRunner, call strategy.Call, refusal error) (result Result, err error) {
 	if err := t.usable(); err != nil {
 		return Result{}, err

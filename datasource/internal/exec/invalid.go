@@ -12,7 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// invalidStatement is AT's refusal of a statement that the database would not run either. It wraps both errors.
+// invalidStatement is the error for a statement that AT refuses and that the database would reject too. It wraps both
+// errors.
 type invalidStatement struct{ error }
 
 func (i invalidStatement) Unwrap() error { return i.error }
@@ -22,15 +23,20 @@ func isInvalid(err error) bool {
 	return ok
 }
 
-// withServerError adds the server's own error to a refusal, because programs look at its code: that of a missing table
-// or privilege, for example. The statement does not run, and the transaction stays usable.
+// withServerError adds the server's own error to AT's refusal of a statement. Programs check the server's error codes,
+// for example for a missing table or privilege.
+//
+// It gets that error from a syntax check or from EXPLAIN, so the statement does not run and the transaction stays
+// usable.
 func (c *Conn) withServerError(ctx context.Context, r Request, err error) error {
 	syntax := errors.Is(err, sqlparse.ErrSyntax)
 	if !syntax && !(plan.IsRefusal(err) && r.Parsed != nil && IsPlain(c.dialect.ID(), r.SQL)) || c.tx != nil && c.tx.state.Failed() {
 		return err
 	}
 	own := c.withoutAbort(ctx, func() error {
-		if syntax || c.caps.ScanLocks { // there EXPLAIN may run subqueries, and PREPARE checks privileges too
+		if syntax || c.caps.ScanLocks {
+			// On MySQL and MariaDB (ScanLocks), EXPLAIN may run subqueries. PREPARE is enough there, because it checks
+			// privileges too.
 			return c.session.Driver.CheckSyntax(ctx, r.SQL)
 		}
 		_, err := c.session.Driver.Exec(ctx, "EXPLAIN "+r.SQL, r.Args...)
@@ -52,7 +58,9 @@ func blamesStatement(err error) bool {
 		slices.Contains([]uint16{1044, 1049, 1054, 1064, 1110, 1136, 1142, 1143}, sqlerr.MySQLNumber(err))
 }
 
-// withoutAbort returns the error of a check, and keeps it from aborting the transaction. It is nil if that is impossible.
+// withoutAbort runs check and returns its error. Where an error would abort the open transaction, as on PostgreSQL, it
+// runs check behind a savepoint and rolls back to it. If the savepoint cannot be set, it skips check, records the
+// failure in the transaction and returns nil.
 func (c *Conn) withoutAbort(ctx context.Context, check func() error) (verdict error) {
 	if c.tx == nil || c.tx.state.Bare() || !c.caps.ErrorAborts {
 		return check()

@@ -13,19 +13,22 @@ import (
 
 var errReadOnly = errors.New("cannot change rows in a read-only transaction")
 
-// hidesReadOnly reports whether ReadOnly is left to the executor, because the server would refuse the locking clauses of queries.
+// hidesReadOnly reports whether a read-only transaction must be begun as an ordinary one. Under LockReads, queries get
+// locking clauses, which servers refuse in a read-only transaction. The executor then rejects writes itself.
 func (t *Tx) hidesReadOnly() bool {
 	s := t.conn.source
 	return t.options.ReadOnly && s.LockReads && !s.PresetReads && t.state.Scope().XID != "" && !t.allowsDirty
 }
 
+// driverOptions returns the options with which the driver begins the transaction.
 func (t *Tx) driverOptions() TxOptions {
 	o := t.options
 	o.ReadOnly = o.ReadOnly && !t.hidesReadOnly()
 	return o
 }
 
-// mustLock reports whether a statement has to lock the rows that it reads, and refuses one that cannot.
+// mustLock reports whether a statement must lock the rows that it reads. If it must but cannot, mustLock returns true
+// and an error with the reason. An error together with false rules the statement out altogether.
 func (c *Conn) mustLock(ctx context.Context, scope Scope, st *sqlparse.Statement) (bool, error) {
 	if c.tx != nil && c.tx.hidesReadOnly() && plan.Writes(st) {
 		return false, errReadOnly
@@ -39,12 +42,13 @@ func (c *Conn) mustLock(ctx context.Context, scope Scope, st *sqlparse.Statement
 		return false, nil
 	}
 	if err := c.checkReplica(ctx, st); err != nil {
-		return false, err // with true, a preset might run the query without locks instead
+		return false, err // not true: a preset might then run the query without locks
 	}
 	return true, obstacle
 }
 
-// readsTables reports whether a statement may read the application's tables. The error says why its rows cannot be locked.
+// readsTables reports whether a statement may read the application's tables, as opposed to system tables only. If it
+// may, a non-nil error explains why its rows cannot be locked.
 func (c *Conn) readsTables(ctx context.Context, st *sqlparse.Statement) (bool, error) {
 	for _, call := range st.Calls {
 		if f, err := c.source.schemas.Function(ctx, &c.session, call); f.Reads {

@@ -18,12 +18,18 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// A preset protects queries where it can: preset 1 locks their rows, and preset 2 checks them. A query that meets an
-// obstacle to that runs as it would without a preset, with a warning.
+// This file protects queries under a preset, which is a numbered set of the SDK's safe defaults. Preset 1 takes global
+// locks on the rows that a query reads. Preset 2 takes no locks, and checks with the coordinator that the values read
+// are committed.
+//
+// A preset must not break a correct program. So if a query cannot be protected, it runs as it would without a preset,
+// and AT logs a warning. The code calls the reason for that an "obstacle".
 
-// maxReadBranches leaves most of the branches that a coordinator allows to the transaction's writes.
+// maxReadBranches limits the branches that one global transaction registers for locking reads. The coordinator limits
+// the total number of branches, and most of them should remain available for writes.
 const maxReadBranches = 1000
 
+// Obstacles that make a query run unprotected. Their texts appear in the warning.
 var (
 	errSeveralQueries = errors.New("it is one of several queries in a text")
 	errReadOnlyLocks  = errors.New("its local transaction is read-only, and reads from a snapshot or calls a function with side effects")
@@ -31,7 +37,9 @@ var (
 	errManyQueries    = fmt.Errorf("%d queries of its global transaction have locked rows already", maxReadBranches)
 )
 
-// canLock follows mustLock, whose error is obstacle. It warns if the text or the arguments rule the protection out.
+// canLock reports whether a preset can protect a query for which mustLock has returned true. obstacle is the error from
+// mustLock. If the query's text or arguments rule out the protection, canLock logs a warning and returns false. It
+// returns unrelated errors to the caller.
 func (c *Conn) canLock(ctx context.Context, r Request, obstacle error) (bool, error) {
 	if obstacle != nil && !plan.IsRefusal(obstacle) && !errors.Is(obstacle, sqlparse.ErrSyntax) && !errors.Is(obstacle, sidepool.ErrUnavailable) {
 		return false, obstacle
@@ -48,7 +56,8 @@ func (c *Conn) canLock(ctx context.Context, r Request, obstacle error) (bool, er
 	return obstacle == nil, nil
 }
 
-// choosePresetRead decides how a preset protects the queries of a statement.
+// choosePresetRead decides whether the queries of a statement are checked (preset 2) or locked (preset 1), and whether
+// they may run twice. It stores the decision in call.
 func (c *Conn) choosePresetRead(ctx context.Context, call *strategy.Call) (err error) {
 	st := call.Request.Parsed
 	effects := c.effectsOf(ctx, st.Calls)
@@ -56,16 +65,19 @@ func (c *Conn) choosePresetRead(ctx context.Context, call *strategy.Call) (err e
 	call.MayRunTwice = harmless && !effects.Random
 	call.TracksReads, err = c.tracksReads(ctx)
 	call.ChecksReads = call.TracksReads && harmless && st.Kind == sqlparse.Read && !st.NestedLock
-	if call.ChecksReads && st.Reads.CountsAllRows() { // it would wait for every writer of the table
+	if call.ChecksReads && st.Reads.CountsAllRows() { // a check would wait for every writer of the table
 		call.LocksReads = false
 	}
 	return err
 }
 
-// suspectNames matches the only functions whose effects count under preset 1. That preset is frozen, and a query that
-// must run just once takes locks in the database which its program may not expect.
+// suspectNames matches the only functions whose side effects preset 1 considers. The list cannot grow, because that
+// preset's behaviour is frozen: a query that must run exactly once takes database locks, which its program may not
+// expect.
 var suspectNames = regexp.MustCompile(`(?i)lock|rand|sleep|notify|^(next|set)val$|^lo_`)
 
+// effectsOf returns the combined effects of the called functions. A function that cannot be looked up is assumed to
+// have side effects.
 func (c *Conn) effectsOf(ctx context.Context, calls []sqlparse.Call) (e meta.Effects) {
 	for _, call := range calls {
 		if !c.source.CommittedReads && !suspectNames.MatchString(call.Name) {
@@ -78,7 +90,8 @@ func (c *Conn) effectsOf(ctx context.Context, calls []sqlparse.Call) (e meta.Eff
 	return e
 }
 
-// tracksReads reports whether preset 2 applies, and the coordinator supports it.
+// tracksReads reports whether preset 2 applies and the coordinator supports it. If only the coordinator's support is
+// missing, it logs a warning once.
 func (c *Conn) tracksReads(ctx context.Context) (bool, error) {
 	s := c.source
 	if !s.CommittedReads {
@@ -93,16 +106,20 @@ func (c *Conn) tracksReads(ctx context.Context) (bool, error) {
 	return false, nil
 }
 
-// presetRead lasts over the attempts at one statement whose queries a preset protects.
+// presetRead holds the state that is carried from one attempt to the next, for a statement whose queries a preset
+// protects.
 type presetRead struct {
-	// query is nil if the queries lock their rows.
+	// query checks the result under preset 2. It is nil if the queries lock their rows instead.
 	query *answer.Query
-	// unproven means that the check has failed, so that an unprotected run could return a value that was rolled back.
+	// unproven is true if the check could not prove that the result is committed. The query must not fall back to an
+	// unprotected run then, because that could return a value that was rolled back.
 	unproven bool
-	// restarted means that the previous attempt has only restarted the transaction.
+	// restarted is true if the previous attempt did nothing but restart the transaction.
 	restarted bool
-	// obstacle is why the statement runs unprotected, or nil. staleTables is its attempt, if a migration could be the cause.
-	obstacle    error
+	// obstacle is the reason why the statement runs unprotected, or nil.
+	obstacle error
+	// staleTables is the attempt that met an obstacle, if a migration could explain that obstacle. Its cached tables
+	// may need reloading.
 	staleTables *attempt.Attempt
 }
 
@@ -145,8 +162,10 @@ func (s *statement) tryPreset(ctx context.Context, a *attempt.Attempt, call stra
 	return s.afterObstacle(a, p, obstacle)
 }
 
-// afterObstacle chooses the next attempt. A check that has failed is repeated with a fresh schema, and then replaced by
-// locks, which need fewer hidden columns. Only then does the statement run unprotected.
+// afterObstacle returns the retry.Reason that selects the next attempt after an obstacle.
+//
+// A failed check is first repeated with a freshly loaded schema. Next the query tries locks, which need fewer hidden
+// columns. Only then does the statement run unprotected. A refusal leads to the unprotected run at once.
 func (s *statement) afterObstacle(a *attempt.Attempt, p *presetRead, obstacle error) error {
 	a.RefusedByCache = false
 	if a.Failure(retry.Statement, obstacle).StaleTables > 0 {
@@ -156,7 +175,8 @@ func (s *statement) afterObstacle(a *attempt.Attempt, p *presetRead, obstacle er
 		p.obstacle = obstacle
 		return retry.Unprotectable
 	}
-	// The tables are reloaded only once, or a statement with a misspelled column would reload them each time.
+	// Reload the tables only once for each query. Otherwise a query with a misspelled column would reload them on every
+	// call.
 	if p.staleTables != nil && !s.tx.conn.source.reloadedFor.set(s.step.Statement.Reads.Summary, true) {
 		a.InvalidateTables()
 		return retry.SchemaChanged
@@ -166,10 +186,12 @@ func (s *statement) afterObstacle(a *attempt.Attempt, p *presetRead, obstacle er
 	return retry.NeedsLocks
 }
 
+// runUnprotected runs the statement without protecting its reads, and logs a warning if it succeeds.
 func (s *statement) runUnprotected(ctx context.Context, a *attempt.Attempt, call strategy.Call, p *presetRead) error {
 	call.LocksReads = false
 	s.step = strategy.NewStep(s.tx.strategyEnv(a), call)
-	if err := s.planAndRun(ctx); err != nil || errors.Is(p.obstacle, rm.ErrNotActive) { // no write can follow such a read
+	if err := s.planAndRun(ctx); err != nil || errors.Is(p.obstacle, rm.ErrNotActive) {
+		// No warning is needed if the global transaction has ended, because no write can follow this read.
 		return err
 	}
 	if first := s.tx.conn.warnUnlocked(ctx, call.Request, p.obstacle); first && p.staleTables != nil {
@@ -178,7 +200,8 @@ func (s *statement) runUnprotected(ctx context.Context, a *attempt.Attempt, call
 	return nil
 }
 
-// checkIfPossible runs a plain query by the rule of preset 2.
+// checkIfPossible runs a plain query under preset 2: without locks, and with a check that its result is committed. It
+// returns an obstacle if the query cannot be checked.
 func (s *statement) checkIfPossible(ctx context.Context, a *attempt.Attempt, call strategy.Call, p *presetRead) (obstacle, err error) {
 	obstacle, err = s.unlessObstructed(ctx, a, func() (Result, error) { return p.query.Run(ctx, s.step) })
 	p.unproven = errors.Is(err, retry.NeedsLocks)
@@ -193,7 +216,8 @@ func (s *statement) checkIfPossible(ctx context.Context, a *attempt.Attempt, cal
 	return nil, nil
 }
 
-// lockIfPossible runs LockReads.
+// lockIfPossible runs the statement's queries with global locks on their rows; see Step.LockReads. It returns an
+// obstacle if the rows cannot be locked.
 func (s *statement) lockIfPossible(ctx context.Context, a *attempt.Attempt, call strategy.Call, p *presetRead) (obstacle, err error) {
 	t := s.tx
 	s.step.ReadMode = t.readMode(ctx, call)
@@ -204,7 +228,9 @@ func (s *statement) lockIfPossible(ctx context.Context, a *attempt.Attempt, call
 		return errManyQueries, nil
 	case !p.restarted && t.state.Restartable() && t.conn.session.KnowsOfSnapshot():
 		p.restarted = true
-		return nil, retry.RanEarly // asking for the isolation level has started the snapshot, which must follow the wait for rows
+		// Asking for the isolation level has started the snapshot. Restart, because the snapshot must start after the
+		// wait for rows.
+		return nil, retry.RanEarly
 	}
 	p.restarted = false
 	obstacle, err = s.unlessObstructed(ctx, a, func() (Result, error) { return s.step.LockReads(ctx, t.answers.LookAhead) })
@@ -214,8 +240,9 @@ func (s *statement) lockIfPossible(ctx context.Context, a *attempt.Attempt, call
 	return obstacle, err
 }
 
-// unlessObstructed runs a protected read. An error that the protection itself may have caused is an obstacle, after which
-// the statement can run again.
+// unlessObstructed runs read, a protected read, and stores its result. An error that the protection itself may have
+// caused is returned as obstacle, and the transaction is left in a state in which the statement can run again. Any
+// other error is returned as err.
 func (s *statement) unlessObstructed(ctx context.Context, a *attempt.Attempt, read func() (Result, error)) (obstacle, err error) {
 	t := s.tx
 	aborts := t.conn.caps.ErrorAborts && !t.state.Bare()
@@ -235,11 +262,13 @@ func (s *statement) unlessObstructed(ctx context.Context, a *attempt.Attempt, re
 	case checkpoint != nil:
 		return err, checkpoint.Discard(ctx)
 	case aborts:
-		t.state.Abort(err) // so the policy restarts the transaction
+		t.state.Abort(err) // this makes the retry policy restart the transaction
 	}
 	return err, nil
 }
 
+// readMode chooses how a query locks its rows under a preset. It avoids database locks where the query can safely run
+// twice and sees current rows each time.
 func (t *Tx) readMode(ctx context.Context, call strategy.Call) strategy.ReadMode {
 	s := &t.conn.session
 	switch {

@@ -19,18 +19,20 @@ var ErrReplicaRead = errors.New("a query of a global transaction was sent to a r
 const replicaRemedy = "send it to the primary (for GORM's dbresolver, see docs/orms.md); " +
 	"or, if no write depends on its result, pass a context of datasource.AllowDirty"
 
-// replicaCheckInterval is how long a connection is assumed to stay on the primary after a check. Where the check
-// only warns, it is made once for each connection.
+// replicaCheckInterval is how long a connection is assumed to stay on the primary after a check under CommittedReads.
+// Without CommittedReads the check only warns, and is made once for each connection.
 const replicaCheckInterval = time.Second
 
-// checkReplica refuses a query on a replica under CommittedReads, and otherwise warns once for the data source.
+// checkReplica checks whether a query is about to run on a replica. If so, it refuses the query under CommittedReads.
+// Otherwise it logs a warning, once for the data source.
 func (c *Conn) checkReplica(ctx context.Context, st *sqlparse.Statement) error {
 	s := c.source
 	detector, ok := c.dialect.(dialect.ReplicaDetector)
 	if !ok {
 		return nil
 	}
-	// A replica rejects these statements itself, and a proxy may route them differently from the check.
+	// Skip the check for writes and locking reads. A replica rejects them itself, and a proxy may route them
+	// differently from the check.
 	if plan.Writes(st) || (st.Reads.Lock != "" || !s.PresetReads && !s.CommittedReads) && detector.ReplicaRejectsLocks() {
 		return nil
 	}
@@ -53,7 +55,7 @@ func (c *Conn) checkReplica(ctx context.Context, st *sqlparse.Statement) error {
 	case sqlerr.Disconnected(err): // the query would only find the connection broken
 		return err
 	case s.CommittedReads && replica:
-		// After a fail-over, only a new connection reaches the new primary.
+		// After a failover, only a new connection reaches the new primary.
 		c.broken = true
 		return fmt.Errorf("%s: %w: %s", resource, ErrReplicaRead, replicaRemedy)
 	case replica && !s.warnedOfReplica.Swap(true):

@@ -10,7 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Parse parses a single statement as the session will read it.
+// Parse parses a single statement, using the session's current rules for quotes and backslashes.
 func (c *Conn) Parse(ctx context.Context, query string) (*sqlparse.Statement, error) {
 	if err := c.readQuoteMode(ctx, query); err != nil {
 		return nil, err
@@ -37,7 +37,8 @@ func (c *Conn) parse(query string) (st *sqlparse.Statement, err error) {
 	return st, nil
 }
 
-// readQuoteMode precedes the parsing of a text.
+// readQuoteMode must be called before a text is parsed. It refreshes the session's quote mode if the text depends on
+// it, and clears the cache of parsed statements if the mode has changed.
 func (c *Conn) readQuoteMode(ctx context.Context, query string) error {
 	before := c.session.QuoteMode()
 	err := c.session.ReadQuoteMode(ctx, query)
@@ -52,7 +53,8 @@ func isNamed(arg any) bool {
 	return named
 }
 
-// positional matches the arguments to the placeholders of a statement that needs protection.
+// positional returns the request's arguments in the order of the statement's placeholders. It is needed only for
+// statements that AT protects.
 func (c *Conn) positional(ctx context.Context, r Request) ([]any, error) {
 	st := r.Parsed
 	args := r.Args
@@ -74,7 +76,8 @@ func (c *Conn) positional(ctx context.Context, r Request) ([]any, error) {
 	return args, nil
 }
 
-// byName sorts arguments by the names of the placeholders. One without a name takes the argument at its position.
+// byName orders args to match the placeholders, whose names are given. A placeholder without a name takes the argument
+// at its own position.
 func byName(names []string, args []any) (sorted []any) {
 	for i, name := range names {
 		for j, arg := range args {

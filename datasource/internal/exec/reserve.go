@@ -8,8 +8,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// reserveAndRun reserves the rows of a statement before it locks them. An implicit transaction, and a first statement whose
-// keys are unknown, run at once and reserve their rows afterwards. Others may speculate.
+// reserveAndRun reserves the statement's rows at the coordinator, and then runs the statement. A reservation lets the
+// statement wait for global locks before it locks the rows in the database, where it would block the holder's rollback.
+//
+// There are two exceptions. An implicit transaction, and a first statement whose keys are unknown, run at once and
+// reserve their rows afterwards. A simple first statement may speculate: it runs while its reservation request is in
+// flight.
 func (s *statement) reserveAndRun(ctx context.Context) error {
 	l := &s.tx.locks
 	l.SetPlan(&s.step.Plan)
@@ -20,7 +24,7 @@ func (s *statement) reserveAndRun(ctx context.Context) error {
 	}
 	rows := s.tx.conn.source.EmptyLocks
 	known := s.step.KnownRows()
-	_ = rows.Add(s.step.Targets[0].Table, known) // recording reports it, if there is such a row
+	_ = rows.Add(s.step.Targets[0].Table, known) // if an unlockable row exists, recording its change reports the error
 	expectsMiss, err := s.missesThreshold(ctx, &rows)
 	if err != nil {
 		return err
@@ -37,13 +41,18 @@ func (s *statement) reserveAndRun(ctx context.Context) error {
 	return s.Run(ctx)
 }
 
-// reserve tries for the known rows if the transaction can restart. Otherwise it looks for the others too, and queues.
+// reserve reserves the statement's rows. rows holds the keys that are known from its text and arguments, and keysOf
+// converts rows to shared or exclusive lock keys.
+//
+// If the transaction can restart, reserve asks for the known rows without waiting. Otherwise it finds the remaining
+// rows with a read that takes no locks, and queues for all of them.
 func (s *statement) reserve(ctx context.Context, rows *image.Locks, keysOf func(*image.Locks) lockkey.Set) error {
 	l := &s.tx.locks
 	if l.TriesFirst() {
 		return l.TryReserve(ctx, keysOf(rows))
 	}
-	if s.step.NeedsPeek() || len(s.step.Conflicts) > len(s.step.Statement.Rows) { // an upsert may meet rows by other unique indexes
+	if s.step.NeedsPeek() || len(s.step.Conflicts) > len(s.step.Statement.Rows) {
+		// An upsert may also hit rows through other unique indexes.
 		matching := s.tx.conn.source.EmptyLocks
 		err := s.tx.answers.LookAhead(ctx, s.step, s.step.PeekableTargets(), func() (int, error) {
 			err := s.step.Peek(ctx, &matching)
@@ -58,8 +67,13 @@ func (s *statement) reserve(ctx context.Context, rows *image.Locks, keysOf func(
 	return l.Queue(ctx, keysOf(rows))
 }
 
-// missesThreshold reports whether the statement is a threshold update of known rows that is not seen to match. Rows that
-// the transaction has locked in the database anyway are not worth the look.
+// missesThreshold reports whether the statement is a threshold update of known rows, and is expected to match none of
+// them. A threshold update tests a counter for a bound, as in
+//
+//	UPDATE stock SET status = 'sold out' WHERE id = ? AND n <= 0
+//
+// A read without locks makes the prediction. That read is skipped if the transaction has already locked the rows in the
+// database.
 func (s *statement) missesThreshold(ctx context.Context, rows *image.Locks) (misses bool, err error) {
 	if rows.Empty() || !s.step.Threshold() || !s.tx.locks.MayShare(ctx) {
 		return false, nil
@@ -71,12 +85,14 @@ func (s *statement) missesThreshold(ctx context.Context, rows *image.Locks) (mis
 	return matches.Empty(), err
 }
 
-// runExpectingMiss reserves the rows as a debit would, and exclusively only those that the statement has changed after all.
+// runExpectingMiss runs a threshold update that is expected to match nothing. It reserves the rows in shared mode, like
+// a debit of a counter. If the statement does change rows, it then queues for exclusive locks on these rows only.
 func (s *statement) runExpectingMiss(ctx context.Context, rows *image.Locks) error {
 	if err := s.reserve(ctx, rows, s.step.SharedKeysOf); err != nil {
 		return err
 	}
-	if err := s.Run(ctx); err != nil || !s.tx.locks.QueuesInPlace() { // a first statement reserves all its rows next
+	if err := s.Run(ctx); err != nil || !s.tx.locks.QueuesInPlace() {
+		// For a first statement, the caller reserves all changed rows next.
 		return err
 	}
 	if keys := s.step.Matched(); !keys.Empty() {
@@ -85,10 +101,16 @@ func (s *statement) runExpectingMiss(ctx context.Context, rows *image.Locks) err
 	return nil
 }
 
-// unnoticedIfRunTwice reports whether a restartable statement may speculate. Sequences and variables survive a rollback.
-// The row's previous holder may go on until the grant, so nothing else may be read before that, by a subquery, a policy or
-// a snapshot. A statement that locks several rows could deadlock with their holder, and interrupting one that is blocked
-// ends its session.
+// unnoticedIfRunTwice reports whether a restartable statement may speculate, that is, run before its reservation is
+// granted. If the reservation fails, the statement is rolled back and runs again, and the application must not notice.
+// So the statement must meet these conditions:
+//
+//   - It calls no functions, fires no triggers and sets no variables, because changes to sequences and variables
+//     survive a rollback.
+//   - It reads nothing but its own row, whether by a subquery, a row-level security policy or a snapshot. The row's
+//     previous holder may keep changing other data until the grant.
+//   - It locks a single row, because with several rows it could deadlock with their holder.
+//   - Its connection is replaceable, because interrupting a blocked statement ends the database session.
 func (s *statement) unnoticedIfRunTwice(known image.Image) bool {
 	step := s.step
 	st := step.Statement
@@ -102,8 +124,9 @@ func (s *statement) unnoticedIfRunTwice(known image.Image) bool {
 // Fail implements rowlock.Speculator.
 func (s *statement) Fail(err error) { s.tx.fail(err, s.step.Changed) }
 
-// Discard follows an interrupted statement, for which the driver may have closed the connection. It lets the application
-// roll back and retry as after any other deadlock.
+// Discard implements rowlock.Speculator. It cleans up after a statement that was interrupted to end a deadlock, in
+// which case the driver may have closed the connection. The application can then roll back and retry, as after any
+// other deadlock.
 func (s *statement) Discard(ctx context.Context, deadlock error) {
 	t := s.tx
 	t.schema.Forget()
@@ -114,14 +137,16 @@ func (s *statement) Discard(ctx context.Context, deadlock error) {
 	}
 }
 
-// releaseUnmatched follows a statement that has made the grants from first on.
+// releaseUnmatched releases the reservations of rows that the statement has not matched. first is the number of grants
+// that the transaction had before the statement.
 func (s *statement) releaseUnmatched(ctx context.Context, first int) {
 	l := &s.tx.locks
 	if !l.GrantedSince(first) {
 		return
 	}
 	matched := s.step.Matched()
-	// Where the database keeps the gap locked, the queue keeps two inserts there from a deadlock.
+	// If the database keeps the gap of a missing row locked, keep the reservation too. It prevents a deadlock between
+	// two transactions that then insert into that gap.
 	if l.GrantedBeyond(first, matched) && !s.tx.conn.session.LocksGaps(ctx) {
 		l.Narrow(ctx, first, matched)
 	}

@@ -14,11 +14,13 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// try makes one attempt at a statement, or at a segment of a batch. It describes an error for the policy. stepwise means
-// that the policy has said retry.Stepwise after an earlier one.
+// try is a function that makes one attempt at a statement, or at a segment of a batch. With an error, it also returns
+// the Failure that describes the error to the retry policy. stepwise is true if the policy has chosen retry.Stepwise
+// after an earlier attempt.
 type try func(a *attempt.Attempt, stepwise bool) (retry.Failure, error)
 
-// run makes attempts until one succeeds, or retry.Decide gives up.
+// run is the executor's retry loop. It calls try until an attempt succeeds or retry.Decide gives up. Between attempts,
+// it undoes the failed attempt and waits for rows, as the policy decides.
 func (t *Tx) run(ctx context.Context, try try) error {
 	var budget retry.Budget
 	var stepwise bool
@@ -42,7 +44,8 @@ func (t *Tx) run(ctx context.Context, try try) error {
 		}
 		if undoErr := t.undo(ctx, a, d, err); undoErr != nil {
 			if failure.Unit != retry.Statement && (d.Undo == retry.Rewind || d.Next == retry.Stepwise) {
-				return err // no statement will run by itself to meet it again
+				// Return the original error, since no statement of the segment will run on its own and reproduce it.
+				return err
 			}
 			return undoErr
 		}
@@ -54,11 +57,12 @@ func (t *Tx) newAttempt() *attempt.Attempt {
 	return attempt.New(&t.conn.session, &t.journal, &t.schema)
 }
 
+// strategyEnv returns the parts of the transaction that a strategy may use during attempt a.
 func (t *Tx) strategyEnv(a *attempt.Attempt) strategy.Env {
 	return strategy.Env{Attempt: a, Progress: &a.Progress, State: &t.state, Locks: &t.locks, Session: &t.conn.session, Journal: &t.journal}
 }
 
-// undo takes back an attempt that has ended with failure.
+// undo reverts the attempt a as the decision d prescribes. failure is the error that ended the attempt.
 func (t *Tx) undo(ctx context.Context, a *attempt.Attempt, d retry.Decision, failure error) error {
 	switch {
 	case d.Next == retry.Wait:
@@ -75,7 +79,8 @@ func (t *Tx) undo(ctx context.Context, a *attempt.Attempt, d retry.Decision, fai
 	return nil
 }
 
-// restartAndWait waits for the rows that a failure names.
+// restartAndWait rolls the transaction back, waits for the rows named in failure without holding database locks, and
+// begins the transaction again.
 func (t *Tx) restartAndWait(ctx context.Context, failure error) error {
 	if undecided, ok := errors.AsType[*answer.Undecided](failure); ok {
 		t.locks.Release()
@@ -89,13 +94,15 @@ func (t *Tx) restartAndWait(ctx context.Context, failure error) error {
 	}
 	err := t.restart(func() error { return t.locks.Queue(ctx, taken.Keys) })
 	if err != nil && ctx.Err() != nil && !errors.Is(err, rm.ErrLockConflict) {
-		return errors.Join(taken.Conflict, ctx.Err()) // the rows are to blame, not the coordinator
+		// report the lock conflict, so that the timeout is not blamed on the coordinator
+		return errors.Join(taken.Conflict, ctx.Err())
 	}
 	return err
 }
 
-// asOneCall runs statements whose results the application gets together, and all of them again if a later one must wait
-// without the locks of the earlier ones.
+// asOneCall runs statements, a function that executes several statements whose results reach the application together.
+// A later statement may have to wait for a row without the locks of the earlier ones. In that case asOneCall restarts
+// the transaction, waits, and runs all the statements again.
 func (t *Tx) asOneCall(ctx context.Context, statements func() error) error {
 	t.answers.StartCall()
 	defer t.answers.EndCall()
@@ -112,7 +119,7 @@ func (t *Tx) asOneCall(ctx context.Context, statements func() error) error {
 	}
 }
 
-// answerTx is the transaction as package answer sees it.
+// answerTx adapts a Tx to the interface answer.Tx.
 type answerTx struct{ t *Tx }
 
 func (a answerTx) Began() time.Time             { return a.t.began }
@@ -128,7 +135,8 @@ func (a answerTx) EndEarly(commit bool) error {
 	t.locks.Release()
 	if commit {
 		if err := t.inner.Commit(); err != nil {
-			return wrap.NotRepeatable(err) // it may have written what needs no image
+			// Do not let database/sql retry: the statement may have made writes that need no image.
+			return wrap.NotRepeatable(err)
 		}
 	} else if err := t.inner.Rollback(); err != nil {
 		return err

@@ -9,6 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 )
 
+// scope returns the scope that ctx selects: its global transaction if it has one, a locks-only scope if global locks
+// must be respected, and otherwise the unprotected zero Scope.
 func (s *Source) scope(ctx context.Context) Scope {
 	if x := wrap.XID(ctx); x != "" {
 		return Scope{XID: x, Caller: inflight.ScopeOf(ctx), Timeout: inflight.CallerTimeoutOf(ctx)}
@@ -19,10 +21,13 @@ func (s *Source) scope(ctx context.Context) Scope {
 	return Scope{}
 }
 
-// Protects reports whether work that begins with ctx is protected.
+// Protects reports whether work that begins with ctx must go through the executor, because it belongs to a global
+// transaction or must respect global locks.
 func (s *Source) Protects(ctx context.Context) bool { return s.scope(ctx).Protected() }
 
-// scope lets the open local transaction decide, unless ctx contradicts it.
+// scope returns the scope for a statement with the context ctx. An open local transaction determines the scope, and it
+// is an error if ctx contradicts it. The exception is that ctx may turn off global locks for one statement of a
+// locks-only transaction.
 func (c *Conn) scope(ctx context.Context) (Scope, error) {
 	if c.tx == nil {
 		return c.source.scope(ctx), nil
@@ -39,7 +44,9 @@ func (c *Conn) scope(ctx context.Context) (Scope, error) {
 	return c.tx.state.Scope(), nil
 }
 
-// scopeOf is scope for one text. A migration outside of a global transaction needs no protection.
+// scopeOf returns the scope for one SQL text. Unlike scope, it first lets an unused local transaction join the scope of
+// ctx. It also leaves DDL unprotected in a locks-only scope, because a migration outside of a global transaction needs
+// no protection.
 func (c *Conn) scopeOf(ctx context.Context, query string) (Scope, error) {
 	if respect, _ := sqlctx.GlobalLocks(ctx); c.tx != nil && c.tx.joinable && (wrap.XID(ctx) != "" || respect) {
 		if err := c.tx.join(ctx); err != nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// split parses all statements of a request before any runs. A text that needs no protection stays whole, so that the
-// driver gives its results as usual.
+// split splits a request's text into statements, and parses all of them before any runs. If no statement needs
+// protection, it returns the text as a single request, so that the driver delivers the results as usual.
 func (c *Conn) split(ctx context.Context, scope Scope, r Request) (script []Request, err error) {
 	if r.Parsed != nil {
 		return []Request{r}, nil
@@ -28,7 +28,8 @@ func (c *Conn) split(ctx context.Context, scope Scope, r Request) (script []Requ
 	if err != nil {
 		return nil, err
 	}
-	if len(texts) == 1 && c.caps.Embedded { // some drivers take a trailing comment for a statement, whose result counts
+	if len(texts) == 1 && c.caps.Embedded {
+		// Drop a trailing comment. Some SQLite drivers treat it as a statement, and return its result.
 		r.SQL = texts[0]
 	}
 	if len(texts) < 2 {
@@ -47,7 +48,9 @@ func (c *Conn) split(ctx context.Context, scope Scope, r Request) (script []Requ
 			return nil, sqlparse.Refuse("SET sql_mode beside other statements in one text", "run it by itself")
 		}
 		locks, err := c.mustLock(ctx, scope, st)
-		if locks && c.source.PresetReads { // some drivers run a text whole that could not be split
+		if locks && c.source.PresetReads {
+			// A preset does not force a split, because some drivers can run a whole text that could not be run in
+			// parts.
 			queries = append(queries, Request{SQL: text, Parsed: st})
 			locks = false
 		} else if err != nil {
@@ -67,7 +70,7 @@ func (c *Conn) split(ctx context.Context, scope Scope, r Request) (script []Requ
 	return script, c.distribute(ctx, script, r.Args)
 }
 
-// distribute gives each statement its arguments, by the rules of the driver.
+// distribute assigns args to the statements of a script, following the driver's rules for multi-statement texts.
 func (c *Conn) distribute(ctx context.Context, script []Request, args []any) error {
 	shared, err := c.session.SharesArgs(ctx, len(args) > 0)
 	if err != nil {
@@ -77,7 +80,7 @@ func (c *Conn) distribute(ctx context.Context, script []Request, args []any) err
 	for i := range script {
 		switch n := script[i].Parsed.Params; {
 		case named && n > 0:
-			script[i].Args = args // it finds its own by name
+			script[i].Args = args // the statement picks its arguments by name
 		case len(args) < n:
 			return fmt.Errorf("statement %d of the text has %d placeholders, %d arguments are left for it", i+1, n, len(args))
 		case shared:
@@ -90,7 +93,8 @@ func (c *Conn) distribute(ctx context.Context, script []Request, args []any) err
 	return nil
 }
 
-// executeScript protects each statement in turn. The summary is that of the last.
+// executeScript runs the statements of a multi-statement text in order, and protects each of them. The result's Summary
+// comes from the last statement.
 func (c *Conn) executeScript(ctx context.Context, scope Scope, script []Request) (result Result, err error) {
 	var sets []Rows
 	all := func() (err error) {

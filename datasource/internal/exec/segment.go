@@ -11,8 +11,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// executeSegment runs as many leading statements together as it can, and returns their results up to an error. Or it
-// runs none, and says how many must run one by one instead. That also puts an error of AT's own queries at its statement.
+// executeSegment runs as many statements from the start of batch as possible as one segment, which shares its round
+// trips to the database. It returns their results, up to the first error.
+//
+// If no segment is possible, it runs nothing and returns in oneByOne how many statements the caller must run
+// individually. The same happens if one of AT's own queries fails, so that the error is reported for the statement that
+// caused it.
 func (t *Tx) executeSegment(ctx context.Context, batch []Request) (results []Result, oneByOne int, _ error) {
 	batcher, ok := t.conn.session.Driver.(Batcher)
 	if !ok || !t.conn.source.Pipelining || len(batch) == 1 || t.state.Failed() {
@@ -26,7 +30,7 @@ func (t *Tx) executeSegment(ctx context.Context, batch []Request) (results []Res
 	err := t.run(ctx, func(a *attempt.Attempt, stepwise bool) (_ retry.Failure, err error) {
 		results = nil
 		if stepwise {
-			t.locks.ReleaseSince(ctx, earlierGrants) // each statement will queue by itself
+			t.locks.ReleaseSince(ctx, earlierGrants) // each statement will queue for its rows individually
 			return retry.Failure{}, nil
 		}
 		g = strategy.NewSegment(t.strategyEnv(a), batcher)
@@ -47,24 +51,26 @@ func (t *Tx) executeSegment(ctx context.Context, batch []Request) (results []Res
 	return results, 0, err
 }
 
-// planSegment takes statements up to the first that needs round trips of its own, or is refused.
+// planSegment adds statements from batch to g. It stops at the first statement that needs its own round trips, or that
+// is refused.
 func (t *Tx) planSegment(ctx context.Context, g *strategy.Segment, batch []Request) error {
 	for _, r := range batch {
 		added, err := t.addToSegment(ctx, g, r)
 		if err != nil && t.conn.dialect.Classify(err) != 0 { // the database has aborted the transaction
 			return err
 		}
-		if !added { // the statement reports its error when it runs by itself
+		if !added { // any error recurs when the statement runs on its own
 			break
 		}
 	}
 	return nil
 }
 
+// addToSegment plans r and adds it to g. It returns false if r cannot be part of a segment.
 func (t *Tx) addToSegment(ctx context.Context, g *strategy.Segment, r Request) (bool, error) {
 	c := t.conn
-	// Later statements are planned before it runs, so it must not change what they mean. Their rows are locked before it
-	// runs, so it must take no lock that the program means to have first.
+	// Later statements of the segment are planned before this one runs, so it must not change their meaning. Their rows
+	// are also locked before it runs, so it must not take an advisory lock that the program wants to hold first.
 	if !IsPlain(c.dialect.ID(), r.SQL) || r.Parsed.ChangesSession || slices.ContainsFunc(r.Parsed.Calls, isAdvisoryLock) {
 		return false, nil
 	}
@@ -78,7 +84,8 @@ func (t *Tx) addToSegment(ctx context.Context, g *strategy.Segment, r Request) (
 
 func isAdvisoryLock(call sqlparse.Call) bool { return strings.Contains(call.Name, "advisory") }
 
-// trySegment reserves the rows of a planned segment, runs it, and checks its answers.
+// trySegment reserves the rows of a planned segment and runs it. It then checks the results that depend on unchanged
+// rows; see package answer.
 func (t *Tx) trySegment(ctx context.Context, g *strategy.Segment, earlierGrants int) ([]Result, error) {
 	g.Prepare()
 	if err := t.reserveSegment(ctx, g); err != nil {
@@ -103,7 +110,7 @@ func (t *Tx) trySegment(ctx context.Context, g *strategy.Segment, earlierGrants 
 	return results, nil
 }
 
-// reserveSegment reserves the rows of all statements at once.
+// reserveSegment reserves the rows of all the segment's statements in one request.
 func (t *Tx) reserveSegment(ctx context.Context, g *strategy.Segment) error {
 	if !t.locks.Queues() || t.state.Implicit() {
 		return nil
@@ -118,7 +125,9 @@ func (t *Tx) reserveSegment(ctx context.Context, g *strategy.Segment) error {
 	return t.locks.Queue(ctx, keys)
 }
 
-// settleGrants follows the statements. A first segment reserves all that it has changed, and unmatched rows are released.
+// settleGrants adjusts the reservations after a segment has run. If the segment is the first work of its transaction,
+// it reserves all rows that were changed. It then releases the reserved rows that no statement matched. first is the
+// number of grants before the segment.
 func (t *Tx) settleGrants(ctx context.Context, g *strategy.Segment, first int) error {
 	l := &t.locks
 	reservesAll := l.TriesFirst() && slices.ContainsFunc(g.Steps, (*strategy.Step).TouchesRows)

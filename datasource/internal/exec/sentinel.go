@@ -5,19 +5,21 @@ import (
 	"fmt"
 )
 
-// A member of a MySQL replication group rolls a local transaction back when it applies another member's change of a row
-// that the transaction has locked. The next statement normally reports that. SAVEPOINT does not: it succeeds, and the
-// transaction goes on and commits without its earlier changes.
+// A member of a MySQL replication group rolls back a local transaction when it applies another member's change to a row
+// that the transaction has locked. Normally the next statement reports this. SAVEPOINT does not: it succeeds, and the
+// transaction continues and commits without its earlier changes.
 //
-// So AT sets a savepoint of its own at the start, the sentinel. Such a rollback removes it, and AT looks for it before COMMIT.
+// To detect this, AT sets a savepoint, the sentinel, at the start of the transaction. A rollback by the server removes
+// the sentinel, and AT checks before COMMIT that it still exists.
 
-// needsSentinel reports whether the transaction has work that a rollback by the server must not cut in half.
+// needsSentinel reports whether the server may roll this transaction back unnoticed, so that only a part of its
+// protected work would commit.
 func (t *Tx) needsSentinel() bool {
 	return t.conn.caps.SavepointsHideAborts && t.state.Scope().Protected() && !t.state.Bare()
 }
 
-// setSentinel first opens a table, because InnoDB knows only the savepoints that are set after it has joined the
-// transaction. The query reads no row, so it starts no snapshot.
+// setSentinel sets the sentinel savepoint. It first opens a table, because InnoDB only knows savepoints that are set
+// after it has joined the transaction. That query reads no row, so it does not start a snapshot.
 func (t *Tx) setSentinel(ctx context.Context) error {
 	if _, err := t.conn.session.Query(ctx, "SELECT 1 FROM undo_log WHERE 1 = 0"); err != nil {
 		return err
@@ -26,7 +28,8 @@ func (t *Tx) setSentinel(ctx context.Context) error {
 	return err
 }
 
-// checkSentinel fails if the server has rolled the transaction back unnoticed. No savepoint may be set after it.
+// checkSentinel returns an error if the server has rolled the transaction back unnoticed. It releases the sentinel, so
+// the caller must not set any savepoint afterwards.
 func (t *Tx) checkSentinel(ctx context.Context) error {
 	if _, err := t.conn.session.Exec(ctx, "RELEASE SAVEPOINT qiao_sentinel"); err != nil {
 		return fmt.Errorf("check that the replication group has not rolled the local transaction back: %w", err)

@@ -1,7 +1,9 @@
-// Package exec is phase one of AT: it runs the statements of local transactions, and commits these as branches.
+// Package exec implements phase one of AT mode. It runs the application's statements, records images of the rows before
+// and after each change, and commits each local transaction as a branch of its global transaction.
 //
-// An adapter implements [Driver] for its connections, and passes every call of the application through a [Conn]. The
-// subpackages have the parts, and datasource/at/DESIGN.md shows how they fit.
+// An adapter (for database/sql or pgx) implements [Driver] for its connections, and passes every call of the
+// application through a [Conn]. Start reading at [Conn.Execute], which leads to the retry loop in run.go, and at
+// [Tx.Commit]. The subpackages implement the individual steps, and datasource/at/DESIGN.md shows how they fit together.
 package exec
 
 import (
@@ -13,20 +15,24 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/schemacheck"
 )
 
-// Source is what all connections of one data source share.
+// Source holds the configuration and the caches that all connections of one data source share.
 type Source struct {
 	Config
 
 	schemas     schemacheck.Cache
 	locks       rowlock.Shared
 	slowHolders answer.SlowHolders
-	// warned has the statements that have run unprotected. reloadedFor has the queries whose tables were read again since
-	// their last successful check, and longLists those whose last result was too long for one.
+	// These sets are keyed by the statement's text without its values.
+	//
+	//   - warned holds the statements that have run unprotected, and have been warned about.
+	//   - reloadedFor holds the queries whose tables were reloaded since their last successful check.
+	//   - longLists holds the queries whose last result had too many rows to check.
 	warned, reloadedFor, longLists statementSet
 	warnedOfFallback               sync.Once
-	// warnedOfReplica ends the replica checks of a data source that only warns.
+	// warnedOfReplica is set after the warning about a query on a replica, and stops further replica checks. It is
+	// never set under CommittedReads, which refuses such queries instead.
 	warnedOfReplica atomic.Bool
 }
 
-// forgetSchema drops all that is cached of the catalogue.
+// forgetSchema clears the cached definitions of tables and functions.
 func (s *Source) forgetSchema() { s.schemas.Forget(s.Dialect) }

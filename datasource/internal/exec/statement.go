@@ -10,7 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// execute runs one statement.
+// execute runs one statement in the transaction, and retries it as far as the retry policy allows.
 func (t *Tx) execute(ctx context.Context, call strategy.Call) (Result, error) {
 	savepoint := call.Request.Parsed.Savepoint
 	rollsBack := savepoint.Verb == sqlparse.RollbackToSavepoint
@@ -59,14 +59,15 @@ func (t *Tx) execute(ctx context.Context, call strategy.Call) (Result, error) {
 	return s.result, nil
 }
 
-// statement is one attempt at a statement.
+// statement holds the state of one attempt at a statement. Its step carries the plan and runs the strategy.
 type statement struct {
 	tx     *Tx
 	step   *strategy.Step
 	result Result
 }
 
-// try plans the statement, reserves its rows, and runs its strategy.
+// try locks the rows that the statement reads, if LockReads requires that. It then plans and runs the statement, unless
+// that is a query and has already run.
 func (s *statement) try(ctx context.Context) (err error) {
 	t := s.tx
 	if s.step.LocksReads {
@@ -78,13 +79,14 @@ func (s *statement) try(ctx context.Context) (err error) {
 	return s.planAndRun(ctx)
 }
 
-// planAndRun is try without the locks of queries.
+// planAndRun plans the statement, reserves its rows and runs its strategy. It takes no locks for reads.
 func (s *statement) planAndRun(ctx context.Context) error {
 	t := s.tx
 	if err := s.step.MakePlan(ctx); err != nil {
 		return err
 	}
-	// The snapshot must not precede the wait for rows.
+	// Planning may have started the transaction's snapshot by reading the catalogue. Restart, because the snapshot must
+	// start after the wait for rows.
 	if t.state.Restartable() && !t.state.Single() && t.conn.session.TakeCatalogSnapshot() {
 		if err := t.restart(noWait); err != nil {
 			return err
@@ -99,18 +101,20 @@ func (s *statement) planAndRun(ctx context.Context) error {
 	return t.locks.ReserveChanged(ctx)
 }
 
-// Run runs the strategy.
+// Run runs the planned strategy and stores its result. It implements rowlock.Speculator.
 func (s *statement) Run(ctx context.Context) (err error) {
 	s.result, err = s.step.Run(ctx)
 	return err
 }
 
+// failure describes err for the retry policy.
 func (s *statement) failure(a *attempt.Attempt, err error) retry.Failure {
 	if err == nil {
 		return retry.Failure{}
 	}
 	f := a.Failure(retry.Statement, err)
-	if f.Reason == retry.Deadlock && s.step.Strategy == plan.Direct { // no reservation has had a part in it
+	if f.Reason == retry.Deadlock && s.step.Strategy == plan.Direct {
+		// No reservation was involved, so AT does not retry this deadlock.
 		f.Reason = retry.Unknown
 	}
 	return f

@@ -23,23 +23,31 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// Tx is a local transaction. In a global one it becomes a branch when it commits.
+// Tx is a local transaction. It is explicit if the application has begun it, and implicit if AT has begun it around an
+// autocommit call. Inside a global transaction, it becomes a branch when it commits.
+//
+// Until the application has seen a result, a Tx is restartable: AT can roll back the database's transaction and begin a
+// new one unnoticed. So one Tx may use several database transactions in turn.
 type Tx struct {
 	conn    *Conn
 	state   txstate.State
 	options TxOptions
-	// allowsDirty means that it was begun with a context of AllowDirty.
+	// allowsDirty is true if the transaction was begun with a context from AllowDirty.
 	allowsDirty bool
-	// joinable means that it began outside of global transactions and has run nothing, so a statement may set its scope.
+	// joinable is true if the transaction began outside of any global transaction and has run nothing yet. The context
+	// of its first statement may then set its scope; see join.
 	joinable bool
 
-	// inner is the database's transaction, which began at began. reopen begins it with the context that the application
-	// gave for it, and ctxErr is the Err method of that context.
-	inner  DriverTx
-	began  time.Time
+	// inner is the current database transaction.
+	inner DriverTx
+	// began is the time at which inner was opened.
+	began time.Time
+	// reopen opens a new database transaction, with the context that the application used to begin the Tx.
 	reopen func() error
+	// ctxErr is the Err method of that context.
 	ctxErr func() error
-	// op is what the global commit waits for.
+	// op makes the global commit wait until this transaction ends. In an explicit transaction it is set at the first
+	// write.
 	op *inflight.Op
 
 	journal journal.Journal
@@ -48,7 +56,7 @@ type Tx struct {
 	answers answer.Checker
 }
 
-// newTx returns a transaction that has not begun. It can reserve rows already.
+// newTx returns a transaction that has not yet begun in the database. It can already reserve rows.
 func (c *Conn) newTx(kind txstate.Kind, scope Scope) *Tx {
 	t := &Tx{conn: c, state: txstate.New(kind, scope)}
 	t.locks = c.source.locks.Locker(&c.session, &t.journal, &t.state)
@@ -68,7 +76,8 @@ func (c *Conn) Begin(ctx context.Context, options TxOptions) (*Tx, error) {
 	t.options = options
 	t.joinable = !nested && xid.Owner(ctx) == ""
 	t.allowsDirty = sqlctx.AllowsDirty(ctx)
-	if c.session.Unsettled() { // SET TRANSACTION before BEGIN holds for one transaction, so that must begin exactly once
+	if c.session.Unsettled() {
+		// A SET TRANSACTION before BEGIN applies to one transaction only, so a restart would lose it. Forbid restarts.
 		t.state.Use()
 	}
 	return t, t.begin(ctx)
@@ -87,7 +96,8 @@ func (t *Tx) begin(ctx context.Context) error {
 	return nil
 }
 
-// open begins the database's transaction, or defers that to the first statement.
+// open begins the database transaction. If the connection has a pipeline, it may defer BEGIN so that it is sent with
+// the first statement.
 func (t *Tx) open(ctx context.Context) error {
 	c := t.conn
 	t.journal = journal.New(&c.source.Config)
@@ -101,10 +111,11 @@ func (t *Tx) open(ctx context.Context) error {
 		return nil
 	case t.locksDatabase():
 		t.inner = textTx(func(statement string) error {
-			return c.source.Side.ExecWhenFree(context.WithoutCancel(ctx), &c.session, statement) // COMMIT waits for readers
+			// SQLite's COMMIT waits for readers
+			return c.source.Side.ExecWhenFree(context.WithoutCancel(ctx), &c.session, statement)
 		})
 		return c.source.Side.ExecWhenFree(ctx, &c.session, c.dialect.Begin())
-	case t.needsSentinel(): // which cannot be deferred
+	case t.needsSentinel(): // the sentinel must be set now, so BEGIN cannot be deferred
 	case c.session.Pipeline() != nil && (t.state.Implicit() || t.state.Scope().XID != "") && t.state.Restartable() && t.options == TxOptions{}:
 		c.session.DeferBegin()
 		t.inner = textTx(func(statement string) error { return c.session.End(ctx, statement) })
@@ -128,17 +139,18 @@ func (t *Tx) locksDatabase() bool {
 	return !t.conn.caps.RowLocks && t.state.Scope().Protected() && !t.driverOptions().ReadOnly
 }
 
-// textTx is a transaction that AT has begun by a statement of its own.
+// textTx is a DriverTx for a transaction that AT has begun with a SQL statement instead of the driver's API. The
+// function sends COMMIT or ROLLBACK.
 type textTx func(statement string) error
 
-// noTx stands for a transaction of the database that has ended.
+// noTx is the DriverTx used while no database transaction is open. Its methods do nothing.
 var noTx = textTx(func(string) error { return nil })
 
 func (end textTx) Commit() error   { return end("COMMIT") }
 func (end textTx) Rollback() error { return end("ROLLBACK") }
 
-// join moves a transaction that has run nothing into the scope of ctx. Frameworks such as go-zero call Begin themselves,
-// and pass the context to statements only.
+// join moves a transaction that has run nothing yet into the scope of ctx. This supports frameworks such as go-zero,
+// which call Begin without the context and pass it only to statements.
 func (t *Tx) join(ctx context.Context) error {
 	locked := t.locksDatabase()
 	t.state.Join(t.conn.source.scope(ctx))
@@ -158,7 +170,8 @@ func (t *Tx) join(ctx context.Context) error {
 	return t.state.Cause()
 }
 
-// restart rolls a restartable transaction back, and begins it again. The connection holds no locks during wait.
+// restart rolls back a restartable transaction, calls wait, and begins the transaction again. The connection holds no
+// database locks during wait.
 func (t *Tx) restart(wait func() error) error {
 	t.schema.Forget()
 	if err := t.state.Reset(t.inner.Rollback()); err != nil {
@@ -171,15 +184,16 @@ func (t *Tx) restart(wait func() error) error {
 
 func noWait() error { return nil }
 
-// BeginAgain moves an explicit transaction whose deferred BEGIN has failed to the connection that reconnect opens. It
-// reports whether it did. The caller then repeats the first statement.
+// BeginAgain recovers from a dead connection at the start of an explicit transaction. If the deferred BEGIN has failed,
+// it calls reconnect and begins the transaction on the new connection. It reports whether it did so, in which case the
+// caller repeats the first statement.
 func (c *Conn) BeginAgain(reconnect func() bool) bool {
 	if c.tx == nil || !c.session.BeginDue() || !reconnect() {
 		return false
 	}
 	c.session.Replaced()
 	c.tx.state.StartOver()
-	_ = c.tx.state.Reset(c.tx.reopen()) // the statement reports it
+	_ = c.tx.state.Reset(c.tx.reopen()) // the repeated statement reports any error
 	return true
 }
 
@@ -191,14 +205,16 @@ func (t *Tx) usable() error {
 	return nil
 }
 
-// runsUnseen precedes work that does not go through the executor.
+// runsUnseen must be called before work that bypasses the executor. After such work the transaction cannot restart, and
+// cannot rely on its earlier schema checks.
 func (t *Tx) runsUnseen() {
 	t.state.Use()
 	t.schema.Forget()
 }
 
-// Expose precedes handing the driver's connection out. After it has succeeded, the transaction has begun and will not
-// restart, so its rollback covers whatever is sent there.
+// Expose must be called before the driver's connection is handed to the application. Once it has succeeded, the
+// database transaction has begun and will not restart. A rollback therefore covers everything that the application
+// sends on that connection.
 func (t *Tx) Expose(ctx context.Context) error {
 	t.state.Use()
 	return t.conn.session.Flush(ctx)
@@ -207,8 +223,11 @@ func (t *Tx) Expose(ctx context.Context) error {
 // Abandon makes the transaction rollback-only.
 func (t *Tx) Abandon(reason error) { _ = t.state.Reset(reason) }
 
-// fail notes the error of a statement. The transaction can go on only if the statement has changed nothing, and the
-// database has not given the transaction up: what follows would run outside of it.
+// fail updates the transaction's state after a statement has ended with err, which may be nil. changed is true if the
+// statement may have changed rows.
+//
+// The transaction stays usable only if the statement has changed nothing and the database has not aborted the
+// transaction. If the database has aborted it, later statements would run outside of any transaction.
 func (t *Tx) fail(err error, changed bool) {
 	if err == nil {
 		return
@@ -226,7 +245,8 @@ func (t *Tx) fail(err error, changed bool) {
 	}
 }
 
-// followSavepoint follows a statement of the application about a savepoint that has succeeded.
+// followSavepoint updates the journal, the reservations and the state after the application has successfully set,
+// released or rolled back to a savepoint.
 func (t *Tx) followSavepoint(ctx context.Context, s sqlparse.Savepoint) {
 	rolledBack := s.Verb == sqlparse.RollbackToSavepoint
 	t.journal.Follow(s, t.conn.caps.ExactSavepoints)
@@ -237,7 +257,8 @@ func (t *Tx) followSavepoint(ctx context.Context, s sqlparse.Savepoint) {
 	}
 }
 
-// forgetUndoneDDL keeps a schema that was rolled back out of the cache. A later one may get the same version.
+// forgetUndoneDDL clears the schema cache if this connection has run DDL that a rollback undoes. A check of the schema
+// version would not be enough, because a later migration may get the same version.
 func (t *Tx) forgetUndoneDDL() {
 	if t.conn.session.Migrated() {
 		t.conn.source.forgetSchema()
@@ -259,12 +280,14 @@ func (t *Tx) rollback() error {
 	return err
 }
 
-// abort rolls back because of err, and returns it. If that fails, the connection leaves the pool.
+// abort rolls the transaction back and returns err, the reason for the rollback. If the rollback fails, the connection
+// is marked as broken and leaves the pool.
 func (t *Tx) abort(err error) error {
 	_ = t.rollback()
 	return err
 }
 
+// end detaches the transaction from its connection, and releases its remaining reservations.
 func (t *Tx) end() {
 	t.conn.tx = nil
 	t.conn.session.LeaveTx()

@@ -19,7 +19,8 @@ const (
 	maxLoggedQuery          = 500
 )
 
-// statementSet is a set of recently used statements, which it knows by a hash.
+// statementSet is a bounded set of statement texts, stored as hashes. It forgets texts that have not been used
+// recently. It is safe for concurrent use.
 type statementSet struct {
 	mu      sync.Mutex
 	members aging.Map[uint64, bool]
@@ -45,7 +46,8 @@ func (s *statementSet) set(statement string, member bool) (was bool) {
 	return was
 }
 
-// warnOfFallback says once that the queries of preset 2 lock their rows.
+// warnOfFallback warns, once for the data source, that the coordinator does not support preset 2, so that queries lock
+// their rows instead.
 func (c *Conn) warnOfFallback(ctx context.Context) {
 	c.source.warnedOfFallback.Do(func() {
 		c.source.Warnings.WarnContext(ctx, "the coordinator cannot remember reads, so preset 2 falls back to the locks of preset 1: "+
@@ -55,7 +57,8 @@ func (c *Conn) warnOfFallback(ctx context.Context) {
 	})
 }
 
-// warnUnlocked says once for each statement that its queries run unprotected, and reports whether it has now.
+// warnUnlocked warns that the queries of a statement run unprotected because of obstacle. It warns once for each
+// statement, and reports whether this call logged the warning.
 func (c *Conn) warnUnlocked(ctx context.Context, r Request, obstacle error) bool {
 	message := "a query does not lock its rows, so a write that depends on it can lose an update"
 	if c.source.CommittedReads {

@@ -14,11 +14,13 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// An identity query returns the server's identity, or NULL if it is not the primary; the age in seconds of the last
-// commit that it has replayed as a replica, if it knows; and what ext.Sighting.Files is made of, if it needs that.
+// The identity queries. Each returns one row with three columns:
+//   - the server's identity, or NULL if the server is not the primary;
+//   - the age in seconds of the last commit that the server replayed as a replica, or NULL if that is unknown;
+//   - the text from which ext.Sighting.Files is computed, or NULL if the database does not need it.
 //
-// The timeline is that of the WAL, because the control file has it only after the next checkpoint. FOR UPDATE keeps
-// proxies from asking a replica.
+// PostgreSQL's timeline is taken from the name of the current WAL file, because the control file shows a new timeline
+// only after the next checkpoint. FOR UPDATE stops proxies from sending a query to a replica.
 const (
 	postgresIdentity = `SELECT CASE WHEN NOT pg_is_in_recovery() THEN system_identifier || ' ' || left(pg_walfile_name(pg_current_wal_lsn()), 8) END,
 		extract(epoch FROM now() - pg_last_xact_replay_timestamp())::bigint, NULL FROM pg_catalog.pg_control_system()`
@@ -27,10 +29,12 @@ const (
 	mariaDBIdentity = mysqlIfPrimary + "@@global.server_id, NULL), NULL, CONCAT_WS(' ', @@hostname, @@datadir, @@global.gtid_slave_pos) FOR UPDATE"
 )
 
-// distributed matches the versions of databases in which many servers take writes.
+// distributed matches the version strings of distributed databases. Many of their servers accept writes, so a change of
+// server is not a failover.
 var distributed = regexp.MustCompile(`(?i)tidb|oceanbase|vitess|tddl|shardingsphere`)
 
-// The queries for ext.Sighting.Catalog and Cluster. They return NULL on a replica, which may have a name of its own.
+// The queries for ext.Sighting.Catalog and ext.Sighting.Cluster. They return NULL on a replica, because a replica may
+// legitimately be registered under a resource name of its own.
 const (
 	postgresCatalog = `SELECT CASE WHEN NOT pg_is_in_recovery() THEN
 		concat_ws(' ', extract(epoch FROM pg_postmaster_start_time()), current_database()) END FOR UPDATE`
@@ -41,12 +45,15 @@ const (
 
 // topology holds the queries that identify a database on one kind of server or cluster.
 type topology struct {
-	// identity is empty for a database in which another server is no sign of a loss.
+	// identity is the identity query. It is empty for clusters, where reaching a different server does not suggest lost
+	// commits.
 	identity string
-	// readShared fills in the part of a sighting that the database's other names have too. It may be nil.
+	// readShared sets the Catalog or Cluster field of a sighting. These fields are equal for all resource names that
+	// lead to the same database. readShared may be nil.
 	readShared func(context.Context, *sql.Conn, *ext.Sighting) error
 }
 
+// topologyOf detects the kind of server or cluster behind conn, and returns the queries for it.
 func topologyOf(ctx context.Context, conn *sql.Conn, d schema.Dialect) (topology, error) {
 	if d == schema.PostgreSQL {
 		return topology{identity: postgresIdentity, readShared: readCatalog}, nil
@@ -77,8 +84,8 @@ func topologyOf(ctx context.Context, conn *sql.Conn, d schema.Dialect) (topology
 	return topology{identity: mysqlIdentity}, nil
 }
 
-// readVariable returns a global variable of MySQL, or "" if the server lacks it or refuses the query. Only a transient
-// failure is an error.
+// readVariable returns a global variable of MySQL, or "" if the server lacks the variable or rejects the query. It
+// returns an error only for a transient failure.
 func readVariable(ctx context.Context, conn *sql.Conn, name string) (string, error) {
 	var value string
 	err := conn.QueryRowContext(ctx, "SHOW GLOBAL VARIABLES LIKE '"+name+"'").Scan(new(string), &value)
@@ -96,7 +103,8 @@ func readGroup(ctx context.Context, conn *sql.Conn, seen *ext.Sighting) error {
 	return readDigest(ctx, conn, groupDatabase, "", &seen.Cluster)
 }
 
-// readGalera adds the UUID of the cluster's history, because most clusters keep the default name.
+// readGalera sets seen.Cluster on a Galera node. It includes the cluster's state UUID, because most clusters keep the
+// default cluster name.
 func readGalera(ctx context.Context, conn *sql.Conn, seen *ext.Sighting) error {
 	var name, uuid string
 	if err := conn.QueryRowContext(ctx, galeraState).Scan(&name, &uuid); err != nil {
@@ -105,7 +113,8 @@ func readGalera(ctx context.Context, conn *sql.Conn, seen *ext.Sighting) error {
 	return readDigest(ctx, conn, galeraDatabase, uuid, &seen.Cluster)
 }
 
-// readDigest stores the digest of a prefix and a query's answer, or "" if the answer is NULL.
+// readDigest runs a query for one value, and stores the digest of prefix and that value in *into. It stores "" if the
+// value is NULL.
 func readDigest(ctx context.Context, conn *sql.Conn, query, prefix string, into *string) error {
 	var answer sql.NullString
 	if err := conn.QueryRowContext(ctx, query).Scan(&answer); err != nil {
@@ -118,7 +127,8 @@ func readDigest(ctx context.Context, conn *sql.Conn, query, prefix string, into 
 	return nil
 }
 
-// identify runs an identity query. The sighting has no Server if that is not the primary.
+// identify runs an identity query. seen.Server is empty if the server is not the primary. sinceReplay is the age of the
+// last commit that the server replayed as a replica, or 0 if that is unknown.
 func identify(ctx context.Context, conn *sql.Conn, query string) (seen ext.Sighting, sinceReplay time.Duration, err error) {
 	seen.At = time.Now()
 	var id, files sql.NullString

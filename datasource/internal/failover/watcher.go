@@ -1,4 +1,8 @@
-// Package failover notices when another server takes over a database. See DESIGN.md.
+// Package failover detects that a different server has taken over a database.
+//
+// A promoted replica may lack commits that the old primary acknowledged, including the work of finished global
+// transactions. Qiao cannot prevent that, but reports it to operators. AT and XA data sources run a [Watcher], which
+// polls the server's identity and reports a hazard when it changes. See DESIGN.md.
 package failover
 
 import (
@@ -19,50 +23,65 @@ import (
 )
 
 const (
-	// interval is the least time between two checks, and checksAfterUse is how many follow a phase two.
+	// interval is the minimum time between two checks. checksAfterUse is the number of checks that follow a call of
+	// Used.
 	interval       = 3 * time.Second
 	checksAfterUse = 20
 	checkTimeout   = 10 * time.Second
-	// announceEvery bounds the age of what the coordinator knows of a database that is in use.
+	// announceEvery is how often an unchanged sighting is announced again while the database is in use. It limits how
+	// old the coordinator's information can get.
 	announceEvery = 5 * time.Minute
-	// maxProbeGap is the most checks between two probes of a server that keeps refusing them: an hour of use.
+	// maxProbeGap is the maximum number of checks between two probes of a server that keeps rejecting them. It equals
+	// one hour of use.
 	maxProbeGap = 1200
 )
 
-// Config says what a Watcher watches.
+// Config describes the database that a Watcher watches.
 type Config struct {
 	Pool       *sql.DB
 	Dialect    schema.Dialect
 	ResourceID string
-	// Log is told if the server's identity cannot be read. Nil means slog.Default.
+	// Log receives a warning if the server's identity cannot be read. Nil means slog.Default.
 	Log *slog.Logger
-	// DatabaseID is that of rm.DatabaseTeller, and ReadDatabaseID reads it again. Both are optional.
+	// DatabaseID is the database's fingerprint, as defined by rm.DatabaseTeller. It can change when the server
+	// restarts, so each check calls ReadDatabaseID to read it again. Both are optional, but DatabaseID requires
+	// ReadDatabaseID.
 	DatabaseID     string
 	ReadDatabaseID func(context.Context, *sql.Conn) string
 }
 
-// Watcher polls the identity of a database while that is in use. It does nothing until Start.
+// Watcher polls the identity of a database's server while the database is in use. The result of a poll is a sighting
+// (ext.Sighting), which records the server that was seen and the time. The Watcher announces changes to the
+// coordinator, and reports a hazard if another server has taken over.
+//
+// A Watcher does nothing until Start is called.
 type Watcher struct {
 	cfg Config
-	// query is empty if the database has no identity, and until a probe has succeeded.
+	// query is the identity query. It is empty until a probe has succeeded, and stays empty if the database has no
+	// server identity.
 	query string
-	// readShared is that of the database's topology.
+	// readShared is topology.readShared for this database. It may be nil.
 	readShared func(context.Context, *sql.Conn, *ext.Sighting) error
-	// probeGap is the number of checks from one probe to the next, and untilProbe how many are left. That is 0 after a success.
+	// probeGap is the number of checks between two retries of a failed probe. untilProbe is the number of checks left
+	// until the next retry, or 0 once a probe has succeeded.
 	probeGap, untilProbe int
-	announced            time.Time
-	used, asked          atomic.Bool
-	wake                 chan struct{}
-	stop                 context.CancelFunc
-	running              sync.WaitGroup
+	// announced is the time of the last announcement.
+	announced time.Time
+	// used and asked record pending calls of Used and Refresh.
+	used, asked atomic.Bool
+	wake        chan struct{}
+	stop        context.CancelFunc
+	running     sync.WaitGroup
 
+	// mu protects the fields below.
 	mu       sync.Mutex
 	seen     ext.Sighting
 	database string
 	announce func(...ext.Hazard)
 }
 
-// Start reads the server's identity. It must precede the resource's registration.
+// Start reads the server's identity, and starts the polling goroutine if there is anything to watch. Call it before the
+// resource registers with the coordinator.
 func (w *Watcher) Start(ctx context.Context, cfg Config) {
 	w.cfg, w.database, w.announced = cfg, cfg.DatabaseID, time.Now()
 	conn, err := cfg.Pool.Conn(ctx)
@@ -78,13 +97,15 @@ func (w *Watcher) Start(ctx context.Context, cfg Config) {
 			"resource", protocol.HideCredentials(cfg.ResourceID), "err", err)
 	}
 	if w.query != "" || w.database != "" || err != nil {
-		life, stop := context.WithCancel(context.Background()) // ctx may carry a transaction or a trace
+		// Do not derive this from ctx, which may carry a transaction or a trace.
+		life, stop := context.WithCancel(context.Background())
 		w.wake, w.stop = make(chan struct{}, 1), stop
 		w.running.Go(func() { w.run(life) })
 	}
 }
 
-// probe chooses the identity query, and keeps it if the server answers it.
+// probe chooses the identity query for this kind of server and runs it. If the query succeeds, probe saves it in
+// w.query for later checks.
 func (w *Watcher) probe(ctx context.Context, conn *sql.Conn) (ext.Sighting, error) {
 	t, err := topologyOf(ctx, conn, w.cfg.Dialect)
 	w.readShared = t.readShared
@@ -99,15 +120,16 @@ func (w *Watcher) probe(ctx context.Context, conn *sql.Conn) (ext.Sighting, erro
 	return seen, nil
 }
 
-// addShared completes a sighting with what the database's other names have too. If that cannot be read now, it keeps
-// that of the sighting before.
+// addShared sets the Cluster or Catalog field of the sighting now. If the query fails, it copies both fields from the
+// previous sighting, before.
 func (w *Watcher) addShared(ctx context.Context, conn *sql.Conn, now *ext.Sighting, before ext.Sighting) {
 	if w.readShared != nil && w.readShared(ctx, conn, now) != nil {
 		now.Cluster, now.Catalog = before.Cluster, before.Catalog
 	}
 }
 
-// probeAgain repeats a probe that has failed, at growing intervals: some servers and proxies always refuse it.
+// probeAgain retries a failed probe when the retry is due. It backs off exponentially, because some servers and proxies
+// always reject the probe.
 func (w *Watcher) probeAgain(ctx context.Context, conn *sql.Conn) {
 	w.untilProbe--
 	if w.untilProbe > 0 {
@@ -119,7 +141,7 @@ func (w *Watcher) probeAgain(ctx context.Context, conn *sql.Conn) {
 	}
 }
 
-// Close ends the checks.
+// Close stops the polling goroutine, and waits for it to exit.
 func (w *Watcher) Close() {
 	if w.stop != nil {
 		w.stop()
@@ -127,13 +149,13 @@ func (w *Watcher) Close() {
 	}
 }
 
-// Used keeps the checks going for a minute.
+// Used makes the Watcher poll for the next minute. It is called after each phase two.
 func (w *Watcher) Used() {
 	w.used.Store(true)
 	w.wakeUp()
 }
 
-// Refresh asks for one check, whose result is announced even if nothing has changed.
+// Refresh requests one check, whose result is announced even if nothing has changed.
 func (w *Watcher) Refresh() {
 	w.asked.Store(true)
 	w.wakeUp()
@@ -146,20 +168,23 @@ func (w *Watcher) wakeUp() {
 	}
 }
 
-// Latest returns what was last seen.
+// Latest returns the most recent sighting and database fingerprint.
 func (w *Watcher) Latest() (seen ext.Sighting, databaseID string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.seen, w.database
 }
 
-// AnnounceBy is that of ext.Sighter.
+// AnnounceBy implements the method of ext.Sighter. It sets the callback that reports hazards and registers the resource
+// again, which sends the latest sighting to the coordinator. f must not block.
 func (w *Watcher) AnnounceBy(f func(...ext.Hazard)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.announce = f
 }
 
+// run is the polling loop. It sleeps while no checks are left, so that an idle service keeps no connection open. Failed
+// checks are not counted, so polling continues until the primary is back.
 func (w *Watcher) run(ctx context.Context) {
 	for left := 0; sleep.For(ctx, interval) == nil; {
 		if left == 0 {
@@ -179,7 +204,7 @@ func (w *Watcher) run(ctx context.Context) {
 	}
 }
 
-// check looks at the database once. It returns false while the primary is away.
+// check polls the database once and records the result. It returns false if the primary cannot be reached.
 func (w *Watcher) check(ctx context.Context) (found bool) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -189,7 +214,9 @@ func (w *Watcher) check(ctx context.Context) (found bool) {
 		return false
 	}
 	defer func() {
-		// A former primary keeps its connections. And behind a pooler, an idle one takes a place from the application.
+		// Discard the connection in two cases. After a failed check it may lead to a former primary, which keeps its
+		// connections open. And if the pool was empty, an idle connection would take a slot from the application behind
+		// a pooler.
 		if !found || empty {
 			_ = conn.Raw(func(any) error { return driver.ErrBadConn })
 		}
@@ -214,7 +241,8 @@ func (w *Watcher) check(ctx context.Context) (found bool) {
 	return true
 }
 
-// record keeps the result of a check, and passes on what is new.
+// record stores the result of a check. It announces the result if something has changed, if Refresh requested it, or if
+// announceEvery has passed. If another server has taken over, it also reports a failover hazard.
 func (w *Watcher) record(ctx context.Context, now ext.Sighting, database string, sinceReplay time.Duration) {
 	var hazards []ext.Hazard
 	w.mu.Lock()
@@ -231,7 +259,7 @@ func (w *Watcher) record(ctx context.Context, now ext.Sighting, database string,
 	if announce != nil && due {
 		w.announced = now.At
 		announce(hazards...)
-	} else if hazards != nil { // a wrapper hides the resource from its client
+	} else if hazards != nil { // There is no callback if a wrapper hides the resource from its client, so report the hazard directly.
 		hazard.Report(ctx, hazards[0])
 	}
 }

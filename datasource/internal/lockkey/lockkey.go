@@ -1,4 +1,8 @@
-// Package lockkey has the set of rows that a request names to the coordinator, with the mode of each.
+// Package lockkey represents the rows that a lock request sends to the coordinator, and whether each row needs an
+// exclusive or a shared global lock.
+//
+// AT builds a [Set] from the rows that a statement changes or reads, and uses it to reserve rows and to register
+// branches. Most rows are exclusive. Shared locks are used for debits of counters (see package counter).
 package lockkey
 
 import (
@@ -9,21 +13,26 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Set is a set of rows. The zero value is empty, and equal values name the same rows in the same modes.
+// Set is an immutable set of rows, each with a lock mode. The zero value is empty. Sets that are equal by == contain
+// the same rows in the same modes.
 type Set struct {
-	// text is as in "a:1,2;b:1". The rows within its first shared bytes, and those of groups, need only shared locks.
-	text   string
+	// text lists the rows in Seata's lock key format. For example, "a:1,2;b:1" means rows 1 and 2 of table a, and row 1
+	// of table b. Shared rows come first, and exclusive rows last.
+	text string
+	// shared is the length in bytes of the prefix of text that lists the shared rows of the default lock group, "".
 	shared int
+	// groups gives the name and the end offset of each further section of shared rows in text.
 	groups protocol.LockGroups
 }
 
-// Row is a member of a Set.
+// Row identifies one row of a Set by its table and key.
 type Row struct{ Table, Key string }
 
-// Exclusive returns the rows of a text of image.Locks.
+// Exclusive returns a set of exclusively locked rows. text has the format of image.Locks.String, such as "a:1,2;b:1".
 func Exclusive(text string) Set { return Set{text: text} }
 
-// Shared is Exclusive for rows that the members of a lock group share.
+// Shared returns a set of rows that need only shared locks. Transactions can hold a row at the same time if they use
+// the same lock group. text has the same format as for Exclusive.
 func Shared(group, text string) Set { return join([]part{{group, text}}, "") }
 
 // Union returns the rows of all sets. A row that is exclusive in one of them is locked exclusively.
@@ -40,10 +49,11 @@ func Union(sets ...Set) Set {
 	return join(shared, strings.Join(exclusive, ";"))
 }
 
-// part has the rows that are shared within one lock group.
+// part lists the rows that are shared within one lock group.
 type part struct{ group, text string }
 
-// join puts the shared rows first, by group, as the protocol wants them.
+// join builds a Set in the order that the protocol requires: the shared rows sorted by lock group, followed by the
+// exclusive rows.
 func join(shared []part, exclusive string) (s Set) {
 	add := func(text string) {
 		if s.text != "" && text != "" {
@@ -76,13 +86,14 @@ func (s Set) split() (shared []part, exclusive string) {
 	return shared, strings.TrimPrefix(s.text[from:], ";")
 }
 
-// String returns the lock key of a request.
+// String returns the rows in the format of a request's lock key, such as "a:1,2;b:1".
 func (s Set) String() string { return s.text }
 
-// SharedBytes returns the request's field Shared.
+// SharedBytes returns the value for a request's Shared field: the length of the prefix of String that lists the shared
+// rows of the default lock group.
 func (s Set) SharedBytes() int { return s.shared }
 
-// Groups returns the request's field Groups.
+// Groups returns the value for a request's Groups field, which locates the shared rows of named lock groups in String.
 func (s Set) Groups() protocol.LockGroups { return s.groups }
 
 // Empty reports whether the set has no rows.
@@ -91,7 +102,7 @@ func (s Set) Empty() bool { return s.text == "" }
 // HasShared reports whether some rows need only shared locks.
 func (s Set) HasShared() bool { return s.shared > 0 || s.groups != "" }
 
-// Rows yields the rows, whatever their modes.
+// Rows iterates over all rows, regardless of their lock modes.
 func (s Set) Rows() iter.Seq[Row] {
 	return func(yield func(Row) bool) {
 		for part := range strings.SplitSeq(s.text, ";") {
@@ -105,7 +116,7 @@ func (s Set) Rows() iter.Seq[Row] {
 	}
 }
 
-// Members returns the rows for lookups.
+// Members returns the rows as a map, for membership tests.
 func (s Set) Members() map[Row]bool {
 	members := map[Row]bool{}
 	for row := range s.Rows() {
@@ -114,7 +125,7 @@ func (s Set) Members() map[Row]bool {
 	return members
 }
 
-// Covers reports whether s names all rows of other.
+// Covers reports whether s contains all rows of other, regardless of their lock modes.
 func (s Set) Covers(other Set) bool {
 	if s.text == other.text {
 		return true
@@ -128,7 +139,7 @@ func (s Set) Covers(other Set) bool {
 	return true
 }
 
-// Filter returns the rows for which keep is true, as exclusive ones.
+// Filter returns the rows for which keep returns true. All rows of the result are exclusive.
 func (s Set) Filter(keep func(Row) bool) Set {
 	var text strings.Builder
 	var table string

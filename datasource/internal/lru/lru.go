@@ -1,16 +1,22 @@
-// Package lru is a small cache of something about SQL texts, for one connection.
+// Package lru provides a small least-recently-used cache whose keys are SQL texts. Each database connection has its own
+// caches, for example for parsed and for prepared statements.
 package lru
 
 import "slices"
 
 const (
-	// capacity is small because servers limit the prepared statements of all connections together.
+	// capacity is the maximum number of entries. It is small because servers limit the total number of prepared
+	// statements of all connections.
 	capacity = 32
-	// maxText leaves out statements over many rows, which seldom come again.
+	// maxText is the length of the longest text that is cached. Longer statements usually list many rows, and are
+	// rarely repeated.
 	maxText = 4096
 )
 
-// Cache holds values for the texts used last. The zero value is empty.
+// Cache holds values for the most recently used texts, with the oldest entry first. To use a value, Take it and then
+// Put it back, which makes it the newest entry.
+//
+// The zero value is an empty cache. A Cache is not safe for concurrent use.
 type Cache[V any] []Entry[V]
 
 // Entry is an element of a Cache.
@@ -19,7 +25,7 @@ type Entry[V any] struct {
 	Value V
 }
 
-// Take removes and returns the value of a text.
+// Take removes the entry for text from the cache, and returns its value.
 func (c *Cache[V]) Take(text string) (value V, found bool) {
 	i := slices.IndexFunc(*c, func(e Entry[V]) bool { return e.text == text })
 	if i < 0 {
@@ -33,7 +39,8 @@ func (c *Cache[V]) Take(text string) (value V, found bool) {
 // WouldGrow reports whether Put would add an entry for a new text without evicting one.
 func (c *Cache[V]) WouldGrow(text string) bool { return len(text) <= maxText && len(*c) < capacity }
 
-// Put adds a value, and returns the one that it evicts, which may be value itself.
+// Put adds a value for a text that is not in the cache. If the cache is full, it evicts the oldest value, and returns
+// that value and true. If the text is too long to cache, it returns value itself and true.
 func (c *Cache[V]) Put(text string, value V) (evicted V, ok bool) {
 	if len(text) > maxText {
 		return value, true

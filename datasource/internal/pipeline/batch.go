@@ -13,10 +13,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// Batcher is a Pipeline on which the server itself checks the counts of writes, so that COMMIT can travel with them.
+// Batcher is implemented by a Pipeline on which the server itself verifies how many rows each write affects. The client
+// need not see the counts before it commits, so COMMIT can share a round trip with the writes. AT's rollback uses this.
 type Batcher interface {
-	// Batch sends as many of the first steps as fit into one round trip, which may be none. It returns an answer for
-	// each of these: the rows of a query, or nil. After an error the transaction must be rolled back.
+	// Batch sends the longest prefix of steps that fits into one round trip, which may be empty. It returns one result
+	// per step sent: the rows of a Query, or nil for other kinds. After an error the caller must roll the transaction
+	// back.
 	Batch(ctx context.Context, steps []Step) (answers [][][]any, err error)
 }
 
@@ -24,18 +26,18 @@ type Batcher interface {
 type Step struct {
 	dialect.Statement
 	Kind StepKind
-	// Count is the number of rows that a Write must affect. With any other it fails.
+	// Count is the number of rows that a Write must affect. With any other number, the batch fails.
 	Count int64
 }
 
-// StepKind says what a statement answers.
+// StepKind describes the kind of result that a Step produces.
 type StepKind uint8
 
 // The kinds of step.
 const (
-	// Command has no answer, like BEGIN or SET.
+	// Command is a statement without a result, such as BEGIN or SET.
 	Command StepKind = iota
-	// Query has rows.
+	// Query is a statement that returns rows.
 	Query
 	// Write is an INSERT, UPDATE or DELETE without RETURNING.
 	Write
@@ -59,7 +61,8 @@ func (p Pgx) Batch(ctx context.Context, steps []Step) ([][][]any, error) {
 	return answers, p.SendBatch(ctx, &batch).Close()
 }
 
-// withCountCheck has PostgreSQL divide by zero if a write affects another number of rows.
+// withCountCheck wraps a write in a PostgreSQL query that fails with a division by zero unless the write affects
+// exactly s.Count rows.
 func withCountCheck(s Step) dialect.Statement {
 	args := append(slices.Clip(s.Args), s.Count)
 	check := "SELECT 1 / (pg_catalog.count(*) = $" + strconv.Itoa(len(args)) + "::bigint)::int FROM qiao_written"
@@ -67,7 +70,8 @@ func withCountCheck(s Step) dialect.Statement {
 }
 
 func (c *scriptConn) Batch(ctx context.Context, steps []Step) ([][][]any, error) {
-	// It keeps no statement prepared: those of a rollback seldom come again, and it changes the time zone under them.
+	// Do not cache prepared statements here. The statements of a rollback are rarely repeated, and a rollback changes
+	// the session's time zone, on which cached statements depend.
 	b := binder{argumentFormat: c.format}
 	var bound Bound
 	sent, queries := 0, 0

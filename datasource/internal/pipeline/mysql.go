@@ -15,25 +15,27 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// scriptConn is a Pipeline by multi-statement texts. The driver offers no pipelining in the protocol.
+// scriptConn wraps a connection of go-sql-driver/mysql, and implements Pipeline, Batcher, Changer, Scripter and
+// Rationer. The driver cannot pipeline requests at the protocol level, so scriptConn joins statements with semicolons
+// into one multi-statement text, also called a script.
 type scriptConn struct {
 	mysqlConn
 	format argumentFormat
-	// bound is what the session still holds of earlier texts.
+	// bound counts the user variables and temporary prepared statements that earlier texts have left in the session.
 	bound bindings
 	kept  keptStatements
-	// cache is nil unless Ration was called.
+	// cache is the caller's cache of prepared statements. It is nil unless Ration was called.
 	cache StatementCache
-	// scratch serves one Change after another.
+	// scratch is reused by each call of Change.
 	scratch scratch
 }
 
-// scratch has buffers that are large enough for usual statements.
+// scratch holds buffers that save allocations in Change. They are large enough for typical statements.
 type scratch struct {
 	body [2 * shortText]byte
 	args [32]driver.NamedValue
 	row  [32]driver.Value
-	// rows is handed out to the caller.
+	// rows is a block of memory for results. Its elements are handed to the caller, and are never reused.
 	rows [][]any
 }
 
@@ -53,7 +55,8 @@ func (c *scriptConn) Queries(ctx context.Context, begin bool, queries []dialect.
 		texts = append(texts, "START TRANSACTION")
 	}
 	statements := queries
-	if last := len(queries) - 1; last > 0 && queries[last].SQL == "COMMIT" { // it has no result, and Close reports its error
+	if last := len(queries) - 1; last > 0 && queries[last].SQL == "COMMIT" {
+		// COMMIT has no result set. If it fails, closing the rows reports the error.
 		queries = queries[:last]
 	}
 	for _, q := range statements {
@@ -63,10 +66,11 @@ func (c *scriptConn) Queries(ctx context.Context, begin bool, queries []dialect.
 	return c.results(ctx, strings.Join(texts, "; "), nil, len(queries), readAll)
 }
 
-// rowReader reads the rows of one result, and leaves them open.
+// rowReader reads all rows of the current result set. It does not close them, because more result sets may follow.
 type rowReader func(driver.Rows) ([][]any, error)
 
-// results runs a text that has n queries. After an error it returns the answers that were complete.
+// results runs a multi-statement text that contains n queries, and returns the rows of each. After an error it returns
+// the results that were read completely.
 func (c *scriptConn) results(ctx context.Context, text string, args []driver.NamedValue, n int, read rowReader) (answers [][][]any, err error) {
 	rows, err := c.mysqlConn.QueryContext(ctx, text, args)
 	if err != nil {
@@ -94,18 +98,20 @@ func (c *scriptConn) results(ctx context.Context, text string, args []driver.Nam
 // readAll is a rowReader that keeps the driver's types.
 func readAll(rows driver.Rows) ([][]any, error) { return wrap.ReadAll(resultSet{rows}) }
 
-// resultSet keeps rows open for the next result.
+// resultSet wraps rows so that Close does nothing, which keeps them open for the next result set.
 type resultSet struct{ driver.Rows }
 
 func (resultSet) Close() error { return nil }
 
 const (
-	// maxWritten bounds the bytes that are written into a text, at up to twice their length.
+	// maxWritten is the size of the largest []byte argument that is written into a text. Its literal can be up to twice
+	// as long.
 	maxWritten = 64 << 10
-	// maxInlined bounds a statement with its arguments, so that a batch fits into minPacket. The driver splits long
-	// arguments over several packets, but not a text.
+	// maxInlined is the maximum length of a statement with its arguments inlined. It is chosen so that a batch fits
+	// into minPacket, the smallest packet limit with which pipelining is enabled. The driver can split long arguments
+	// over several packets, but not a long text.
 	maxInlined, minPacket = 3 * maxWritten, 1 << 20
-	// shortText is a capacity that most statements fit into.
+	// shortText is an initial buffer capacity that is enough for most statements.
 	shortText = 1 << 10
 )
 
@@ -121,11 +127,12 @@ func (c *scriptConn) CommitAfter(ctx context.Context, last dialect.Statement) (e
 	return nil, err
 }
 
-// Inline lets package sidepool save the round trip in which the driver would prepare a statement.
+// Inline returns query with its arguments written as literals, and false if that is not safe. Package sidepool uses it
+// to save the round trip in which the driver would prepare the statement.
 func (*scriptConn) Inline(query string, args []any) (string, bool) { return inlined(query, args) }
 
-// inlined puts the arguments of a single statement into its text, if that is certain to mean the
-// same in every session: texts that need no escaping, and numbers.
+// inlined replaces the placeholders of a single statement with literals. It returns false unless the result is certain
+// to mean the same in every session. So it accepts only NULL, integers, and strings that need no escaping.
 func inlined(query string, args []any) (string, bool) {
 	text, ok := appendInlined(make([]byte, 0, shortText), query, args, false)
 	if len(args) == 0 && ok {
@@ -134,11 +141,11 @@ func inlined(query string, args []any) (string, bool) {
 	return string(text), ok
 }
 
-// appendInlined is inlined with an empty buffer, and returns nil for a statement that cannot be inlined. blobs means that
-// arguments of bytes are for binary columns.
+// appendInlined implements inlined, writing into the empty buffer text. It returns nil and false if the statement
+// cannot be inlined. If blobs is true, it also accepts []byte arguments, which must be meant for binary columns.
 func appendInlined(text []byte, query string, args []any, blobs bool) ([]byte, bool) {
 	if strings.Contains(query, ";") || strings.Count(query, "?") != len(args) {
-		return nil, false // a question mark may belong to a text
+		return nil, false // The text may have several statements, or a question mark inside a string literal.
 	}
 	if hasOddCount(query, args) {
 		return nil, false
@@ -147,7 +154,7 @@ func appendInlined(text []byte, query string, args []any, blobs bool) ([]byte, b
 		before, after, _ := strings.Cut(query, "?")
 		text = append(text, before...)
 		if strings.TrimRightFunc(before, unicode.IsLetter) != before {
-			text = append(text, ' ') // as in LIMIT?
+			text = append(text, ' ') // separate the value from a keyword, as in "LIMIT?"
 		}
 		query = after
 		switch v := arg.(type) {
@@ -161,7 +168,8 @@ func appendInlined(text []byte, query string, args []any, blobs bool) ([]byte, b
 			if !blobs || len(v) > maxWritten {
 				return nil, false
 			}
-			text = blob(v).appendLiteral(slices.Grow(text, len(v)*5/4+len(query))) // most of it is quoted
+			// Most bytes are quoted rather than hex-encoded, so 5/4 of the length is usually enough.
+			text = blob(v).appendLiteral(slices.Grow(text, len(v)*5/4+len(query)))
 		case string:
 			if strings.ContainsAny(v, "'\\;\x00") {
 				return nil, false
@@ -177,13 +185,15 @@ func appendInlined(text []byte, query string, args []any, blobs bool) ([]byte, b
 	return append(text, query...), true
 }
 
-// hasOddCount reports whether a LIMIT or OFFSET gets an argument that is no integer. Only the binary protocol converts it.
+// hasOddCount reports whether a LIMIT or OFFSET placeholder has an argument that is not an integer, such as the string
+// "10". The server converts these arguments only in the binary protocol.
 func hasOddCount(query string, args []any) bool {
 	inCount := false
 	for _, arg := range args {
 		var before string
 		before, query, _ = strings.Cut(query, "?")
-		if before = strings.TrimRight(before, " \t\r\n,0123456789"); before != "" { // else it continues a list, as in LIMIT ?, ?
+		if before = strings.TrimRight(before, " \t\r\n,0123456789"); before != "" {
+			// If only commas, digits and spaces precede the placeholder, it continues a list, as in "LIMIT ?, ?".
 			word := before[len(strings.TrimRightFunc(before, unicode.IsLetter)):]
 			inCount = strings.EqualFold(word, "LIMIT") || strings.EqualFold(word, "OFFSET")
 		}

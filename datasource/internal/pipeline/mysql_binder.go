@@ -18,88 +18,107 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// argumentFormat is what a DSN says about how the driver sends arguments.
+// argumentFormat holds the DSN settings that affect how the driver sends arguments.
 type argumentFormat struct {
-	// interpolates means that it writes them into the text.
+	// interpolates is true if the driver writes arguments into the SQL text (interpolateParams=true).
 	interpolates bool
 	location     *time.Location
 	truncate     time.Duration
 }
 
 func formatOf(cfg *mysql.Config) argumentFormat {
-	dsn := cfg.FormatDSN() // timeTruncate has no exported field
+	dsn := cfg.FormatDSN() // Parse the DSN, because timeTruncate has no exported field.
 	options, _ := url.ParseQuery(dsn[strings.LastIndex(dsn, "?")+1:])
 	truncate, _ := time.ParseDuration(options.Get("timeTruncate")) // 0 if it is absent
 	return argumentFormat{cfg.InterpolateParams, cmp.Or(cfg.Loc, time.UTC), truncate}
 }
 
-// binder joins statements to one text in which each argument means what it would in a statement of its own.
+// binder joins several statements and their arguments into one multi-statement text. Each argument keeps the meaning
+// that it would have if the driver sent its statement alone.
 //
-// A literal does not always mean that: MySQL adds the parameter '0.1' to a DECIMAL exactly, and the literal as a DOUBLE.
-// So the server binds the arguments, by SET, PREPARE and EXECUTE … USING. Where the driver would interpolate, it does so
-// here too.
+// Replacing arguments with literals is not always enough. For example, MySQL adds the parameter '0.1' to a DECIMAL
+// exactly, but converts the literal '0.1' to a DOUBLE first. So the binder normally lets the server bind the arguments.
+// In simplified form:
+//
+//	SET @qiao_0 = 'UPDATE t SET n = n + ?', @qiao_1 = '0.1';
+//	PREPARE qiao_0 FROM @qiao_0;
+//	EXECUTE qiao_0 USING @qiao_1
+//
+// If the DSN makes the driver interpolate arguments, the binder leaves them to the driver here too.
 type binder struct {
 	argumentFormat
+	// checks holds the first assignments of the opening SET statement (see setFirst). prepares holds the PREPARE
+	// statements that follow the SET.
 	checks, prepares []string
-	// body has the statements that follow those.
+	// body holds the statements that follow the SET and PREPARE statements.
 	body []byte
-	// assignments set the variables, and each begins with a comma.
+	// assignments is the part of the SET statement that sets the user variables. Each assignment begins with a comma.
 	assignments []byte
-	variables   int
-	// kept is nil if all statements are prepared for this text only. temporary counts those that are.
-	kept      *keptStatements
-	uses      []keptUse
+	// variables is the number of user variables assigned so far.
+	variables int
+	// kept is the connection's cache of prepared statements. If it is nil, all statements are prepared for this text
+	// only.
+	kept *keptStatements
+	// uses lists the statements of this text that use the cache.
+	uses []keptUse
+	// temporary counts the statements that are prepared for this text only.
 	temporary int
-	// cost estimates the server's work for the variables.
+	// cost estimates the server's work for the user variables. See maxCost.
 	cost int
-	// checkArgs and args are left for the driver to interpolate, which takes up to argBytes.
+	// checkArgs and args are the arguments of checks and body that the driver will interpolate.
 	checkArgs, args []any
-	argBytes        int
+	// argBytes is an upper bound on the length of args after interpolation.
+	argBytes int
 }
 
-// The cost of binding is counted in bytes of text. At maxCost, the server takes about 0.4 ms longer than with the driver's
-// binding, which is about what the saved round trips are worth.
+// The cost of binding through user variables is measured in equivalent bytes of SQL text. At maxCost, the server takes
+// about 0.4 ms longer than with the driver's own binding. That is roughly the time that the saved round trips are
+// worth, so more expensive statements are left to the driver.
 const (
 	variableCost, backslashCost = 256, 256
 	maxCost                     = 64 << 10
 )
 
-// failIf has the text fail before its statements, by an overflow, if a condition holds. That saves asking for settings,
-// which may also change unseen.
+// failIf makes the text fail with an overflow error if an SQL condition is true, before any statement of the body runs.
+// Checking session settings this way saves a round trip, and still works if the application changes them without AT
+// noticing.
 func (b *binder) failIf(condition string, args ...any) {
 	b.setFirst(overflowIf(condition), args...)
 }
 
-// setFirst adds an assignment to the beginning of the text, unless that has it.
+// setFirst adds an assignment to the SET statement at the start of the text, unless it is already there.
 func (b *binder) setFirst(assignment string, args ...any) {
 	if !slices.Contains(b.checks, assignment) {
-		b.checks = append(slices.Grow(b.checks, 2), assignment) // most texts have two or none
+		b.checks = append(slices.Grow(b.checks, 2), assignment) // most texts have two checks or none
 		b.checkArgs = append(b.checkArgs, args...)
 	}
 }
 
-// overflowIf returns an assignment that fails if a condition holds.
+// overflowIf returns an assignment for a SET statement that fails with an integer overflow if the SQL condition is
+// true.
 func overflowIf(condition string) string {
 	return "@qiao_check = " + nearOverflow + " + 100 * (" + condition + ")"
 }
 
-// sameCharacterSets fails in a session where literals would not keep their bytes.
+// sameCharacterSets is a check that fails if the session would convert string literals to another character set, and so
+// change their bytes.
 var sameCharacterSets = overflowIf("@@character_set_client <> @@character_set_connection")
 
-// nearOverflow is a little less than 2^64. The server quotes it in its error, which tells a check from a statement.
+// nearOverflow is slightly less than 2^64. The server quotes the number in its error message, which distinguishes a
+// failed check from an overflow in the application's statement.
 const nearOverflow = "18446744073709551557"
 
-// failedCheck reports whether err comes from failIf.
+// failedCheck reports whether err was raised by a check from overflowIf.
 func failedCheck(err error) bool {
 	const overflow = 1690
 	return wrap.MySQLNumber(err) == overflow && strings.Contains(err.Error(), nearOverflow)
 }
 
-// Errors of EXECUTE.
+// MySQL error numbers that EXECUTE can return.
 const errWrongArguments, errUnknownStatement, errReprepare = 1210, 1243, 1615
 
-// refusedExecute reports whether EXECUTE has refused to start a statement. It converts less than the binary protocol, and
-// a statement that was kept may be gone or outdated.
+// refusedExecute reports whether EXECUTE failed before it started the statement. This happens because EXECUTE converts
+// fewer argument types than the binary protocol, or because a cached statement is gone or outdated.
 func refusedExecute(err error) bool {
 	switch wrap.MySQLNumber(err) {
 	case errWrongArguments, errUnknownStatement:
@@ -110,7 +129,8 @@ func refusedExecute(err error) bool {
 	return false
 }
 
-// add reports whether the statement can be a part of the text. named are its arguments as the driver converts them.
+// add appends a statement to the text. named holds its arguments after the driver's conversion. If add returns false,
+// the statement cannot be part of a text, and the binder must not be used further.
 func (b *binder) add(p Part, named []driver.NamedValue) bool {
 	query := strings.TrimRight(p.SQL, "; \t\r\n")
 	args := valuesOf(named)
@@ -126,7 +146,8 @@ func (b *binder) add(p Part, named []driver.NamedValue) bool {
 	return b.addPrepared(query, args)
 }
 
-// appendStatement adds a statement to a text, which may be empty or end in a comment.
+// appendStatement appends a statement to a text, which may be empty. It puts a newline before the semicolon, because
+// the text may end in a line comment.
 func appendStatement[T string | []byte](text []byte, statement T) []byte {
 	if len(text) > 0 {
 		text = append(text, "\n;"...)
@@ -142,6 +163,8 @@ func valuesOf(args []driver.NamedValue) []any {
 	return values
 }
 
+// addInterpolated appends a statement whose arguments the driver will interpolate. If the session could misread the
+// driver's escaping, it adds a check for that (see misreading).
 func (b *binder) addInterpolated(query string, args []any) bool {
 	const longestNumberOrTime = 32
 	for _, arg := range args {
@@ -156,6 +179,8 @@ func (b *binder) addInterpolated(query string, args []any) bool {
 	return IsSingle(query)
 }
 
+// addPrepared appends an EXECUTE of the statement with its arguments in user variables, and a PREPARE if the statement
+// is not cached.
 func (b *binder) addPrepared(query string, args []any) bool {
 	b.cost += costOf(query)
 	for _, arg := range args {
@@ -183,9 +208,10 @@ func (b *binder) addPrepared(query string, args []any) bool {
 	return true
 }
 
-// nameOf returns the name by which a statement is executed, and whether the session has prepared it already.
+// nameOf chooses the name of the prepared statement for query, and reports whether the session has already prepared it.
 func (b *binder) nameOf(query string, args []any) (name string, prepared bool) {
-	if b.kept != nil && len(args) > 0 { // otherwise its values are in its text
+	if b.kept != nil && len(args) > 0 {
+		// A statement without arguments has its values in its text, so it is not worth caching.
 		check := b.kept.sessionCheck()
 		if use, ok := b.kept.take(query, args, b.uses); ok {
 			if len(b.uses) == 0 {
@@ -204,7 +230,7 @@ func costOf(value any) int {
 	return variableCost + len(text) + backslashCost*strings.Count(text, `\`)
 }
 
-// assign gives the next variable a value, and reports whether that has an expression.
+// assign sets the next user variable to value. It returns false if value cannot be written as an SQL expression.
 func (b *binder) assign(value any) (ok bool) {
 	if b.assignments == nil {
 		b.assignments = make([]byte, 0, shortText)
@@ -215,10 +241,11 @@ func (b *binder) assign(value any) (ok bool) {
 	return ok
 }
 
-// bound returns all statements of the text, and reports whether they are short enough.
+// bound returns the assembled statements, and reports whether their total length is within maxInlined.
 func (b *binder) bound() (Bound, bool) {
 	all := Bound{body: b.body, leaves: bindings{b.variables, b.temporary}, uses: b.uses}
-	if len(b.checks) > 0 { // variables and prepares always come with sameCharacterSets
+	if len(b.checks) > 0 {
+		// addPrepared always adds the check sameCharacterSets, so there are no variables or PREPAREs without checks.
 		set := "SET " + strings.Join(b.checks, ", ") + string(b.assignments)
 		all.setup = append([]string{set}, b.prepares...)
 	}
@@ -232,7 +259,8 @@ func (b *binder) bound() (Bound, bool) {
 	return all, size <= maxInlined
 }
 
-// appendExpression appends an expression with the value and the type that the driver gives an argument in the binary protocol.
+// appendExpression appends an SQL expression with the same value and type that the driver would give arg in the binary
+// protocol. It returns false if there is no such expression, as for NaN.
 func (f argumentFormat) appendExpression(dst []byte, arg any) ([]byte, bool) {
 	switch v := arg.(type) {
 	case nil:
@@ -262,7 +290,7 @@ func (f argumentFormat) appendExpression(dst []byte, arg any) ([]byte, bool) {
 	return appendQuoted(dst, text), ok
 }
 
-// textOf returns an argument that the driver sends as a string.
+// textOf returns the content of an argument that the driver sends as a string. It returns false for other types.
 func textOf(arg any) (string, bool) {
 	switch v := arg.(type) {
 	case string:
@@ -275,8 +303,11 @@ func textOf(arg any) (string, bool) {
 	return "", false
 }
 
-// appendQuoted appends an expression for the bytes of a text, in any character set and sql_mode. No multibyte character
-// contains a quote, so doubling it is safe. A backslash may be the end of a character, an escape or itself, so it stands apart.
+// appendQuoted appends an SQL expression that yields exactly the bytes of text, in any character set and sql_mode.
+//
+// Doubling a single quote is always safe, because no multibyte character contains that byte. A backslash is ambiguous:
+// it can be the last byte of a multibyte character, an escape, or a literal backslash. So the text is split at each
+// backslash, and the backslash gets an expression of its own that works in every mode.
 func appendQuoted(dst []byte, text string) []byte {
 	text = strings.ReplaceAll(text, "'", "''")
 	if !strings.Contains(text, `\`) {
@@ -287,14 +318,14 @@ func appendQuoted(dst []byte, text string) []byte {
 		if i > 0 {
 			parts = append(parts, `LEFT('\\',1)`)
 		}
-		if part != "" { // which may mean NULL
+		if part != "" { // Omit empty strings, which mean NULL in some SQL modes.
 			parts = append(parts, "'"+part+"'")
 		}
 	}
 	return append(dst, "CONCAT("+strings.Join(parts, ",")+")"...)
 }
 
-// appendInQuotes escapes nothing.
+// appendInQuotes appends text in single quotes, without escaping it.
 func appendInQuotes[T string | blob](dst []byte, text T) []byte {
 	dst = append(dst, '\'')
 	dst = append(dst, text...)

@@ -10,8 +10,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// bindings counts the user variables and the temporary prepared statements that a binder's text leaves in the session. They hold the
-// application's arguments, such as passwords, and must be gone before the connection returns to its pool.
+// bindings counts the user variables and the temporary prepared statements that a binder's text leaves in the session.
+// They hold the application's arguments, which may include passwords. So they must be removed before the connection
+// returns to its pool.
 type bindings struct{ variables, statements int }
 
 func appendVariable(dst []byte, i int) []byte {
@@ -20,12 +21,13 @@ func appendVariable(dst []byte, i int) []byte {
 
 func statementName(i int) string { return "qiao_" + strconv.Itoa(i) }
 
-// with returns what two texts leave together.
+// with returns the bindings that two texts leave together. Every text numbers its names from 0, so the result is the
+// maximum rather than the sum.
 func (b bindings) with(other bindings) bindings {
 	return bindings{max(b.variables, other.variables), max(b.statements, other.statements)}
 }
 
-// release returns the statements that remove them.
+// release returns the SQL statements that clear the variables and deallocate the prepared statements.
 func (b bindings) release() []string {
 	if b.variables == 0 {
 		return nil
@@ -44,8 +46,10 @@ func (b bindings) release() []string {
 	return all
 }
 
-// sendBound runs first, unless that is empty, and b as one text with n queries, and removes the arguments from the session.
-// After an error it returns the answers that were complete. With driver.ErrSkip, nothing was sent.
+// sendBound sends one text that consists of the statement first (if it is not empty), the statements of b, and the
+// statements that remove b's arguments from the session. n is the number of queries in the text.
+//
+// After an error it returns the results that were read completely. If the error is driver.ErrSkip, nothing was sent.
 func (c *scriptConn) sendBound(ctx context.Context, first string, b Bound, n int, read rowReader) ([][][]any, error) {
 	text := append(make([]byte, 0, 4*shortText), first...)
 	for _, statement := range b.setup {
@@ -57,7 +61,7 @@ func (c *scriptConn) sendBound(ctx context.Context, first string, b Bound, n int
 	}
 	answers, err := c.results(ctx, string(text), b.args, n, read)
 	c.kept.settle(b.uses, err)
-	if err != nil && !errors.Is(err, driver.ErrSkip) { // the server has skipped the rest of the text
+	if err != nil && !errors.Is(err, driver.ErrSkip) { // The server has skipped the rest of the text, including the cleanup.
 		c.bound = c.bound.with(b.leaves)
 		c.Unbind(ctx)
 		c.makeRoom(ctx, err)
@@ -65,7 +69,7 @@ func (c *scriptConn) sendBound(ctx context.Context, first string, b Bound, n int
 	return answers, err
 }
 
-// unbindWait bounds Unbind, which runs even if its caller has given up.
+// unbindWait is the timeout of Unbind, which runs even if the caller's context is canceled.
 const unbindWait = 5 * time.Second
 
 func (c *scriptConn) Unbind(ctx context.Context) {
@@ -76,8 +80,8 @@ func (c *scriptConn) Unbind(ctx context.Context) {
 	c.bound = bindings{}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), unbindWait)
 	defer cancel()
-	// A text that has failed may have prepared only its first statements.
+	// An unknown statement is not a problem, because a failed text may have prepared only its first statements.
 	if _, err := c.execScript(ctx, release, nil); err != nil && wrap.MySQLNumber(err) != errUnknownStatement {
-		_ = c.Close() // the end of the session removes them too
+		_ = c.Close() // ending the session also removes the bindings
 	}
 }

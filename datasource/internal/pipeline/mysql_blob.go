@@ -2,14 +2,17 @@ package pipeline
 
 import "encoding/hex"
 
-// minQuoted is the length from which quoting a run of bytes saves more than its delimiters take.
+// minQuoted is the minimum length of a run of bytes that is written in quotes. For shorter runs, the extra delimiters
+// cost more than hex encoding does.
 const minQuoted = 32
 
 // blob is an argument for a binary column.
 type blob []byte
 
-// appendLiteral writes b so that it means the same in every character set and sql_mode. An undo record is mostly ASCII that
-// needs no escaping. Only the rest is in hexadecimal, which doubles its length.
+// appendLiteral appends an SQL expression for b that means the same in every character set and sql_mode.
+//
+// Hex encoding would do that, but it doubles the length. The typical blob is an undo record, which is mostly ASCII that
+// needs no escaping. So long runs of safe bytes are quoted, only the rest is hex-encoded, and CONCAT joins the parts.
 func (b blob) appendLiteral(dst []byte) []byte {
 	part, quoted := b.firstPart()
 	if len(part) == len(b) {
@@ -25,7 +28,8 @@ func (b blob) appendLiteral(dst []byte) []byte {
 	return append(dst, ')')
 }
 
-// firstPart returns the run at the beginning of b if that is worth quoting, or else what precedes the first such run.
+// firstPart returns the first part of b to encode. If b starts with a run that is worth quoting, it returns that run
+// and true. Otherwise it returns the bytes before the first such run, and false.
 func (b blob) firstPart() (part blob, quoted bool) {
 	for start, end := 0, 0; start < len(b); start = end + 1 {
 		for end = start; end < len(b) && quotable(b[end]); {
@@ -50,5 +54,6 @@ func (b blob) appendPart(dst []byte, quoted bool) []byte {
 	return append(dst, '\'')
 }
 
-// quotable leaves out the semicolon for the sake of proxies that split texts.
+// quotable reports whether c can appear in quotes without escaping. It excludes the semicolon, because some proxies
+// split texts at semicolons.
 func quotable(c byte) bool { return ' ' <= c && c <= '~' && c != '\'' && c != '\\' && c != ';' }

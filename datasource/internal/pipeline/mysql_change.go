@@ -14,57 +14,69 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// Changer is a Pipeline that can send a statement of the application between queries.
+// Changer is implemented by a Pipeline that can send a write of the application together with queries before and after
+// it. AT uses it to run a statement and read both of its images in one round trip.
 type Changer interface {
-	// Change also returns what the server has answered before an error. With errors.ErrUnsupported, nothing was sent.
+	// Change sends a statement and its queries in one round trip. After an error, it still returns the results received
+	// so far. If the error is errors.ErrUnsupported, nothing was sent.
 	Change(context.Context, Change) (Answers, error)
-	// Revert rolls back the latest Change, whose Before queries must all have been answered. With Begin, that ends the
-	// transaction. complete is false if the transaction has written to a table that cannot roll back.
+	// Revert rolls back the latest Change. All of its Before queries must have returned results. If Change.Begin was
+	// set, the rollback ends the transaction. complete is false if the transaction has written to a table that cannot
+	// roll back.
 	Revert(context.Context, Change) (complete bool, err error)
 }
 
-// Change is a statement without result columns, and the queries around it.
+// Change describes a write that returns no rows, and the queries to run before and after it.
 type Change struct {
-	// Begin has BEGIN go first. Otherwise a savepoint does.
+	// Begin makes the text start a transaction. Otherwise the text starts by setting a savepoint.
 	Begin bool
-	// Before must not be empty, since its answers tell whether the server has reached the statement.
+	// Before lists the queries that run before the statement. It must not be empty, because its results show whether
+	// the server reached the statement.
 	Before    []Part
 	Statement Part
 	After     []Part
-	// Summarized means that After is one query whose rows begin with dialect.MySQLSummary, and that it finds no row only if
-	// the statement has changed none. The summary then needs no query of its own.
+	// Summarized is true if After is a single query whose rows begin with the columns of dialect.MySQLSummary. That
+	// query must return no rows only if the statement changed none. Change then needs no separate query for the count
+	// of affected rows and the last insert ID.
 	Summarized bool
-	// Prepared means that the application has prepared the statement, so the driver would not interpolate its arguments.
+	// Prepared is true if the application has prepared the statement, so that the driver would not interpolate its
+	// arguments.
 	Prepared bool
-	// ZeroGenerates has it fail ahead of Before in a session that stores 0 in an AUTO_INCREMENT column.
+	// ZeroGenerates is true if the caller relies on 0 in an AUTO_INCREMENT column generating a key. In a session with
+	// NO_AUTO_VALUE_ON_ZERO, the text then fails before it runs the Before queries.
 	ZeroGenerates bool
 }
 
 // Part is one statement of a Change.
 type Part struct {
 	dialect.Statement
-	// Literals means that literals can take the place of its arguments without a change of meaning.
+	// Literals is true if the arguments can be replaced by literals without changing the statement's meaning.
 	Literals bool
 }
 
-// Answers are those to a Change. Texts and bytes both come as strings.
+// Answers holds the results of a Change. Both text and binary values are returned as strings.
 type Answers struct {
+	// Before and After hold the rows of each query in Change.Before and Change.After.
 	Before, After [][][]any
-	// Ran means that the statement is known to have succeeded, and Rejected that it is known to have failed.
+	// Ran is true if the statement is known to have succeeded, and Rejected is true if it is known to have failed.
+	// After an error, both may be false.
 	Ran, Rejected bool
-	// Unbound means that EXECUTE has refused what the server may take from the driver.
+	// Unbound is true if EXECUTE refused to start a statement. The statement may still work if the driver binds its
+	// arguments.
 	Unbound bool
-	// Affected is its count of rows. GeneratedKey is the first key of the session's latest INSERT that generated any.
+	// Affected is the statement's count of affected rows. GeneratedKey is the session's LAST_INSERT_ID(): the first key
+	// of the latest INSERT that generated any keys.
 	Affected, GeneratedKey int64
 }
 
-// summary is a query, because the driver drops the counts of a statement that is among queries.
+// summary selects the count of affected rows and the last insert ID. A query is needed because the driver discards
+// these values for a write that is sent among queries.
 var summary = Part{dialect.Statement{SQL: "SELECT " + dialect.MySQLSummary + " LIMIT 1"}, true}
 
 const summaryColumns = 2
 
 func (c *scriptConn) Change(ctx context.Context, change Change) (a Answers, err error) {
-	defer func() { c.scratch = scratch{} }() // it refers to the application's values
+	defer func() { c.scratch = scratch{} }() // Clear the buffers afterwards, because they refer to the application's values.
 	c.reviewQuota(ctx)
 	b := binder{argumentFormat: c.format, kept: &c.kept, body: c.scratch.body[:0]}
 	b.interpolates = b.interpolates && !change.Prepared
@@ -117,7 +129,8 @@ func (c *scriptConn) Change(ctx context.Context, change Change) (a Answers, err 
 	return a, err
 }
 
-// isOfAWrite reports whether an error concerns a constraint or a column's range, so that no query can cause it.
+// isOfAWrite reports whether err is a violation of a constraint or of a column's range. Only a write can cause these
+// errors, so they cannot come from the queries around it.
 func isOfAWrite(err error) bool {
 	const (
 		notNull, duplicate, outOfRange, noDefault, tooLong       = 1048, 1062, 1264, 1364, 1406
@@ -131,10 +144,12 @@ func isOfAWrite(err error) bool {
 	return false
 }
 
-// isAboutData reports whether an error concerns values or constraints, so that a query without tables cannot cause it.
+// isAboutData reports whether err concerns values or constraints. The summary query reads no table, so it cannot cause
+// these errors.
 func isAboutData(err error) bool {
 	const dataException, constraintViolation = "22", "23"
-	const truncated, noDefault, wrongValue, checkViolated = 1265, 1364, 1366, 3819 // which have other classes
+	// These errors belong to other SQLSTATE classes.
+	const truncated, noDefault, wrongValue, checkViolated = 1265, 1364, 1366, 3819
 	e, ok := errors.AsType[*mysql.MySQLError](err)
 	return ok && (slices.Contains([]string{dataException, constraintViolation}, string(e.SQLState[:2])) ||
 		slices.Contains([]uint16{truncated, noDefault, wrongValue, checkViolated}, e.Number))
@@ -148,7 +163,7 @@ func (a *Answers) readSummary(rows [][]any) error {
 	if err != nil {
 		return err
 	}
-	a.GeneratedKey = int64(key) // it wraps around in the driver too
+	a.GeneratedKey = int64(key) // Large keys wrap around, as they do in the driver.
 	a.Affected, err = dialect.Int(rows[0][0])
 	return err
 }

@@ -8,11 +8,14 @@ import (
 	"github.com/go-sql-driver/mysql"
 )
 
-// NewMySQL returns a connector whose connections are Pipelines, if cfg suits that. That must not make an SQL injection
-// worse, so a text of the application may hold several statements only if cfg.MultiStatements allows it.
+// NewMySQL returns a connector for go-sql-driver/mysql whose connections implement Pipeline. If cfg enables compression
+// or sets a small packet limit, they are plain connections of the driver instead.
+//
+// Pipelining requires the driver's multiStatements option, which could make an SQL injection worse. So the connections
+// reject an application's text with several statements, unless cfg.MultiStatements allows it.
 func NewMySQL(cfg *mysql.Config) (driver.Connector, error) {
 	own := cfg.Clone()
-	// With compression, the driver logs a warning for each further result of a text.
+	// Do not pipeline with compression, because the driver then logs a warning for each additional result of a text.
 	options := cfg.FormatDSN()
 	options = options[strings.LastIndex(options, "/"):]
 	pipelines := !strings.Contains(options, "compress=true") && (cfg.MaxAllowedPacket <= 0 || cfg.MaxAllowedPacket >= minPacket)
@@ -28,21 +31,28 @@ func NewMySQL(cfg *mysql.Config) (driver.Connector, error) {
 	return mysqlConnector{inner, roomy, pipelines, cfg.MultiStatements, cfg.ClientFoundRows, formatOf(cfg), new(statementQuota)}, err
 }
 
+// mysqlConnector is the connector that NewMySQL returns.
 type mysqlConnector struct {
 	driver.Connector
-	roomy                         driver.Connector
+	// roomy is a second connector, whose packet limit is at least the driver's default.
+	roomy driver.Connector
+	// pipelines is true if connections implement Pipeline. scripts and foundRows are the DSN's original multiStatements
+	// and clientFoundRows options.
 	pipelines, scripts, foundRows bool
 	format                        argumentFormat
 	quota                         *statementQuota
 }
 
-// ForOwnStatements lifts the DSN's limit on packets. A rollback fits its statements to the limit of the server.
+// ForOwnStatements returns a connector for AT's own statements, such as those of a rollback. It ignores a small packet
+// limit in the DSN, because a rollback sizes its statements by the server's limit. Its connections also handle
+// ProxySQL's routing errors (see pinnedConn).
 func (c mysqlConnector) ForOwnStatements() driver.Connector {
 	c.Connector = pinnedConnector{c.roomy}
 	return c
 }
 
-// CountsFound reports whether the DSN asks to count the rows that an UPDATE finds, instead of those that it changes.
+// CountsFound reports whether the DSN sets clientFoundRows, with which an UPDATE counts the rows that it matches
+// instead of the rows that it changes.
 func (c mysqlConnector) CountsFound() bool { return c.foundRows }
 
 func (c mysqlConnector) Connect(ctx context.Context) (driver.Conn, error) {
@@ -57,7 +67,7 @@ func (c mysqlConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	return singleConn{conn}, nil
 }
 
-// mysqlConn is what the connections of go-sql-driver/mysql can do.
+// mysqlConn lists the interfaces that a connection of go-sql-driver/mysql implements.
 type mysqlConn interface {
 	driver.Conn
 	driver.ConnBeginTx

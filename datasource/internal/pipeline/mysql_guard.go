@@ -17,15 +17,18 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// This file keeps multiStatements from making an SQL injection worse. No argument becomes a statement, and a text of the
-// application holds several statements only if the DSN allows it.
+// NewMySQL turns on the driver's multiStatements option. This file keeps that from making an SQL injection worse, by
+// enforcing two rules. An interpolated argument can never start a new statement. And a text of the application may
+// contain several statements only if its DSN allows that.
 
-// misreading returns a condition that holds if the server would end a quote elsewhere than the driver intends when it
-// interpolates args into query. possible is false if no session would.
+// misreading returns an SQL condition that detects unsafe interpolation. The condition is true if the server would end
+// a quoted string at a different place than the driver intends when it interpolates args into query. possible is false
+// if that cannot happen in any session, so that no check is needed.
 //
-// The driver does not know the character set, in which a byte may swallow the backslash that escapes a quote, and it may
-// be wrong about the sql_mode. So the condition tests the driver itself: it has it escape a sample, and checks the length
-// of what the server reads.
+// The driver can get escaping wrong in two ways. It does not know the session's character set, in which a preceding
+// byte may combine with the backslash that escapes a quote. It may also be wrong about the sql_mode. So the condition
+// tests the driver itself: the driver escapes a sample string, and the server compares the length of the string that it
+// reads.
 func misreading(query string, args []any) (condition dialect.Statement, possible bool) {
 	possible = sqlparse.DependsOnMode(query)
 	swallows := maySwallow(query)
@@ -36,16 +39,19 @@ func misreading(query string, args []any) (condition dialect.Statement, possible
 	}
 	sample := `"\\`
 	if swallows {
-		sample = `丁"中"\\` // one of these ends in a lead byte in each of big5, gbk and sjis
+		sample = `丁"中"\\` // In each of big5, gbk and sjis, one of these two characters ends in a lead byte.
 	}
 	condition = dialect.Statement{SQL: fmt.Sprint("LENGTH(?) <> ", len(sample)), Args: []any{[]byte(sample)}}
-	if strings.Contains(query, `\"`) { // the driver looks for placeholders as if "…" were always a string
+	if strings.Contains(query, `\"`) {
+		// When it looks for placeholders, the driver always treats "…" as a string. With ANSI_QUOTES it is an
+		// identifier.
 		condition.SQL += " OR FIND_IN_SET('ANSI_QUOTES', @@sql_mode) > 0"
 	}
 	return condition, possible
 }
 
-// maySwallow reports whether a byte that may begin a double-byte character stands before a quote or a backslash.
+// maySwallow reports whether text has a non-ASCII byte directly before a quote or a backslash. In a double-byte
+// character set, the server may read the two bytes as one character.
 func maySwallow(text string) bool {
 	for i := 1; i < len(text); i++ {
 		if text[i-1] > unicode.MaxASCII && strings.IndexByte("'`\\", text[i]) >= 0 {
@@ -55,8 +61,9 @@ func maySwallow(text string) bool {
 	return false
 }
 
-// checkInterpolation returns driver.ErrSkip if an argument could leave its quotes and so expose a semicolon. The
-// caller then prepares the statement, so that the arguments are no part of any text.
+// checkInterpolation returns driver.ErrSkip if interpolating the arguments could end a quoted string early, and so turn
+// a semicolon into a statement separator. The caller then prepares the statement instead, which keeps the arguments out
+// of the SQL text.
 func (c *scriptConn) checkInterpolation(ctx context.Context, query string, named []driver.NamedValue) error {
 	if !c.format.interpolates || len(named) == 0 {
 		return nil
@@ -82,7 +89,7 @@ func hasSemicolon(arg any) bool {
 	return strings.Contains(text, ";")
 }
 
-// evaluate asks the session for the value of an expression.
+// evaluate runs a SELECT of an expression in the session, and returns its value as text.
 func (c *scriptConn) evaluate(ctx context.Context, expression dialect.Statement) (string, error) {
 	args, err := wrap.Bind(c.mysqlConn, expression.Args)
 	if err != nil {
@@ -112,20 +119,22 @@ func (c *scriptConn) QueryContext(ctx context.Context, query string, args []driv
 	return c.mysqlConn.QueryContext(ctx, query, args)
 }
 
-// Exec is for programs to which the connection is lent.
+// Exec implements driver.Execer, for programs that use the raw connection. It applies the same checks as ExecContext.
 func (c *scriptConn) Exec(query string, args []driver.Value) (driver.Result, error) {
 	return c.ExecContext(context.Background(), query, wrap.Ordinals(args))
 }
 
-// Query is Exec for queries.
+// Query implements driver.Queryer, for programs that use the raw connection. It applies the same checks as
+// QueryContext.
 func (c *scriptConn) Query(query string, args []driver.Value) (driver.Rows, error) {
 	return c.QueryContext(context.Background(), query, wrap.Ordinals(args))
 }
 
-// singleConn takes no text of several statements, although the server would.
+// singleConn is a scriptConn that rejects multi-statement texts from the application, although the server would accept
+// them. It is used if the application's DSN does not set multiStatements.
 type singleConn struct{ *scriptConn }
 
-// mysqlUnprepared: the server understood the whole text, and does not prepare such statements.
+// mysqlUnprepared is the error number for a statement that parsed correctly, but is of a kind that cannot be prepared.
 const mysqlUnprepared = 1295
 
 func (c singleConn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
@@ -142,12 +151,13 @@ func (c singleConn) ExecContext(ctx context.Context, query string, args []driver
 	return result, nil
 }
 
-// isCall reports whether a text calls a procedure, which may have several results.
+// isCall reports whether a text calls a stored procedure, which may return several results.
 func isCall(query string) bool {
 	return sqlparse.Verb(schema.MySQL, query) == "CALL"
 }
 
-// firstResult is the result of a single statement: the server also answers for a comment behind its semicolon.
+// firstResult exposes only the first result of a text. With multiStatements, the server returns an extra result for a
+// comment after the final semicolon, as in "UPDATE …; -- note".
 type firstResult struct{ mysql.Result }
 
 func (r firstResult) AllRowsAffected() []int64     { return r.Result.AllRowsAffected()[:1] }
@@ -162,11 +172,16 @@ func (c singleConn) QueryContext(ctx context.Context, query string, args []drive
 	return c.scriptConn.QueryContext(ctx, query, args)
 }
 
-// rejectScript refuses a text of several statements. Unless the text is certain to be one, the server judges: it prepares
-// single statements only, and its syntax error is that of a connection without multiStatements. What was prepared is not
-// executed: on MariaDB, Exec of a prepared SELECT never returns in go-sql-driver/mysql 1.10.
+// rejectScript returns an error if query contains several statements.
+//
+// If the text is not clearly a single statement, rejectScript lets the server decide by preparing it. The server
+// prepares only single statements, and returns the same syntax error as a connection without multiStatements would. The
+// prepared statement is closed rather than executed, because on MariaDB, Exec of a prepared SELECT never returns in
+// go-sql-driver/mysql 1.10.
 func (c singleConn) rejectScript(ctx context.Context, query string, args []driver.NamedValue) error {
-	if IsSingle(query) || len(args) > 0 && !c.format.interpolates { // then the driver has the caller prepare it
+	if IsSingle(query) || len(args) > 0 && !c.format.interpolates {
+		// Without interpolation, the driver makes the caller prepare any statement that has arguments, so the server
+		// checks it anyway.
 		return nil
 	}
 	var mode sqlparse.Mode
@@ -190,12 +205,13 @@ func (c singleConn) rejectScript(ctx context.Context, query string, args []drive
 	return s.Close()
 }
 
-// Exec is for programs to which the connection is lent.
+// Exec implements driver.Execer, for programs that use the raw connection. It applies the same checks as ExecContext.
 func (c singleConn) Exec(query string, args []driver.Value) (driver.Result, error) {
 	return c.ExecContext(context.Background(), query, wrap.Ordinals(args))
 }
 
-// Query is Exec for queries.
+// Query implements driver.Queryer, for programs that use the raw connection. It applies the same checks as
+// QueryContext.
 func (c singleConn) Query(query string, args []driver.Value) (driver.Rows, error) {
 	return c.QueryContext(context.Background(), query, wrap.Ordinals(args))
 }

@@ -5,32 +5,37 @@ import (
 	"strconv"
 )
 
-// maxKept bounds the statements that one session keeps prepared.
+// maxKept is the maximum number of statements that one session keeps prepared.
 const maxKept = 32
 
-// keptStatements are those that a session keeps prepared from one text to the next. Each has a slot, whose name a PREPARE
-// takes over from the least recently used one. They are deallocated only when the server is short of room.
+// keptStatements is a session's LRU cache of statements prepared with the SQL command PREPARE. It lets a later text
+// EXECUTE a statement without preparing it again.
+//
+// Each statement occupies a slot with a fixed name, such as qiao_kept_3. Evicting a statement needs no DEALLOCATE,
+// because a new PREPARE under the same name replaces it. Statements are deallocated only when the server nears its
+// limit (see statementQuota).
 type keptStatements struct {
 	quota *statementQuota
 	slots []keptSlot
+	// clock is incremented on each use of a slot, to find the least recently used slot.
 	clock uint64
 	types ArgumentTypes
 }
 
 type keptSlot struct {
-	// key is zero unless the server is known to have prepared that statement.
+	// key identifies the statement in the slot. It is zero unless the server is known to have prepared the statement.
 	key    keptKey
 	usedAt uint64
 }
 
-// keptKey is a statement and its ArgumentTypes.
+// keptKey identifies a cached statement by its text and by the result of ArgumentTypes.Of.
 type keptKey struct{ query, types string }
 
-// keptUse is the execution of a statement by a text.
+// keptUse records that a text executes the statement in one slot.
 type keptUse struct {
 	key  keptKey
 	slot int
-	// prepared is false if the text itself has to prepare it.
+	// prepared is true if the statement is already prepared. Otherwise the text must contain its PREPARE.
 	prepared bool
 }
 
@@ -46,13 +51,16 @@ func numbered(prefix string, n int) []string {
 	return names
 }
 
-// parseSettings are what a statement keeps from its PREPARE. The application may change them unseen, and a proxy may
-// replace or reset the session, which also empties the variable.
+// parseSettings is an SQL expression for the session settings that a statement captures when it is prepared. Cached
+// statements are valid only while these settings stay the same, and the application may change them without AT
+// noticing. So their value is saved in the user variable @qiao_settings, and each text compares it. The comparison also
+// fails if a proxy has replaced or reset the session, because that clears the variable.
 const parseSettings = "CAST(CONCAT_WS(',', DATABASE(), @@sql_mode, @@collation_connection, @@time_zone, @@div_precision_increment) AS BINARY)"
 
 var sameParseSettings = overflowIf("NOT (@qiao_settings <=> " + parseSettings + ")")
 
-// sessionCheck returns the assignment that must precede the next text's use of any slot.
+// sessionCheck returns the assignment that a text must run before it uses any slot. If statements are cached, the
+// assignment fails unless parseSettings is unchanged. If the cache is empty, it saves the current settings.
 func (k *keptStatements) sessionCheck() string {
 	if slices.ContainsFunc(k.slots, func(s keptSlot) bool { return s.key != keptKey{} }) {
 		return sameParseSettings
@@ -60,7 +68,9 @@ func (k *keptStatements) sessionCheck() string {
 	return "@qiao_settings = " + parseSettings
 }
 
-// take finds a slot for a statement that may be kept, unless the earlier statements of its text have all. settle must follow the text.
+// take returns the slot of a cached statement, or assigns a slot to a new statement. earlier lists the slots that the
+// same text already uses, which cannot be evicted. ok is false if the statement must not be cached, or no slot is
+// available. The caller must call settle after it has sent the text.
 func (k *keptStatements) take(query string, args []any, earlier []keptUse) (use keptUse, ok bool) {
 	use.key = keptKey{query, k.types.Of(query, args)}
 	use.slot = slices.IndexFunc(k.slots, func(s keptSlot) bool { return s.key == use.key })
@@ -80,7 +90,8 @@ func (k *keptStatements) take(query string, args []any, earlier []keptUse) (use 
 	return use, true
 }
 
-// freeSlot returns a new slot or the least recently used one, or -1 if there can be none.
+// freeSlot returns a new slot if the quota allows it, and otherwise the least recently used slot. It returns -1 if
+// there are no slots.
 func (k *keptStatements) freeSlot() int {
 	if k.quota.takeSlot(len(k.slots)) {
 		k.slots = append(k.slots, keptSlot{})
@@ -94,7 +105,8 @@ func (k *keptStatements) freeSlot() int {
 	return oldest
 }
 
-// settle records the outcome of a text. An error does not say how far the server has got, so it frees the text's slots.
+// settle updates the cache after a text has run. An error does not show how far the server got, so all slots that the
+// text used are then marked as empty. A failed check of the session's settings empties the whole cache.
 func (k *keptStatements) settle(uses []keptUse, err error) {
 	if failedCheck(err) {
 		clear(k.slots)

@@ -12,51 +12,54 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// MySQL's max_prepared_stmt_count limits the prepared statements of all programs together. Keeping a statement prepared
-// only saves time, so connections do that only while the server has plenty of room:
-//
-//   - below half of the limit, they keep further statements;
-//   - above three quarters, each one releases its statements before it runs its next statement.
+// MySQL's max_prepared_stmt_count limits the total number of prepared statements of all clients. Caching a prepared
+// statement only saves time, and must not make other programs fail. So connections cache statements only while the
+// server has plenty of room:
+//   - Below half of the limit, they may cache more statements.
+//   - Above three quarters, each connection releases its cached statements before it runs its next statement.
 
 const (
-	// recountAfter is the longest time for which a count of the server's statements is trusted.
+	// recountAfter is how long a count of the server's prepared statements stays valid.
 	recountAfter = time.Second
-	// maxCredit is how many statements a data source may add before it counts again.
+	// maxCredit is the number of statements that a data source may add to its caches before it must count again.
 	maxCredit = 16
 
 	errTooManyStatements = 1461
 )
 
-// statementQuota is the latest knowledge of the server's room. The connections of a connector share it.
+// statementQuota tracks how much room the server has for prepared statements. All connections of a connector share one
+// quota.
 type statementQuota struct {
 	mu sync.Mutex
-	// known is false until the server has answered a count. Some proxies never do.
+	// known is false until the query for the server's count has succeeded once. Behind some proxies it never does.
 	known bool
-	// slots is the number of keptStatements that one connection may have.
+	// slots is the maximum number of slots in each connection's keptStatements.
 	slots int
-	// credit is the number of statements that may still be added.
-	credit    int
+	// credit is the number of statements that may still be added before the next count.
+	credit int
+	// scarce is true if connections must release their cached statements.
 	scarce    bool
 	recountAt time.Time
 }
 
-// statementCount is the server's answer about its prepared statements.
+// statementCount holds the server's Prepared_stmt_count, max_prepared_stmt_count and max_connections.
 type statementCount struct{ used, limit, maxConnections int }
 
 func (q *statementQuota) update(c statementCount, now time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.known = true
-	// Idle connections cannot release anything, so half of the limit must remain even if all connections are idle ones of
-	// Qiao. A max_connections above 1,000 says little about their real number.
+	// An idle connection cannot release its statements. So half of the limit must stay free even if all of the server's
+	// connections are idle Qiao connections with full caches. max_connections is capped at 1,000 here, because a higher
+	// setting says little about the real number of connections.
 	q.slots = min(c.limit/2/min(max(c.maxConnections, 1), 1000), maxKept)
 	q.credit = min(max(c.limit/2-c.used, 0), maxCredit)
 	q.scarce = c.used >= c.limit/4*3
 	q.recountAt = now.Add(recountAfter)
 }
 
-// claimRecount reports whether the caller must count the server's statements now. A connection that neither holds
-// statements nor lacks credit need not know.
+// claimRecount reports whether the caller must count the server's statements now. At most one caller gets true each
+// time the count expires. A connection needs no new count if it holds no statements and the quota still has credit.
 func (q *statementQuota) claimRecount(holdsStatements bool, now time.Time) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -67,7 +70,7 @@ func (q *statementQuota) claimRecount(holdsStatements bool, now time.Time) bool 
 	return true
 }
 
-// take reports whether one more statement may be kept. The mutex must be held.
+// take uses up one credit, and returns false if none is left. q.mu must be held.
 func (q *statementQuota) take() bool {
 	if q.credit == 0 {
 		return false
@@ -79,7 +82,8 @@ func (q *statementQuota) take() bool {
 	return true
 }
 
-// takeSlot reports whether a connection that has so many slots may add another.
+// takeSlot reports whether a connection that has the given number of slots may add another, and uses up one credit if
+// so.
 func (q *statementQuota) takeSlot(slots int) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -101,17 +105,19 @@ func (q *statementQuota) isScarce() bool {
 	return q.scarce
 }
 
-// Rationer is a connection whose quota also covers its user's cache of prepared statements.
+// Rationer is a MySQL connection that can apply its quota of prepared statements to a cache that its caller owns. The
+// adapter for database/sql uses it for the statements that it prepares through the driver.
 type Rationer interface {
-	// Ration puts the cache under the quota.
+	// Ration registers the cache, so that the connection can clear it when the server nears its limit.
 	Ration(StatementCache)
-	// ReviewQuota clears the cache if the server is short of room. Call it before you use the cache for a query.
+	// ReviewQuota clears the cache if the server is near its limit. Call it before using the cache for a query.
 	ReviewQuota(ctx context.Context, query string)
-	// MayGrow reports whether the cache may get a further statement.
+	// MayGrow reports whether one more statement may be added to the cache, and counts that statement against the
+	// quota.
 	MayGrow() bool
 }
 
-// StatementCache holds statements of the binary protocol.
+// StatementCache is a cache of statements that were prepared through the driver, in MySQL's binary protocol.
 type StatementCache interface {
 	HasStatements() bool
 	CloseStatements()
@@ -134,12 +140,15 @@ func (c *scriptConn) ReviewQuota(ctx context.Context, query string) {
 	}
 }
 
-// reportsOnPrevious reports whether a query may ask about the statement before it, which must not be one of a review.
+// reportsOnPrevious reports whether a query may ask about the previous statement, as FOUND_ROWS() does. ReviewQuota
+// must not send statements of its own before that query, because they would change its result.
 func reportsOnPrevious(query string) bool {
 	upper := strings.ToUpper(query)
 	return strings.Contains(upper, "FOUND_ROWS") || strings.Contains(upper, "WARNING_COUNT") || strings.Contains(upper, "ERROR_COUNT")
 }
 
+// reviewQuota refreshes the quota if it has expired, and releases the connection's cached statements if the server is
+// near its limit.
 func (c *scriptConn) reviewQuota(ctx context.Context) {
 	q := c.kept.quota
 	holdsStatements := len(c.kept.slots) > 0 || c.cache != nil && c.cache.HasStatements()
@@ -151,7 +160,8 @@ func (c *scriptConn) reviewQuota(ctx context.Context) {
 	}
 }
 
-// countStatements updates the quota. An error is not returned: if the connection is broken, its next use shows that.
+// countStatements reads the server's count of prepared statements, and updates the quota. If that fails, it assumes
+// that the server is near its limit. It returns no error, because the next use of a broken connection reports one.
 func (c *scriptConn) countStatements(ctx context.Context) {
 	count, err := c.askForCount(ctx)
 	if err != nil {
@@ -178,7 +188,8 @@ func (c *scriptConn) askForCount(ctx context.Context) (statementCount, error) {
 
 func (c *scriptConn) releaseStatements(ctx context.Context) {
 	for slot := range c.kept.slots {
-		// Each goes alone, because a slot whose PREPARE has failed is unknown to the server, and would end a script.
+		// Send each DEALLOCATE separately. The server does not know a slot whose PREPARE has failed, and that error
+		// would abort the rest of a script.
 		_ = c.End(ctx, "DEALLOCATE PREPARE "+keptName(slot))
 	}
 	c.kept.slots = nil
@@ -187,7 +198,8 @@ func (c *scriptConn) releaseStatements(ctx context.Context) {
 	}
 }
 
-// makeRoom reports whether err says that the server can prepare no further statement. It then releases those of the connection.
+// makeRoom reports whether err means that the server has reached its limit of prepared statements. If so, it releases
+// the connection's cached statements, so that the caller can retry.
 func (c *scriptConn) makeRoom(ctx context.Context, err error) bool {
 	if wrap.MySQLNumber(err) != errTooManyStatements {
 		return false
@@ -197,7 +209,8 @@ func (c *scriptConn) makeRoom(ctx context.Context, err error) bool {
 	return true
 }
 
-// PrepareContext makes sure that no statement fails for the sake of those that the connection keeps.
+// PrepareContext prepares a statement. If the server is at its limit, it releases the cached statements and tries
+// again, so that the cache never causes a statement to fail.
 func (c *scriptConn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
 	s, err := c.mysqlConn.PrepareContext(ctx, query)
 	if c.makeRoom(ctx, err) {

@@ -8,8 +8,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// The type of an argument is its reflect.Kind, or one of these. In arithmetic, MySQL finds a type in a text's value and
-// keeps it for later executions.
+// Type codes of arguments. Most arguments use their reflect.Kind as the code. Arguments that the driver sends as
+// strings use textType, or one of the operand codes if they appear in arithmetic. There MySQL infers a numeric type
+// from the string's value, and keeps that type for later executions. For example, "5", "-5" and "0.5" each need a
+// separate prepared statement.
 const (
 	textType = byte(reflect.UnsafePointer) + 1 + iota
 	integerOperand
@@ -18,14 +20,16 @@ const (
 	otherOperand
 )
 
-// ArgumentTypes finds the types of arguments, for one connection. The zero value is ready for use.
+// ArgumentTypes computes the type signature of a statement's arguments, for use in the key of a prepared statement
+// cache. Each connection needs its own ArgumentTypes. The zero value is ready for use.
 type ArgumentTypes struct {
-	// operands saves scanning a statement for each execution.
+	// operands caches which placeholders of a statement are arithmetic operands, so that the text is not scanned for
+	// each execution.
 	operands lru.Cache[map[int]bool]
 }
 
-// Of returns a byte for each argument. A prepared statement may be used again only for the same types, since the
-// server would convert later arguments to those of earlier ones.
+// Of returns a signature with one type code per argument. A prepared statement may be reused only with the same
+// signature, because the server would convert the new arguments to the types of the earlier ones.
 func (a *ArgumentTypes) Of(query string, args []any) string {
 	var operands map[int]bool
 	types := make([]byte, 0, 64)
@@ -51,7 +55,8 @@ func (a *ArgumentTypes) operandsOf(query string) map[int]bool {
 	return operands
 }
 
-// MayKeep reports whether a prepared statement that has run is as good as a new one for the same ArgumentTypes.
+// MayKeep reports whether a prepared statement may be cached. That requires it to behave like a newly prepared
+// statement when it runs again with the same signature. types is the result of ArgumentTypes.Of.
 func MayKeep(query, types string) bool {
 	switch {
 	case strings.IndexByte(types, otherOperand) >= 0:
@@ -73,8 +78,9 @@ func typeOf(arg any) byte {
 	}
 }
 
+// operandType returns the type code of a string argument that is used in arithmetic.
 func operandType(arg any) byte {
-	const maxDigits = len("YYYYMMDD") // beside a date, more would be a time of day
+	const maxDigits = len("YYYYMMDD") // In arithmetic with a date, MySQL would read further digits as a time of day.
 	text, _ := textOf(arg)
 	whole, fraction, hasPoint := strings.Cut(strings.TrimPrefix(text, "-"), ".")
 	switch {

@@ -13,13 +13,14 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// ReadsText reports whether pgx reads results as text unless their statement is prepared. The server may round
-// floating-point numbers then. pgx.QueryExecModeDescribeExec avoids that, and leaves no statement behind.
+// ReadsText reports whether config makes pgx read the results of unprepared statements in text format. In that format
+// the server may round floating-point numbers. Callers can avoid this with pgx.QueryExecModeDescribeExec, which leaves
+// no prepared statement behind.
 func ReadsText(config *pgx.ConnConfig) bool {
 	return config.DefaultQueryExecMode == pgx.QueryExecModeExec || config.DefaultQueryExecMode == pgx.QueryExecModeSimpleProtocol
 }
 
-// Pgx is a Pipeline by pgx's batches.
+// Pgx implements Pipeline and Batcher for PostgreSQL, using the batches of pgx.
 type Pgx struct{ *pgx.Conn }
 
 func (Pgx) Accepts(dialect.Statement) bool { return true }
@@ -48,15 +49,15 @@ func (p Pgx) Queries(ctx context.Context, begin bool, queries []dialect.Statemen
 	}
 	var err error
 	if len(queries) == 0 {
-		_, err = p.Exec(ctx, "BEGIN") // a batch would prepare it
+		_, err = p.Exec(ctx, "BEGIN") // a batch would needlessly prepare BEGIN
 	} else {
 		err = p.SendBatch(ctx, &batch).Close()
 	}
 	if refusal, ok := errors.AsType[*pgconn.PgError](err); ok {
-		return nil, refusal // as a single statement would report it
+		return nil, refusal // Return the server's error unwrapped, as a single statement would.
 	}
 	if err != nil && begin && pgconn.SafeToRetry(err) && ctx.Err() == nil {
-		return nil, driver.ErrBadConn // nothing is committed, so database/sql may try another connection
+		return nil, driver.ErrBadConn // Nothing was committed, so database/sql may retry on another connection.
 	}
 	return answers, err
 }
@@ -67,9 +68,10 @@ func (p Pgx) CommitAfter(ctx context.Context, last dialect.Statement) (err, comm
 	batch.Queue("COMMIT")
 	results := p.SendBatch(ctx, &batch)
 	_, err = results.Exec()
-	// pgx also calls a connection safe to retry that broke while it waited for the answer.
+	// SafeToRetry is also true if the connection broke while pgx waited for the response. The COMMIT may have succeeded
+	// in that case, so exclude ErrConnClosed.
 	if err != nil && (wrap.RefusedByPostgreSQL(err) || pgconn.SafeToRetry(err) && !errors.Is(err, pgconn.ErrConnClosed)) {
-		_ = results.Close() // it repeats the error
+		_ = results.Close() // Close returns the same error again
 		return err, nil
 	}
 	if err == nil {

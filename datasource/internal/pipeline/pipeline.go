@@ -1,4 +1,13 @@
-// Package pipeline sends several statements in one round trip, on the drivers that allow it.
+// Package pipeline sends several SQL statements in one network round trip, on the drivers that allow it.
+//
+// AT adds statements of its own around each statement of the application: BEGIN, schema checks, queries for row images,
+// and the undo record. Sending them together removes most of the added latency. AT's rollback and XA use the package
+// too.
+//
+// Start with [Pipeline] and [Of]. On PostgreSQL, [Pgx] uses the batches of pgx. The MySQL driver has no pipelining, so
+// connections from [NewMySQL] join statements into one multi-statement text. Most of the package deals with the
+// consequences of that: binding arguments (mysql_binder.go), caching prepared statements (mysql_kept.go,
+// mysql_quota.go) and preventing SQL injection (mysql_guard.go).
 package pipeline
 
 import (
@@ -11,21 +20,25 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 )
 
-// Pipeline is a connection that takes several statements at once. The server skips those behind one that fails.
+// Pipeline is a database connection that can send several statements in one round trip. If a statement fails, the
+// server skips the statements after it.
 type Pipeline interface {
 	// Accepts reports whether a statement can be passed to Queries.
 	Accepts(dialect.Statement) bool
-	// Queries returns the rows of each query. With begin, BEGIN goes first. Columns must be those of an image, or text.
-	// COMMIT may follow the queries.
+	// Queries runs the queries in one round trip, and returns the rows of each. If begin is true, it sends BEGIN first.
+	// Result columns must be of a text type, or be selected in the form that images use. The last element of queries
+	// may be COMMIT.
 	Queries(ctx context.Context, begin bool, queries []dialect.Statement) ([][][]any, error)
-	// CommitAfter sends a statement and COMMIT. With err, the server has not committed; commitErr is that of COMMIT.
-	// If err is errors.ErrUnsupported, nothing was sent.
+	// CommitAfter sends the statement last and COMMIT in one round trip. If err is not nil, the server has certainly
+	// not committed. If err is errors.ErrUnsupported, nothing was sent. commitErr is the error of COMMIT, or any error
+	// after which the outcome is unknown.
 	CommitAfter(ctx context.Context, last dialect.Statement) (err, commitErr error)
 	// End sends COMMIT or ROLLBACK.
 	End(ctx context.Context, statement string) error
 }
 
-// Of returns the pipeline of a driver's connection, or nil. Another wrapper has none, as it wants to see each statement.
+// Of returns the Pipeline of a driver's connection, or nil if it has none. A connection inside a third-party wrapper
+// has none, because the wrapper expects to see each statement.
 func Of(conn any) Pipeline {
 	switch c := conn.(type) {
 	case Pipeline:
@@ -36,7 +49,7 @@ func Of(conn any) Pipeline {
 	return nil
 }
 
-// OneByOne is a Pipeline that only begins and ends transactions.
+// OneByOne wraps a Pipeline to turn pipelining off. It accepts no statements, and only begins and ends transactions.
 type OneByOne struct{ Pipeline }
 
 func (OneByOne) Accepts(dialect.Statement) bool { return false }
@@ -45,8 +58,11 @@ func (OneByOne) CommitAfter(context.Context, dialect.Statement) (err, commitErr 
 	return errors.ErrUnsupported, nil
 }
 
-// Check fails if a proxy runs only the first statement of a text, which would leave images empty or lose a COMMIT.
-// The connections of the same connector keep no statement prepared before it has passed.
+// Check verifies that multi-statement texts work on conn. Some proxies run only the first statement of a text, which
+// would leave images empty or lose a COMMIT. Check returns nil if conn does not implement Pipeline.
+//
+// A successful Check also initializes the quota of prepared statements. Until then, the connections of the same
+// connector do not cache the statements that their multi-statement texts prepare.
 func Check(ctx context.Context, conn any) error {
 	p, ok := conn.(Pipeline)
 	if !ok {
@@ -68,5 +84,6 @@ func Check(ctx context.Context, conn any) error {
 
 var errTruncated = errors.New("only the first statement was run")
 
-// IsSingle reports whether a text cannot hold several statements, whatever its quotes mean.
+// IsSingle reports whether a text is certainly a single statement, however the server interprets its quotes. That is
+// the case if it has no semicolon except at its end.
 func IsSingle(query string) bool { return !strings.Contains(strings.TrimRight(query, "; \t\r\n"), ";") }

@@ -8,17 +8,23 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// pinnedConn is one of AT's own connections. Their SET statements use variables, after which ProxySQL pins the session to
-// the writers' hostgroup, and rejects each query that its rules send to the readers. A comment overrides those rules.
+// pinnedConn wraps one of AT's own connections so that it works behind ProxySQL.
+//
+// These connections run SET statements with variables. ProxySQL then pins the session to the writer hostgroup, and
+// rejects every query that its rules would route to the readers. A comment in the query that names the hostgroup
+// overrides these rules.
 type pinnedConn struct {
 	mysqlConn
-	// hint is that comment, once a rejection has named the hostgroup.
+	// hint is the comment that is put before each query. It is empty until a rejection has named the hostgroup.
 	hint string
 }
 
-// pinnedTo finds the hostgroup in ProxySQL's errors 9005 and 9006. It sends either before the query reaches a server.
+// pinnedTo extracts the hostgroup from ProxySQL's errors 9005 and 9006. ProxySQL sends both errors before the query
+// reaches a server, so it is safe to repeat the query.
 var pinnedTo = regexp.MustCompile(`locked (?:to hostgroup|on HG) (\d+)`)
 
+// withHint sends query with the connection's hint. On the first rejection by ProxySQL, it sets the hint and sends the
+// query again.
 func withHint[T any](c *pinnedConn, query string, send func(string) (T, error)) (T, error) {
 	result, err := send(c.hint + query)
 	if n := wrap.MySQLNumber(err); c.hint == "" && (n == 9005 || n == 9006) {
@@ -42,7 +48,7 @@ func (c *pinnedConn) PrepareContext(ctx context.Context, query string) (driver.S
 	return withHint(c, query, func(text string) (driver.Stmt, error) { return c.mysqlConn.PrepareContext(ctx, text) })
 }
 
-// pinnedConnector makes such connections.
+// pinnedConnector wraps each new connection in a pinnedConn.
 type pinnedConnector struct{ driver.Connector }
 
 func (c pinnedConnector) Connect(ctx context.Context) (driver.Conn, error) {

@@ -8,16 +8,17 @@ import (
 	"strings"
 )
 
-// maxShared bounds the values that share their memory with the rest of their row. Any of them keeps all alive.
+// maxShared is the length of the longest value that shares an allocation with the other values of its row. Longer
+// values are allocated separately, because a reference to any one value keeps the whole allocation alive.
 const maxShared = 256
 
-// rowTexts copies the values of one row out of a driver's buffer, with one allocation for all short ones.
+// rowTexts copies the values of one row out of a driver's buffer into strings. All short values share one allocation.
 type rowTexts struct {
 	size   int
 	shared strings.Builder
 }
 
-// expect must see all values before copy does.
+// expect reserves space for a value. Call it for every value of the row before the first call of copy.
 func (r *rowTexts) expect(value []byte) {
 	if len(value) <= maxShared {
 		r.size += len(value)
@@ -34,7 +35,7 @@ func (r *rowTexts) copy(value []byte) string {
 	return r.shared.String()[start:]
 }
 
-// Texts copies the raw values of text columns.
+// Texts copies one row of raw text columns into strings. NULL values stay nil.
 func Texts(raw [][]byte) []any {
 	var texts rowTexts
 	for _, value := range raw {
@@ -49,7 +50,7 @@ func Texts(raw [][]byte) []any {
 	return row
 }
 
-// readTexts is a rowReader that turns bytes into strings, which an image can keep without another copy.
+// readTexts is a rowReader that converts []byte values to strings, which an image can keep without copying them again.
 func (s *scratch) readTexts(rows driver.Rows) (all [][]any, err error) {
 	width := len(rows.Columns())
 	values := slices.Grow(s.row[:0], width)[:width]
@@ -65,7 +66,8 @@ func (s *scratch) readTexts(rows driver.Rows) (all [][]any, err error) {
 	}
 }
 
-// takeRoomForRow returns an empty result. Most have one row, and these share an allocation.
+// takeRoomForRow returns an empty result with capacity for one row. Most results have a single row, so four results
+// share one allocation.
 func (s *scratch) takeRoomForRow() [][]any {
 	if len(s.rows) == 0 {
 		s.rows = make([][]any, 4)

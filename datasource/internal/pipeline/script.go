@@ -13,33 +13,44 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// Scripter is a connection to MySQL that runs statements as one text. The server skips those behind
-// one that fails, and its error does not say which one that was.
+// Scripter is a MySQL connection that runs several statements as one text, called a script. XA uses it to send its
+// commands in the same round trip as the application's statements.
+//
+// If a statement fails, the server skips the statements after it. The error does not identify the statement that
+// failed.
 type Scripter interface {
-	// CanBind asks whether the server's PREPARE and user variables are MySQL's own.
+	// CanBind reports whether the server is a real MySQL or MariaDB, whose PREPARE and user variables behave as Bind
+	// expects. It sends a query.
 	CanBind(ctx context.Context) bool
-	// Bind turns a single statement and its arguments into a part of a text, if it can. That is void after the next Bind.
+	// Bind converts a single statement and its arguments into a part of a script, and returns false if that is not
+	// possible. The result is valid only until the next call of Bind.
 	Bind(ctx context.Context, query string, args []driver.NamedValue) (Bound, bool)
-	// ExecBound runs it behind other statements. With errors.ErrUnsupported, only those have run. After a success the
-	// arguments stay in the session until the next ExecScript, QueryScript or Unbind, because a statement that removed
-	// them would also reset ROW_COUNT and the warnings.
+	// ExecBound runs the statements in before, followed by b, in one round trip. If the error is errors.ErrUnsupported,
+	// only the statements in before have run.
+	//
+	// After a success, the arguments stay in the session until the next ExecScript, QueryScript or Unbind. A statement
+	// that removed them immediately would also reset ROW_COUNT() and the warnings.
 	ExecBound(ctx context.Context, before []string, b Bound) (driver.Result, error)
-	// ExecScript returns the result of the last statement.
+	// ExecScript runs the statements in one round trip, and returns the result of the last statement.
 	ExecScript(ctx context.Context, statements ...string) (driver.Result, error)
-	// QueryScript returns the first row of the last statement, which must be the only query.
+	// QueryScript runs the statements in one round trip, and returns the first row of the last statement, which must be
+	// the only query.
 	QueryScript(ctx context.Context, statements ...string) ([]any, error)
-	// Unbind removes the arguments from the session, or else closes it.
+	// Unbind removes the arguments of earlier scripts from the session. If that fails, it closes the connection.
 	Unbind(ctx context.Context)
 }
 
 var _ Scripter = (*scriptConn)(nil)
 
-// Bound is a statement with those that bind its arguments.
+// Bound holds a statement of a script, together with the statements that bind its arguments.
 type Bound struct {
+	// setup holds the SET and PREPARE statements that run first.
 	setup []string
-	// body is the statement. Within this package it may be several.
-	body   []byte
-	args   []driver.NamedValue
+	// body is the statement itself. Within this package it may hold several statements.
+	body []byte
+	// args holds the arguments that the driver interpolates.
+	args []driver.NamedValue
+	// leaves counts the variables and temporary statements that must be removed from the session afterwards.
 	leaves bindings
 	uses   []keptUse
 }
@@ -53,7 +64,8 @@ func (c *scriptConn) Bind(ctx context.Context, query string, args []driver.Named
 	if len(args) == 0 {
 		return Bound{body: []byte(query)}, len(query) <= maxInlined
 	}
-	// The driver words the errors about arguments, and the SET ahead of the statement would reset ROW_COUNT.
+	// Leave unusual arguments to the driver, so that the application gets the driver's own error messages. Also leave
+	// it any statement that uses ROW_COUNT, which the preceding SET would reset.
 	if slices.ContainsFunc(args, func(arg driver.NamedValue) bool { return arg.Name != "" }) ||
 		strings.Count(query, "?") != len(args) || strings.Contains(strings.ToUpper(query), "ROW_COUNT") {
 		return Bound{}, false
@@ -74,7 +86,7 @@ func (c *scriptConn) ExecBound(ctx context.Context, before []string, b Bound) (d
 		c.Unbind(ctx)
 	}
 	switch {
-	case errors.Is(err, driver.ErrSkip): // the driver will not interpolate them, and has sent nothing
+	case errors.Is(err, driver.ErrSkip): // The driver declined to interpolate the arguments, and has sent nothing.
 		if len(before) > 0 {
 			if _, err := c.ExecScript(ctx, before...); err != nil {
 				return nil, err

@@ -7,8 +7,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Cascaded returns what a foreign key does to the referring rows when these columns of their parent are updated, or,
-// if updated is nil, when it is deleted.
+// Cascaded returns the DELETE or UPDATE that a foreign key action effectively runs on the referring rows. updated lists
+// the parent's updated columns, and is nil if the parent row is deleted.
 func Cascaded(key schema.Reference, updated []string) *sqlparse.Statement {
 	if updated == nil && key.OnDelete == schema.Cascade {
 		return &sqlparse.Statement{Kind: sqlparse.Delete}
@@ -16,14 +16,15 @@ func Cascaded(key schema.Reference, updated []string) *sqlparse.Statement {
 	return &sqlparse.Statement{Kind: sqlparse.Update, Set: key.Columns}
 }
 
-// CascadeRefusal is why AT refuses a change once foreign keys carry it to rows of a table.
+// CascadeRefusal holds the error with which AT refuses a statement if a foreign key cascades to rows of Table.
 type CascadeRefusal struct {
 	Table string
 	Err   error
 }
 
-// CascadeRefusals follows a change through all levels of foreign keys, as the executor would if each led to rows. An
-// error of lookup counts as a refusal.
+// CascadeRefusals returns all refusals that a change of table could meet through foreign keys. It follows every level
+// of foreign keys, as the executor would if each key had referring rows. updated is nil for a delete. lookup returns
+// the child table of a key, and its errors count as refusals.
 func CascadeRefusals(table *schema.Table, updated []string, lookup func(schema.Reference) (*schema.Table, error)) (all []CascadeRefusal) {
 	seen := map[string]bool{}
 	var walk func(*schema.Table, []string)
@@ -52,7 +53,7 @@ func CascadeRefusals(table *schema.Table, updated []string, lookup func(schema.R
 	return all
 }
 
-// HiddenCascade is the refusal of a change that a foreign key may carry to rows which the session cannot see.
+// HiddenCascade returns the refusal for a change that a foreign key may cascade to rows hidden by row-level security.
 func HiddenCascade(key schema.Reference) error {
 	return sqlparse.Refuse("a foreign key may change rows of table "+key.Table+" that row-level security hides",
 		"use a role with BYPASSRLS for this data source, or a foreign key without actions")

@@ -12,22 +12,25 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Conflict is a search in one unique index for rows that conflict with one row of an INSERT.
+// Conflict describes a search in one unique index for existing rows that conflict with one row of an INSERT. For
+// example, an upsert of two rows into a table with two unique indexes has up to four searches. The rows that they find
+// form the upsert's before image.
 type Conflict struct {
-	// Row counts the rows of the INSERT from 0.
+	// Row is the position of the row in the INSERT, starting at 0.
 	Row int
-	// Columns are the parts of the index whose Values are known.
+	// Columns lists the parts of the index whose values are known, and Values holds these values.
 	Columns []schema.UniqueColumn
 	Values  []any
-	// Inexact is set if other parts are unknown, so that the search finds more than the conflicting rows. It is the
-	// refusal for when that is not good enough.
+	// Inexact is not nil if other parts of the index have unknown values, so that the search may also find rows that do
+	// not conflict. It holds the refusal to return if an inexact search turns out to be unsafe.
 	Inexact error
-	// Partial reports that the index has a condition, which the search ignores.
+	// Partial is true if the index has a WHERE condition, which the search ignores.
 	Partial bool
-	// Primary reports that the index is the primary key.
+	// Primary is true if the index is the primary key.
 	Primary bool
 }
 
+// conflicts returns the searches for all rows of an upsert in all unique indexes of its table.
 func (p Plan) conflicts(t Target) (all []Conflict, err error) {
 	if err := checkUpsertTriggers(t); err != nil {
 		return nil, err
@@ -37,7 +40,7 @@ func (p Plan) conflicts(t Target) (all []Conflict, err error) {
 		inexact := slices.ContainsFunc(key.Columns, func(u schema.UniqueColumn) bool { return unknownPart(t.Table, u) != "" })
 		if inexact && st.Conflict == sqlparse.Skip {
 			if _, generated, err := p.insertedKeys(t); err == nil && generated < 0 {
-				continue // a skipped row shows by its absence under the new key
+				continue // No search is needed. A skipped row is recognized by the absence of its primary key afterwards.
 			}
 		}
 		for i, row := range st.Rows {
@@ -58,8 +61,11 @@ func isPrimary(table *schema.Table, key schema.UniqueKey) bool {
 	return slices.EqualFunc(key.Columns, table.PrimaryKey, func(u schema.UniqueColumn, name string) bool { return u.Name == name })
 }
 
-// conflictIn returns no values if the row cannot conflict in the index, because it has NULL or a generated value there.
-// A server that returns images reveals conflicts that the search misses, so it needs fewer refusals.
+// conflictIn builds the search for one row of an INSERT in one unique index. The result has no Values if the row cannot
+// conflict there, because it has NULL or a newly generated value in the index.
+//
+// If a value is unknown, the statement may be refused. A server that returns images needs fewer refusals, because its
+// result reveals conflicts that the search missed.
 func (p Plan) conflictIn(t Target, key schema.UniqueKey, row []sqlparse.Value) (c Conflict, err error) {
 	caps := p.Dialect.Capabilities()
 	refuse := func(why string) error {
@@ -89,8 +95,8 @@ func (p Plan) conflictIn(t Target, key schema.UniqueKey, row []sqlparse.Value) (
 	return c, nil
 }
 
-// unknownPart says why the value of a new row in a part of a unique index is not known before
-// the row is there; it is "" if the value is known.
+// unknownPart returns the reason why a new row's value in a part of a unique index cannot be known before the row is
+// inserted. It returns "" if the value can be known.
 func unknownPart(table *schema.Table, u schema.UniqueColumn) string {
 	switch c, _ := table.Column(u.Name); {
 	case u.Name == "" && u.Folds == "":
@@ -101,7 +107,8 @@ func unknownPart(table *schema.Table, u schema.UniqueColumn) string {
 	return ""
 }
 
-// uniqueValue returns what a new row has in a part of a unique index, or why that is unknown. A generated value is nil.
+// uniqueValue returns the value that a new row will have in a part of a unique index, or else the reason why it is
+// unknown. The value is nil for NULL and for an auto-generated key.
 func (p Plan) uniqueValue(t Target, u schema.UniqueColumn, v sqlparse.Value) (value any, unknown string) {
 	if v.Kind == sqlparse.ValueExpr {
 		return nil, "the database computes the value of column " + u.Name + "; compute it first and pass it as an argument"
@@ -122,7 +129,8 @@ func (p Plan) uniqueValue(t Target, u schema.UniqueColumn, v sqlparse.Value) (va
 	return value, ""
 }
 
-// Where is the condition for rows that have the known values. Its arguments are added to args.
+// Where builds the SQL condition of the search, which matches rows with the known values. It returns the condition, and
+// args with the condition's arguments appended.
 func (s Conflict) Where(d dialect.Values, table *schema.Table, args []any) (string, []any) {
 	conditions := make([]string, len(s.Columns))
 	for i, u := range s.Columns {
@@ -139,7 +147,8 @@ func (s Conflict) Where(d dialect.Values, table *schema.Table, args []any) (stri
 			name, equals, value = "lower("+name+")", " = ", "lower("+value+")"
 		case u.Prefix > 0:
 			length := strconv.Itoa(u.Prefix)
-			if begins, text := prefixPattern(c, u.Prefix, s.Values[i]); text { // by the index
+			if begins, text := prefixPattern(c, u.Prefix, s.Values[i]); text {
+				// Add a LIKE condition, because the server cannot use the index for LEFT().
 				conditions[i] = name + " LIKE ? ESCAPE '|' AND "
 				args = append(args[:len(args)-1], begins, arg)
 			}
@@ -160,7 +169,8 @@ func (s Conflict) DependsOnTimeZone(table *schema.Table) bool {
 	})
 }
 
-// Resembles reports whether a row has the known values, as far as their texts show.
+// Resembles reports whether row has the values of the search, comparing them as text. It ignores collations, so the
+// result is only a hint.
 func (s Conflict) Resembles(row image.Row) bool {
 	for i, u := range s.Columns {
 		if f, _ := row.Field(u.Name); dialect.Text(f.Value) != dialect.Text(dialect.Plain(s.Values[i])) {
@@ -170,8 +180,8 @@ func (s Conflict) Resembles(row image.Row) bool {
 	return true
 }
 
-// prefixPattern is the pattern of LIKE for values that begin as this one. It is false for what is
-// no text.
+// prefixPattern returns a LIKE pattern that matches values with the same first length characters as value, or bytes for
+// a binary column. It returns false if value is not a string or []byte.
 func prefixPattern(c schema.Column, length int, value any) (any, bool) {
 	var text string
 	switch v := value.(type) {
@@ -190,5 +200,5 @@ func prefixPattern(c schema.Column, length int, value any) (any, bool) {
 	if runes := []rune(text); len(runes) > length {
 		text = string(runes[:length])
 	}
-	return escape.Replace(strings.TrimRight(text, " ")) + "%", true // blanks at the end may not count
+	return escape.Replace(strings.TrimRight(text, " ")) + "%", true // the collation may ignore trailing spaces
 }

@@ -6,8 +6,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Debit reports whether the statement only debits counters, so that it may share its rows, whatever the strategy that
-// reads their images. If it does not, and concerns a table with counters, fallback says why.
+// Debit reports whether the statement is a debit: an UPDATE that only moves declared counter columns by an amount, as
+// in SET stock = stock - 1 (see package counter). A debit may take shared global locks, whichever strategy reads its
+// images.
+//
+// If the statement uses a table with counters but is not a debit, fallback gives the reason.
 func (p Plan) Debit() (ok bool, fallback string) {
 	for _, t := range p.Targets {
 		switch {
@@ -22,12 +25,14 @@ func (p Plan) Debit() (ok bool, fallback string) {
 	return false, ""
 }
 
-// indirect reports whether the statement changes the target in a way that is never a debit.
+// indirect reports whether the statement changes the target through a view, a join or a WITH clause. These statements
+// never count as debits.
 func (p Plan) indirect(t Target) bool {
 	return t.View != nil || p.Statement.Joined != nil || p.Strategy == WritableCTE
 }
 
-// CounterAdvice is counter.Advice for the statement's only target.
+// CounterAdvice returns the counter declarations that would make the statement a debit, as counter.Advice does. It
+// returns "" unless the statement changes exactly one table directly.
 func (p Plan) CounterAdvice() string {
 	if len(p.Targets) != 1 || p.LocksOnly || p.indirect(p.Targets[0]) {
 		return ""
@@ -35,7 +40,8 @@ func (p Plan) CounterAdvice() string {
 	return counter.Advice(p.Targets[0].Table, p.Targets[0].Statement, p.givenText)
 }
 
-// Threshold reports whether the statement is an UPDATE that waits for pending debits only if it matches their row.
+// Threshold reports whether the statement is an UPDATE of rows whose counters have reached a limit, as with WHERE stock
+// <= 0. It has to wait for other transactions' pending debits only if it matches their row. See counter.Threshold.
 func (p Plan) Threshold() bool {
 	if len(p.Targets) != 1 || p.LocksOnly || p.Statement.Kind != sqlparse.Update || p.Statement.Joined != nil || p.Strategy == WritableCTE {
 		return false

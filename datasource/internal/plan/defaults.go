@@ -9,11 +9,14 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// maxPlaceholders is how many a statement can have.
+// maxPlaceholders is the maximum number of placeholders in one statement.
 const maxPlaceholders = 65535
 
-// firstInsert plans an INSERT. If that gives no key for its rows, it is first rewritten so that the database returns
-// them, or so that its text has all values by which they are found.
+// firstInsert is the entry point for planning an INSERT. Refinements of the plan call insert directly.
+//
+// AT must be able to find the new rows. That is a problem if the table has no primary key, or if the key comes from a
+// computed default such as UUID(). firstInsert then rewrites the statement, either to return its rows, or to spell out
+// all values by which the rows are found.
 func (p Plan) firstInsert() (Plan, error) {
 	t, caps := p.Targets[0], p.Dialect.Capabilities()
 	st, defaults := t.Statement, usedDefaults(t)
@@ -27,7 +30,8 @@ func (p Plan) firstInsert() (Plan, error) {
 		p.Strategy = SelectValues
 		return p, nil
 	case st.Selected == nil:
-		// One that names other columns cannot be computed by itself. What stays unknown is refused where it matters.
+		// Drop the defaults that are unknown or refer to other columns, because they cannot be evaluated alone. If
+		// their values turn out to be needed, the statement is refused later.
 		maps.DeleteFunc(defaults, func(_, sql string) bool { return sql == "" || strings.Contains(sql, "`") })
 		if len(defaults) == 0 {
 			break
@@ -40,7 +44,8 @@ func (p Plan) firstInsert() (Plan, error) {
 	return p.insert()
 }
 
-// usedDefaults returns the computed ones among Table.Defaults that some row of an INSERT takes.
+// usedDefaults returns the computed defaults in Table.Defaults that at least one row of the INSERT uses, by column
+// name.
 func usedDefaults(t Target) map[string]string {
 	used := maps.Clone(t.Table.Defaults)
 	maps.DeleteFunc(used, func(name, _ string) bool {
@@ -52,7 +57,8 @@ func usedDefaults(t Target) map[string]string {
 	return used
 }
 
-// WithValues refines SelectValues, for at least one row. It also returns the text to run with the new plan's Args.
+// WithValues refines a SelectValues plan. It replaces the INSERT … SELECT by an INSERT … VALUES of rows, which must not
+// be empty. It returns the new plan, and the SQL text to run with that plan's Args.
 func (p Plan) WithValues(rows [][]any) (_ Plan, text string, err error) {
 	t := p.Targets[0]
 	if p.Args = slices.Concat(rows...); len(p.Args) > maxPlaceholders {

@@ -12,10 +12,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Position is that of a value in the rows of an INSERT.
+// Position locates a value in the VALUES list of an INSERT. Both indexes start at 0.
 type Position struct{ Row, Column int }
 
-// InsertColumns lists the columns that the values of an INSERT go to.
+// InsertColumns returns the columns that the values of an INSERT are assigned to: the statement's column list, or else
+// the table's columns.
 func (t Target) InsertColumns() []string {
 	if t.Statement.Columns != nil {
 		return t.Statement.Columns
@@ -23,7 +24,8 @@ func (t Target) InsertColumns() []string {
 	return t.Table.InsertColumns()
 }
 
-// WithRows refines EvaluateKeys. Expressions that the database could not compute by themselves may remain.
+// WithRows refines an EvaluateKeys plan. rows holds the rows of the INSERT with the computed values in place of the
+// expressions. Expressions that the database could not evaluate alone may remain.
 func (p Plan) WithRows(rows [][]sqlparse.Value) (Plan, error) {
 	t := p.Targets[0]
 	st := *t.Statement
@@ -32,13 +34,15 @@ func (p Plan) WithRows(rows [][]sqlparse.Value) (Plan, error) {
 	return p.insert()
 }
 
-// WithZeroKey refines AskZero.
+// WithZeroKey refines an AskZero plan. stored is true if the session stores 0 in an AUTO_INCREMENT column, instead of
+// generating a key.
 func (p Plan) WithZeroKey(stored bool) (Plan, error) {
 	p.zeroKnown, p.zeroIsKey = true, stored
 	return p.insert()
 }
 
-// WithSelected refines SelectRows: the query's result takes the place of VALUES, as far as unique indexes need it.
+// WithSelected refines a SelectRows plan with the result of the INSERT's query. The statement is then planned as if it
+// listed these rows in VALUES. Only the columns of the primary key and of unique indexes are used.
 func (p Plan) WithSelected(result [][]any) (Plan, error) {
 	t := p.Targets[0]
 	columns := t.InsertColumns()
@@ -64,7 +68,7 @@ func (p Plan) WithSelected(result [][]any) (Plan, error) {
 	return p.WithRows(rows)
 }
 
-// literal is a driver's value as it will be in a column, as far as that can be known.
+// literal converts a value from the driver into the constant that column c will store, as far as that can be predicted.
 func (p Plan) literal(c schema.Column, value any) sqlparse.Value {
 	if value == nil {
 		return sqlparse.Value{Kind: sqlparse.ValueNull}
@@ -78,6 +82,7 @@ func (p Plan) literal(c schema.Column, value any) sqlparse.Value {
 	return sqlparse.Value{Kind: sqlparse.ValueLiteral, Literal: value}
 }
 
+// insert chooses the strategy of an INSERT. It is called again after each refinement.
 func (p Plan) insert() (Plan, error) {
 	t := p.Targets[0]
 	st, returning := t.Statement, t.Statement.Head != ""
@@ -103,7 +108,9 @@ func (p Plan) insert() (Plan, error) {
 	return p, nil
 }
 
-// keyExpressions lists the expressions by whose values the rows of an INSERT are found.
+// keyExpressions returns the positions of the SQL expressions whose values AT needs in order to find the rows of an
+// INSERT. These are the expressions in primary key columns, in unique columns of an upsert, and in all columns of a
+// table without a key.
 func keyExpressions(t Target) (all []Position) {
 	columns := t.InsertColumns()
 	for i, row := range t.Statement.Rows {
@@ -116,6 +123,8 @@ func keyExpressions(t Target) (all []Position) {
 	return all
 }
 
+// insertSelect chooses the strategy of an INSERT … SELECT without RETURNING. A plain INSERT with generated keys uses
+// InsertByRange. Otherwise the query must run twice, so a query that may return different rows each time is refused.
 func (p Plan) insertSelect() (Plan, error) {
 	t := p.Targets[0]
 	volatile := t.Statement.Selected.Once
@@ -133,7 +142,8 @@ func (p Plan) insertSelect() (Plan, error) {
 	return p, nil
 }
 
-// omittedGenerated returns the position of a generated key column that the INSERT leaves out, or -1.
+// omittedGenerated returns the position within the primary key of an auto-increment column that the INSERT omits, or
+// -1.
 func omittedGenerated(t Target) int {
 	return slices.IndexFunc(t.Table.PrimaryKey, func(name string) bool {
 		c, _ := t.Table.Column(name)
@@ -146,14 +156,19 @@ func (p Plan) insertByKeys() (_ Plan, err error) {
 	p.Strategy = InsertByKeys
 	p.Keys, p.Generated, err = p.insertedKeys(t)
 	switch {
-	case err == nil && p.selected && p.Generated >= 0: // the server does not count the rows beforehand
+	case err == nil && p.selected && p.Generated >= 0:
+		// The server does not know the number of rows of an INSERT … SELECT in advance, so the generated keys may have
+		// gaps.
 		p.Strategy = InsertByRange
 	case err != nil && t.Statement.Conflict == 0 && p.Dialect.Capabilities().AutoIncrement && omittedGenerated(t) >= 0:
-		p.Strategy, p.Generated, err = InsertByRange, omittedGenerated(t), nil // it needs no other part of the key
+		// InsertByRange does not need the other columns of the key.
+		p.Strategy, p.Generated, err = InsertByRange, omittedGenerated(t), nil
 	}
 	return p, err
 }
 
+// insertedKeys returns the primary key of each row of an INSERT. generated is the position of the key column that the
+// database generates, or -1. That column must be generated for all rows or for none.
 func (p Plan) insertedKeys(t Target) (keys [][]any, generated int, err error) {
 	generated = -1
 	for i, row := range t.Statement.Rows {
@@ -173,7 +188,7 @@ func (p Plan) insertedKeys(t Target) (keys [][]any, generated int, err error) {
 	return keys, generated, nil
 }
 
-// rowKey returns the primary key of a new row, with nil for what the database generates.
+// rowKey returns the primary key of a new row, with nil for a column that the database generates.
 func (p Plan) rowKey(t Target, row []sqlparse.Value) (key []any, err error) {
 	key = make([]any, len(t.Table.PrimaryKey))
 	for i, name := range t.Table.PrimaryKey {
@@ -185,7 +200,7 @@ func (p Plan) rowKey(t Target, row []sqlparse.Value) (key []any, err error) {
 	return key, nil
 }
 
-// valueOf is the value that a row gives a column.
+// valueOf returns the value that a row of an INSERT gives to the named column. An omitted column has the value DEFAULT.
 func valueOf(columns []string, row []sqlparse.Value, name string) sqlparse.Value {
 	for i, column := range columns[:min(len(columns), len(row))] {
 		if strings.EqualFold(column, name) {
@@ -195,6 +210,7 @@ func valueOf(columns []string, row []sqlparse.Value, name string) sqlparse.Value
 	return sqlparse.Value{Kind: sqlparse.ValueDefault}
 }
 
+// keyValue returns the value that a new row will have in the primary key column c, or nil if the database generates it.
 func (p Plan) keyValue(c schema.Column, v sqlparse.Value) (any, error) {
 	value := p.Given(v)
 	if v.Kind == sqlparse.ValueDefault {
@@ -208,7 +224,7 @@ func (p Plan) keyValue(c schema.Column, v sqlparse.Value) (any, error) {
 	case value == nil || p.generates(c, value):
 		return nil, nil
 	case isTime || p.Dialect.Capabilities().DynamicTypes:
-		return value, nil // it is compared as the driver writes it
+		return value, nil // The lookup passes the value through the driver, just as the INSERT does.
 	}
 	stored, err := p.Dialect.Stored(c, value)
 	if err != nil {
@@ -217,7 +233,7 @@ func (p Plan) keyValue(c schema.Column, v sqlparse.Value) (any, error) {
 	return stored, nil
 }
 
-// generates reports whether value is a 0 that asks for a generated key.
+// generates reports whether value is a 0 in an AUTO_INCREMENT column that makes the server generate a key.
 func (p Plan) generates(c schema.Column, value any) bool {
 	if !c.AutoIncrement || !p.Dialect.Capabilities().AutoIncrement || p.zeroIsKey {
 		return false

@@ -10,12 +10,14 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
+// noKey returns the refusal for a table without a primary key. detail is an additional reason, or empty.
 func noKey(table *schema.Table, detail string) error {
 	return fmt.Errorf("table %s: %w%s: add one, or a unique index on NOT NULL columns, "+
 		"or change the table outside global transactions", table.Name, meta.ErrNoPrimaryKey, detail)
 }
 
-// checkKeyless allows only what is undone by deleting any rows with the same values.
+// checkKeyless refuses most changes of a table without a primary key. It allows only an INSERT that a rollback can undo
+// by deleting any rows with the same values.
 func checkKeyless(t Target) error {
 	table, st, stored := t.Table, t.Statement, t.StoredColumns()
 	switch {
@@ -35,11 +37,12 @@ func checkKeyless(t Target) error {
 	return nil
 }
 
-// StoredColumns lists the columns that the database does not compute from others.
+// StoredColumns returns the table's columns, except generated columns.
 func (t Target) StoredColumns() []schema.Column {
 	return slices.DeleteFunc(slices.Clone(t.Table.Columns), func(c schema.Column) bool { return c.Generated })
 }
 
+// insertKeyless chooses the strategy of an INSERT into a table without a primary key.
 func (p Plan) insertKeyless() (Plan, error) {
 	t, caps := p.Targets[0], p.Dialect.Capabilities()
 	switch {
@@ -57,15 +60,16 @@ func (p Plan) insertKeyless() (Plan, error) {
 	return p, nil
 }
 
-// mayAssignOnInsert reports whether a trigger may change a new row. One that writes the time shows as a stamped column,
-// or as a hazard for DELETE.
+// mayAssignOnInsert reports whether a trigger may change the values of a new row. A trigger that only writes the
+// current time is not listed in Triggers. It appears as a Stamped column, or as a hazard for DELETE.
 func mayAssignOnInsert(t *schema.Table) bool {
 	return slices.ContainsFunc(t.Columns, func(c schema.Column) bool { return c.Stamped }) ||
 		slices.ContainsFunc(t.Hazards, func(h schema.Hazard) bool { return h.Delete }) ||
 		slices.ContainsFunc(t.Triggers, func(r schema.Trigger) bool { return r.Insert && (r.Hidden || len(r.Assigns) > 0) })
 }
 
-// predicted puts the values of all StoredColumns into Keys.
+// predicted plans KeylessPredicted. It fills Keys with the values of all StoredColumns of each new row, and refuses the
+// statement if a value is unknown.
 func (p Plan) predicted() (Plan, error) {
 	t := p.Targets[0]
 	columns, given := t.StoredColumns(), t.InsertColumns()

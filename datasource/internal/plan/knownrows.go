@@ -10,24 +10,28 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// maxKnownRows bounds the result of KnownRows.
+// maxKnownRows is the maximum number of rows that KnownRows returns. For a statement with more keys it returns none.
 const maxKnownRows = 100
 
-// KnownRows returns the keys of the rows that the statement can lock, if its text and arguments give them. The rows need
-// not exist, and a key may be spelled otherwise in the table: they serve to queue for locks, never to decide safety.
+// KnownRows returns the primary keys of the rows that the statement can lock, if its text and arguments give them. For
+// example, WHERE id IN (1, 2) gives two keys.
+//
+// The rows need not exist, and the table may store a key in a different spelling, such as another letter case. So the
+// result may be used to queue for locks, but never to decide whether a change is safe.
 func (p Plan) KnownRows() image.Image {
 	rows, _ := p.knownRows(false)
 	return rows
 }
 
-// KnowsExactKeys reports whether KnownRows returns keys, and all of them are certainly spelled as in the table. Only then
-// do their global locks cover the statement's rows.
+// KnowsExactKeys reports whether KnownRows returns keys, and all of them are certainly spelled as the table stores
+// them. Only then do global locks on these keys cover the statement's rows.
 func (p Plan) KnowsExactKeys() bool {
 	_, exact := p.knownRows(false)
 	return exact
 }
 
-// RowsAsSpelled is KnownRows with the statement's own spelling of each key. Release 0.5.0 locks a missing row under that.
+// RowsAsSpelled returns the same rows as KnownRows, but with each key spelled as in the statement. It exists for
+// compatibility with release 0.5.0, which locks a missing row under that spelling.
 func (p Plan) RowsAsSpelled() image.Image {
 	rows, _ := p.knownRows(true)
 	return rows
@@ -39,7 +43,7 @@ func (p Plan) knownRows(asSpelled bool) (known image.Image, exact bool) {
 	}
 	t := p.Targets[0]
 	var keys [][]sqlparse.Value
-	if t.View == nil { // which may hide the row
+	if t.View == nil { // A view's own WHERE may hide the row.
 		keys = combinations(t.Statement.Equalities, t.Table.PrimaryKey, maxKnownRows)
 	}
 	for _, row := range t.Statement.Rows[:min(len(t.Statement.Rows), maxKnownRows+1)] {
@@ -71,8 +75,8 @@ func (p Plan) knownRows(asSpelled bool) (known image.Image, exact bool) {
 	return known, exact
 }
 
-// StoredKey converts an argument or literal to the value that an image would have. If only the database can tell that
-// value, certain is false, and the result keeps the given spelling.
+// StoredKey converts an argument or literal for the key column c to the value that an image of the row would contain.
+// If only the database can determine that value, certain is false, and the result keeps the given spelling.
 func StoredKey(d dialect.Syntax, c schema.Column, given any) (value any, certain bool, err error) {
 	plain := dialect.Plain(given)
 	if plain == nil {
@@ -86,19 +90,21 @@ func StoredKey(d dialect.Syntax, c schema.Column, given any) (value any, certain
 	return value, certain, err
 }
 
-// Stored converts a plain argument to the value that an image would have.
+// Stored converts a plain argument (see dialect.Plain) to the value that an image would contain for column c.
 func Stored(d dialect.Values, c schema.Column, given any) (any, error) {
 	value, err := d.Stored(c, given)
-	if err != nil { // a codec may take texts only
+	if err != nil { // The column's codec may accept only text.
 		return d.Stored(c, dialect.Text(given))
 	}
 	return value, nil
 }
 
-// noColumns is the only combination of no values.
+// noColumns is the starting value of combinations: a single combination with no values.
 var noColumns = [][]sqlparse.Value{nil}
 
-// combinations combines the values that columns must equal. It is nil if one of them is open, or if there are too many.
+// combinations returns every combination of values that the equalities allow for columns. For example, a = 1 AND b IN
+// (2, 3) gives (1, 2) and (1, 3). It returns nil if a column has no equality, or if there are more than limit
+// combinations.
 func combinations(equal []sqlparse.Equality, columns []string, limit int) [][]sqlparse.Value {
 	keys := noColumns
 	for _, name := range columns {

@@ -8,8 +8,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// TakesLiterals reports whether literals in the statement, whose text is given, would mean the same as its arguments.
-// A server may convert the two differently, so each argument must go straight to a column of its own type.
+// TakesLiterals reports whether all arguments of the statement can be replaced by literals without changing its
+// meaning. text is the statement's SQL.
+//
+// A server may convert a literal and a parameter differently. So each argument must be assigned to, or compared with, a
+// column of its own type: an integer for an integer column, or plain ASCII for a text column.
 func (p Plan) TakesLiterals(text string) bool {
 	t, st := p.Targets[0], p.Statement
 	same := make([]bool, len(p.Args))
@@ -53,7 +56,8 @@ func (p Plan) TakesLiterals(text string) bool {
 	return isPlainText(text) && !slices.Contains(same, false)
 }
 
-// comparesIntegers reports whether the WHERE of an UPDATE has only bounds of integer columns besides its equalities.
+// comparesIntegers reports whether the WHERE of an UPDATE has at least one bound on an integer column, such as stock >=
+// ?, and otherwise only equalities.
 func comparesIntegers(t Target) bool {
 	st, bounds := t.Statement, 0
 	for _, c := range st.Conditions {
@@ -74,7 +78,8 @@ func (t Target) hasType(column string, types []string) bool {
 	return slices.Contains(types, c.DatabaseType[:strings.IndexAny(c.DatabaseType+" ", "( ")])
 }
 
-// isPlainText reports whether a text reads the same in every character set, with or without backslash escapes.
+// isPlainText reports whether text is ASCII without backslashes. The server then reads it the same way in every
+// character set, with or without backslash escapes.
 func isPlainText(text string) bool {
 	return !strings.ContainsFunc(text, func(r rune) bool { return r > unicode.MaxASCII || r == '\\' })
 }

@@ -11,13 +11,19 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// A statement names a row if it gives all columns of a unique index as constants or arguments. Each name is a Conflict,
-// since it is searched in the same way, and its Row numbers the named row.
+// A statement "names" a row if it gives all columns of a unique index as constants or arguments, as in WHERE email = ?.
+// The statement's result then depends on that row even if the row is missing or stays unchanged. So package answer
+// checks whether another global transaction holds it.
+//
+// A name is represented as a Conflict, because the row is searched for in the same way. Its Row field numbers the named
+// rows.
 
-// maxNamedRows bounds the combinations of IN lists that count as names.
+// maxNamedRows is the maximum number of rows that the IN lists of a statement can name. A statement with more
+// combinations is treated as naming none.
 const maxNamedRows = 100_000
 
-// Listed returns the rows that an INSERT lists for a target, or has selected.
+// Listed returns the rows that an INSERT writes to a target: the rows of its VALUES list, or the result of its query if
+// the plan has been refined with that.
 func (p Plan) Listed(t Target) sqlparse.Listed {
 	if st := t.Statement; st.Listed == nil || p.evaluated && len(st.Rows) > 0 {
 		return sqlparse.Listed{Rows: st.Rows, Conflict: st.Conflict}
@@ -31,8 +37,9 @@ func (p Plan) NamesSeveral(t Target) bool {
 		slices.ContainsFunc(t.Statement.Equalities, func(e sqlparse.Equality) bool { return len(e.Values) > 1 })
 }
 
-// Names returns the names of the rows that the statement inserts into a target, in all unique indexes. For other
-// statements they are those in WHERE, in one index.
+// Names returns a search for each row of the target that the statement names. For an INSERT, these are the values of
+// its rows in all unique indexes. For other statements, they are the values that WHERE gives for one unique index,
+// preferably the primary key.
 func (p Plan) Names(t Target) (names []Conflict) {
 	if t.Statement.Kind != sqlparse.Insert {
 		return p.namesInWhere(t)
@@ -66,7 +73,8 @@ func (p Plan) namesInWhere(t Target) []Conflict {
 	return nil
 }
 
-// namesInList takes each row of a key list for further equalities.
+// namesInList returns the rows that a key list, such as (a, b) IN ((1, 2), (3, 4)), names in one index. It combines
+// each row of the list with the statement's other equalities.
 func (p Plan) namesInList(t Target, key schema.UniqueKey, list sqlparse.KeyList) (names []Conflict) {
 	rows := list.Rows
 	if rows == nil {
@@ -90,13 +98,15 @@ func (p Plan) namesInList(t Target, key schema.UniqueKey, list sqlparse.KeyList)
 	return names
 }
 
-// arrayElement matches one in the text of a PostgreSQL array, and escapedByte a backslash and its successor in that.
+// arrayElement matches one element in the text form of a PostgreSQL array. escapedByte matches a backslash escape
+// within an element.
 var (
 	arrayElement = regexp.MustCompile(`"(?s:[^"\\]|\\.)*"|[^{},"\s](?:[^{},"]*[^{},"\s])?`)
 	escapedByte  = regexp.MustCompile(`\\(?s:(.))`)
 )
 
-// elementsOf returns those of a slice, or of the text of an array.
+// elementsOf returns the elements of an array argument, which is either a Go slice or array, or the text form of a
+// PostgreSQL array.
 func elementsOf(array any) (elements []any) {
 	array = dialect.Plain(array)
 	if raw, ok := array.([]byte); ok {
@@ -118,10 +128,12 @@ func elementsOf(array any) (elements []any) {
 	return elements
 }
 
-// AssignedNames returns the unique values that an UPDATE gives to a row.
+// AssignedNames returns searches for the unique values that an UPDATE assigns. They find the rows with which the UPDATE
+// could collide.
 func (p Plan) AssignedNames(t Target) (names []Conflict) {
 	st := t.Statement
-	var after []sqlparse.Equality // the first of a column counts
+	// Only the first equality of a column is used, so the assignments go before the equalities of WHERE.
+	var after []sqlparse.Equality
 	for i, column := range st.Set {
 		if st.SetTo[i].Kind != sqlparse.ValueSame {
 			after = append(after, sqlparse.Equality{Column: column, Values: st.SetTo[i : i+1]})
@@ -135,7 +147,8 @@ func (p Plan) AssignedNames(t Target) (names []Conflict) {
 	return names
 }
 
-// namesIn leaves out combinations with NULL, which equals nothing, and with expressions.
+// namesIn returns the rows that the equalities name in one unique index. It omits combinations that contain an
+// expression, or NULL, which equals nothing.
 func (p Plan) namesIn(table *schema.Table, key schema.UniqueKey, equal []sqlparse.Equality) (names []Conflict) {
 	columns := make([]string, len(key.Columns))
 	for i, u := range key.Columns {

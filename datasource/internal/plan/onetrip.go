@@ -11,21 +11,29 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// OneTrip is a way to run Images or InsertByKeys in which no query depends on an answer, so that all can be sent at once.
+// OneTrip describes how to run an Images or InsertByKeys plan in a single round trip. That is possible if no query
+// depends on the result of an earlier one, so that the after image query can be built in advance.
 type OneTrip struct {
-	// After is the query for the after image, and empty for a DELETE. For an UPDATE it may find unmatched rows too.
+	// After is the query for the after image. It is empty for a DELETE. For an UPDATE it may also find rows that the
+	// statement did not match.
 	After dialect.Statement
-	// Summarized means that its rows begin with dialect.MySQLSummary.
+	// Summarized is true if the rows of After begin with the columns of dialect.MySQLSummary: the count of affected
+	// rows and the last insert ID.
 	Summarized bool
-	// GeneratesID means that the statement reports a generated value as its last insert ID. Otherwise it reports ID.
+	// GeneratesID is true if the statement's last insert ID is a value that the server generates. Otherwise the last
+	// insert ID is ID.
 	GeneratesID bool
 	ID          int64
-	// ZeroGenerates means that this holds only in a session where 0 asks for a generated value.
+	// ZeroGenerates is true if the plan is valid only in a session where 0 in an AUTO_INCREMENT column generates a
+	// value.
 	ZeroGenerates bool
 }
 
-// OneTrip reports whether the statement can travel with its images. It runs before they are checked,
-// so it must change few rows, and do nothing that a rollback leaves behind or that sets the last insert ID.
+// OneTrip returns the way to send the statement in one round trip with its image queries, or false if that is not
+// possible.
+//
+// The statement then runs before AT has checked its images, and may have to be rolled back. So it must change only a
+// few rows, have no effect that survives a rollback, and not set the last insert ID explicitly.
 func (p Plan) OneTrip() (OneTrip, bool) {
 	if !p.Dialect.Capabilities().OneTrip || p.Strategy != Images && p.Strategy != InsertByKeys || p.evaluated || p.selected {
 		return OneTrip{}, false
@@ -43,7 +51,7 @@ func (p Plan) OneTrip() (OneTrip, bool) {
 	if key == nil || st.Kind == sqlparse.Delete {
 		return OneTrip{}, key != nil
 	}
-	// With the statement's own comparisons, the query locks no other rows.
+	// Use the statement's own comparisons, so that the after image query locks no additional rows.
 	conditions := make([]string, 0, 4)
 	var args []any
 	for _, e := range key {
@@ -59,15 +67,18 @@ func (p Plan) OneTrip() (OneTrip, bool) {
 	return OneTrip{After: dialect.Statement{SQL: p.imageWhere(t, strings.Join(conditions, " AND ")), Args: args}, Summarized: summarizes(t)}, true
 }
 
-// builtIn are usual functions in changes, besides those that the parser does not list as calls.
+// builtIn lists built-in functions that are common in writes. The parser already omits the most frequent functions from
+// Statement.Calls.
 var builtIn = strings.Fields("curdate date_add date_sub from_unixtime unhex unix_timestamp utc_timestamp")
 
+// mayBeStored reports whether a call may be to a stored function, which could have side effects.
 func mayBeStored(c sqlparse.Call) bool { return c.Schema != "" || !containsFold(builtIn, c.Name) }
 
-// summarizes reports whether the after image can bring the statement's count. An empty one brings none, and proves it to
-// be 0 only if no trigger can have given a row another key.
+// summarizes reports whether the after image query can also return the statement's count of affected rows. An empty
+// after image carries no count. It proves that the count is 0 only if no trigger can have changed a row's key.
 func summarizes(t Target) bool { return len(t.Table.Triggers) == 0 }
 
+// imageWhere builds a locking query for the after image of the rows that match condition.
 func (p Plan) imageWhere(t Target, condition string) string {
 	d := p.Dialect
 	head := append(make([]byte, 0, 2048), "SELECT "...)
@@ -78,7 +89,8 @@ func (p Plan) imageWhere(t Target, condition string) string {
 	return string(head) + " WHERE " + condition + d.NoLimit() + d.ForUpdate(dialect.LockValues, "")
 }
 
-// namingKey returns the equalities by which WHERE names a few rows in a unique index, before and after the statement.
+// namingKey returns the equalities of WHERE that identify a few rows in a unique index, both before and after the
+// statement. It returns nil if there are none.
 func (p Plan) namingKey(t Target) []sqlparse.Equality {
 	st := t.Statement
 	if slices.ContainsFunc(t.Table.PrimaryKey, func(name string) bool { return !p.keeps(st, name) }) {
@@ -99,7 +111,8 @@ func (p Plan) namingKey(t Target) []sqlparse.Equality {
 	return nil
 }
 
-// namingIndex is namingKey for the columns of one index.
+// namingIndex returns the equalities of WHERE for the columns of one unique index. ok is true if they meet the
+// requirements of namingKey.
 func (p Plan) namingIndex(t Target, columns []string) (key []sqlparse.Equality, ok bool) {
 	st, rows := t.Statement, 1
 	for _, name := range columns {
@@ -109,12 +122,13 @@ func (p Plan) namingIndex(t Target, columns []string) (key []sqlparse.Equality, 
 			rows = min(rows*len(e.Values), maxKnownRows+1)
 		}
 	}
-	// A single row stays locked even if it fails further conditions. Of several, the after image would lock those.
+	// The after image query must not lock more rows than the statement does. A single row stays locked even if it fails
+	// further conditions. With several rows, the query would also lock the rows that fail them.
 	locksNoMore := rows == 1 || st.Kind == sqlparse.Delete || len(st.Conditions) == len(key) && st.Limit.SQL == ""
 	return key, len(key) == len(columns) && rows <= maxKnownRows && locksNoMore
 }
 
-// equalityOf has no values if WHERE leaves the column open.
+// equalityOf returns the equality of WHERE for a column. The result has no Values if there is none.
 func equalityOf(st *sqlparse.Statement, column string) sqlparse.Equality {
 	for _, e := range st.Equalities {
 		if strings.EqualFold(e.Column, column) {
@@ -124,7 +138,8 @@ func equalityOf(st *sqlparse.Statement, column string) sqlparse.Equality {
 	return sqlparse.Equality{}
 }
 
-// keeps reports whether a statement gives a column no other value than WHERE asks of it.
+// keeps reports whether the statement leaves a column unchanged. That includes assigning the value that WHERE requires,
+// as in SET id = 1 WHERE id = 1.
 func (p Plan) keeps(st *sqlparse.Statement, column string) bool {
 	for i, name := range st.Set {
 		if !strings.EqualFold(name, column) || st.SetTo[i].Kind == sqlparse.ValueSame {
@@ -147,9 +162,10 @@ func (p Plan) insertInOneTrip(t Target) (trip OneTrip, ok bool) {
 		return trip, false
 	}
 	if trip.GeneratesID && slices.ContainsFunc(t.Table.Triggers, func(r schema.Trigger) bool { return r.Name == schema.Unseen }) {
-		return trip, false // if one assigns the value, the session's last generated key is that of another row
+		return trip, false // A hidden trigger might assign the value. LAST_INSERT_ID() would then be the key of another row.
 	}
-	parts := make([]string, n) // for a list of keys, the optimizer may scan and lock other rows
+	// Use one SELECT per key. For a list of keys, the optimizer may scan the table and lock other rows.
+	parts := make([]string, n)
 	for i := range parts {
 		if p.Generated >= 0 {
 			parts[i] = p.imageWhere(t, d.Quote(t.Table.PrimaryKey[0])+" = "+d.(dialect.KeyNamer).GeneratedKey(i))
@@ -163,7 +179,8 @@ func (p Plan) insertInOneTrip(t Target) (trip OneTrip, ok bool) {
 	return trip, true
 }
 
-// insertID works out the last insert ID: the first generated value of the AUTO_INCREMENT column, or else the last given one.
+// insertID predicts the last insert ID that the INSERT reports. That is the first generated value of the AUTO_INCREMENT
+// column, or the last explicit value if none is generated. certain is false if the ID cannot be predicted.
 func (p Plan) insertID(t Target) (trip OneTrip, certain bool) {
 	i := slices.IndexFunc(t.Table.Columns, func(c schema.Column) bool { return c.AutoIncrement })
 	if i < 0 {
@@ -180,7 +197,8 @@ func (p Plan) insertID(t Target) (trip OneTrip, certain bool) {
 			trip.GeneratesID = true
 		case v.Kind == sqlparse.ValueDefault, err == nil && id == 0:
 			trip.GeneratesID, trip.ZeroGenerates = true, true
-		case err == nil && t.Table.IsKey(name): // the after image shows that it was stored as given
+		case err == nil && t.Table.IsKey(name):
+			// For a key column, the after image proves that the value was stored as given.
 			trip.ID = id
 		default:
 			return trip, false

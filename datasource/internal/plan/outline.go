@@ -10,14 +10,16 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Step is a statement that a strategy sends in the usual case.
+// Step describes one SQL statement that a strategy normally sends. It is used only to explain plans.
 type Step struct {
 	Name string
-	// Pipelined means that it can share the round trip of BEGIN.
+	// Pipelined is true if the step can share a round trip with BEGIN.
 	Pipelined bool
 }
 
-// Outline describes a plan for people. A strategy that asks the database is followed up with a typical answer.
+// Outline describes a plan for people, as `qiao explain` prints it. stages names the strategies in order, and steps
+// lists the statements that they send. If a strategy needs information from the database, Outline assumes a typical
+// result and continues with the refined plan.
 func (p Plan) Outline() (stages []string, steps []Step, err error) {
 	for err == nil {
 		stages, steps = append(stages, string(p.Strategy)), append(steps, p.steps()...)
@@ -32,7 +34,8 @@ func (p Plan) Outline() (stages []string, steps []Step, err error) {
 			rows := slices.Clone(p.Targets[0].Statement.Rows)
 			for _, e := range p.Expressions {
 				rows[e.Row] = slices.Clone(rows[e.Row])
-				// The planner leaves times to the driver, so one can stand for a value of any type.
+				// Use a time as a dummy value. The planner does not convert times, so it accepts them for a column of
+				// any type.
 				rows[e.Row][e.Column] = sqlparse.Value{Kind: sqlparse.ValueLiteral, Literal: time.Time{}}
 			}
 			p, err = p.WithRows(rows)
@@ -80,7 +83,7 @@ func (p Plan) steps() (steps []Step) {
 	return steps
 }
 
-// OtherLocks describes the global locks that KnownRows does not give.
+// OtherLocks describes, for people, the global locks that the statement needs in addition to the keys from KnownRows.
 func (p Plan) OtherLocks() (locks []string) {
 	for _, t := range p.Targets {
 		if t.keyless() {

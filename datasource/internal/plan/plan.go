@@ -1,8 +1,16 @@
-// Package plan decides how AT protects a statement.
+// Package plan decides how AT protects an SQL statement.
 //
-// [New] maps a parsed statement, its arguments, its tables and the server's capabilities to a named [Strategy], or to a
-// refusal. It does no I/O. Where a decision needs something that only the database knows, the strategy is to ask for
-// it, and the plan is refined with the answer.
+// To roll a statement back, AT needs the changed rows as they were before it (the before image) and after it (the after
+// image). The way to get them depends on the statement, its tables and the database. [New] takes a parsed statement,
+// its arguments, its tables and the server's capabilities, and chooses a [Strategy]. If no strategy is safe, it returns
+// a refusal: an error that explains why AT cannot protect the statement. Package exec/strategy executes the resulting
+// [Plan].
+//
+// The package does no I/O. If a decision needs information that only the database has, New returns a preliminary
+// strategy such as [EvaluateKeys]. The executor then runs a query, and refines the plan with a method such as
+// [Plan.WithRows].
+//
+// Start with [New] and the list of strategies. The files in testdata show the plans of many example statements.
 package plan
 
 import (
@@ -12,91 +20,103 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Strategy names a way to run a statement and to learn what it changed.
+// Strategy identifies a way to run a statement and to find out which rows it changed.
 type Strategy string
 
 const (
-	// Direct runs a statement that has no rows to protect.
+	// Direct runs the statement unchanged, because it has no rows to protect.
 	Direct Strategy = "direct"
 
-	// LockReturning adds the key columns to a locking read.
+	// LockReturning adds the primary key columns to the result of a locking read, to learn which rows it locked.
 	LockReturning Strategy = "lock-returning"
-	// LockThenSelect runs a locking read whose result has no single rows, and then selects the keys.
+	// LockThenSelect runs a locking read, and then selects the keys of its rows with a second query. It is used if
+	// result rows do not correspond to table rows, as with aggregates.
 	LockThenSelect Strategy = "lock-then-select"
-	// CheckThenRun notes the keys of the rows that a change is about to meet, and takes no images.
+	// CheckThenRun collects the keys of the rows that a write is about to change, so that COMMIT can check their global
+	// locks. It takes no images, and is used only for LocksOnly work.
 	CheckThenRun Strategy = "check-then-run"
 
-	// Images runs an UPDATE or DELETE between a before and an after image.
+	// Images reads the before image, runs an UPDATE or DELETE, and reads the after image.
 	Images Strategy = "images"
-	// ImagesByKeys is Images for clauses that might match other rows the second time. The imaged keys replace them.
+	// ImagesByKeys works like Images, but replaces the statement's WHERE with the keys of the before image. It is used
+	// for clauses that might match different rows when they are evaluated a second time.
 	ImagesByKeys Strategy = "images-by-keys"
-	// MultiTable is Images for each table that a join changes.
+	// MultiTable works like Images, for each table that an UPDATE or DELETE with joins changes.
 	MultiTable Strategy = "multi-table"
 
-	// Returning takes all images from the statement's own result.
+	// Returning takes all images from the statement's RETURNING clause.
 	Returning Strategy = "returning"
-	// ImageReturning reads a before image, and takes the rest from the statement's result.
+	// ImageReturning reads the before image with a query, and takes the changed rows from RETURNING.
 	ImageReturning Strategy = "image-returning"
-	// PipelinedImage is ImageReturning where nothing depends on the before image, so both share a round trip.
+	// PipelinedImage works like ImageReturning, but sends the before image query and the statement in one round trip.
+	// It is used if no decision depends on the before image.
 	PipelinedImage Strategy = "pipelined-image"
-	// WritableCTE gets both images from one rewritten statement, for rows that no query can find beforehand.
+	// WritableCTE rewrites a PostgreSQL statement into one query that makes the changes and returns both images. It is
+	// used if no separate query could find the rows beforehand.
 	WritableCTE Strategy = "writable-cte"
 
-	// InsertByKeys reads new rows by keys that the statement gives, or that follow from the last insert ID.
+	// InsertByKeys reads the new rows by primary keys that the statement gives, or that follow from the last insert ID.
 	InsertByKeys Strategy = "insert-by-keys"
-	// InsertByRange reads new rows from the first generated key on.
+	// InsertByRange reads the new rows by scanning upwards from the first generated key.
 	InsertByRange Strategy = "insert-by-range"
-	// InsertReturning reads new rows by the keys that the statement returns.
+	// InsertReturning reads the new rows by the primary keys that the statement returns.
 	InsertReturning Strategy = "insert-returning"
-	// KeylessReturning takes new rows without a key from the statement's result.
+	// KeylessReturning takes the new rows of a table without a primary key from RETURNING.
 	KeylessReturning Strategy = "keyless-returning"
-	// KeylessPredicted works out new rows without a key from the statement's values.
+	// KeylessPredicted computes the new rows of a table without a primary key from the statement's values.
 	KeylessPredicted Strategy = "keyless-predicted"
-	// Upsert searches the unique indexes for conflicting rows, before and after the statement.
+	// Upsert handles an INSERT that updates, replaces or skips conflicting rows. It searches the unique indexes for
+	// these rows before and after the statement.
 	Upsert Strategy = "upsert"
-	// UpsertReturning searches before, and learns the rest from the statement's result.
+	// UpsertReturning searches for conflicting rows before the statement, and learns the changed rows from RETURNING.
 	UpsertReturning Strategy = "upsert-returning"
 
-	// EvaluateKeys computes the Expressions of an INSERT, and goes on with Plan.WithRows.
+	// EvaluateKeys has the database compute the Expressions of an INSERT. Planning continues with Plan.WithRows.
 	EvaluateKeys Strategy = "evaluate-keys"
-	// SelectRows runs the query of an INSERT … SELECT, and goes on with Plan.WithSelected.
+	// SelectRows runs the query of an INSERT … SELECT to learn the keys of its rows. Planning continues with
+	// Plan.WithSelected.
 	SelectRows Strategy = "select-rows"
-	// SelectValues runs the query of an INSERT … SELECT, and goes on with the INSERT … VALUES of Plan.WithValues.
+	// SelectValues runs the query of an INSERT … SELECT. Plan.WithValues then turns the statement into an INSERT …
+	// VALUES of the result.
 	SelectValues Strategy = "select-values"
-	// AskZero asks whether the session stores a key of 0, and goes on with Plan.WithZeroKey.
+	// AskZero asks the database whether the session stores 0 in an AUTO_INCREMENT column, or generates a key for it.
+	// Planning continues with Plan.WithZeroKey.
 	AskZero Strategy = "ask-zero"
 )
 
-// Input is all that a plan depends on.
+// Input holds everything that a plan depends on.
 type Input struct {
 	Dialect   dialect.Syntax
 	Statement *sqlparse.Statement
-	// Args are the arguments by position.
+	// Args holds the statement's arguments in positional order.
 	Args []any
-	// Relations has an entry for each of Names(Statement), and for the table beneath a view.
+	// Relations has an entry for each name in Names(Statement), and for the underlying table of a view.
 	Relations Relations
-	// LocksOnly marks work that respects global locks, but is never undone.
+	// LocksOnly marks work outside of a global transaction that respects global locks, but is never undone.
 	LocksOnly bool
 }
 
-// Plan is a strategy with its parameters.
+// Plan holds the strategy that was chosen for a statement, and the parameters that the strategy needs.
 type Plan struct {
 	Input
 	Strategy Strategy
 	// Targets are the tables whose rows the statement changes or locks.
 	Targets []Target
 
-	// Keys are those of inserted rows. The database fills in the part at the position Generated, unless that is -1.
-	Keys      [][]any
+	// Keys holds the primary key of each inserted row. For KeylessPredicted it holds all stored columns instead.
+	Keys [][]any
+	// Generated is the position within each key of the column that the database generates, or -1.
 	Generated int
-	// Conflicts are the searches of an upsert.
+	// Conflicts lists the searches for existing rows that an upsert may conflict with.
 	Conflicts []Conflict
-	// Expressions are the values that EvaluateKeys computes.
+	// Expressions locates the values that EvaluateKeys computes.
 	Expressions []Position
-	// Fallback replaces UpsertReturning if some rows have no certain conflict. It may be nil.
+	// Fallback is a WritableCTE plan that replaces UpsertReturning if the searches may miss a conflicting row. It may
+	// be nil.
 	Fallback *Plan
 
-	// What refinements have found out.
+	// These fields record earlier refinements. WithRows sets evaluated, WithSelected sets selected, and WithZeroKey
+	// sets zeroKnown and zeroIsKey.
 	evaluated, selected, zeroKnown, zeroIsKey bool
 }
 
@@ -108,7 +128,7 @@ func Writes(st *sqlparse.Statement) bool {
 // Protected reports whether a statement changes or locks rows.
 func Protected(st *sqlparse.Statement) bool { return Writes(st) || st.Kind == sqlparse.SelectForUpdate }
 
-// New plans a statement. Any error is a refusal.
+// New chooses the strategy for a statement. Any error is a refusal, which means that AT cannot protect the statement.
 func New(in Input) (p Plan, err error) {
 	p = Plan{Input: in, Strategy: Direct}
 	st := in.Statement
@@ -118,7 +138,7 @@ func New(in Input) (p Plan, err error) {
 	if p.Targets, err = in.targets(); err != nil {
 		return p, err
 	}
-	// No global transaction can lock rows that have no key.
+	// Rows without a primary key cannot have global locks, so there are no locks to wait for on such tables.
 	keyed := p.Targets
 	if slices.ContainsFunc(keyed, Target.keyless) {
 		keyed = slices.DeleteFunc(slices.Clone(keyed), Target.keyless)
@@ -132,7 +152,8 @@ func New(in Input) (p Plan, err error) {
 		}
 		return p, nil
 	}
-	// Without a declared primary key, work that is never undone may do anything, such as assign the key.
+	// If no table declares a primary key, a unique index serves as the key. LocksOnly work may then do anything,
+	// including assigning that key, because it is never undone.
 	if in.LocksOnly && !slices.ContainsFunc(keyed, func(t Target) bool { return t.Table.KeyIndex == "" }) {
 		if st.Wrapped == nil || st.Head != "" {
 			p.Targets, p.Strategy = keyed, CheckThenRun
@@ -169,7 +190,8 @@ func (p Plan) change() Strategy {
 	case st.Kind == sqlparse.Delete:
 		return Returning
 	case slices.ContainsFunc(st.Set, t.Table.IsKey) || len(p.KnownRows().Rows) == 0:
-		return ImageReturning // the image shows whether keys stay, and whether the change is too large
+		// The before image shows whether primary keys stay the same, and whether the change is too large.
+		return ImageReturning
 	case caps.ReturnsOld && st.Qualifier() != "old":
 		return Returning
 	case !st.Returns:
@@ -178,7 +200,8 @@ func (p Plan) change() Strategy {
 	return ImageReturning
 }
 
-// writableCTE leaves one target for each query that writes. The actions of a MERGE share theirs.
+// writableCTE plans the WritableCTE strategy, with one target for each query that writes. All actions of a MERGE share
+// one target.
 func (p Plan) writableCTE() (Plan, error) {
 	p.Strategy, p.Targets = WritableCTE, nil
 	for _, q := range p.Statement.Wrapped.Queries {

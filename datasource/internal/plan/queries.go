@@ -8,7 +8,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Given returns the argument or constant behind a value, and nil for anything else.
+// Given returns the argument of a placeholder, or the value of a literal. It returns nil for any other kind of value.
 func (in Input) Given(v sqlparse.Value) any {
 	if v.Kind == sqlparse.ValueParam {
 		return in.Args[v.Param]
@@ -16,18 +16,20 @@ func (in Input) Given(v sqlparse.Value) any {
 	return v.Literal
 }
 
-// Builder assembles a statement from clauses of the planned one.
+// Builder assembles a new statement from clauses of the planned statement, and collects the arguments that these
+// clauses use.
 type Builder struct {
 	dialect.Statement
-	// text is the memory of Statement.SQL.
+	// text is the buffer behind Statement.SQL.
 	text strings.Builder
+	// args holds all arguments of the planned statement.
 	args []any
 }
 
 // Build returns an empty Builder.
 func (in Input) Build() *Builder { return &Builder{args: in.Args} }
 
-// Text appends SQL with its own arguments.
+// Text appends SQL text and the arguments for its placeholders.
 func (b *Builder) Text(sql string, args ...any) *Builder {
 	b.text.WriteString(sql)
 	b.SQL = b.text.String()
@@ -35,7 +37,8 @@ func (b *Builder) Text(sql string, args ...any) *Builder {
 	return b
 }
 
-// Clause appends a clause behind its keyword, unless it is absent.
+// Clause appends keyword, a clause of the planned statement, and the clause's arguments. It does nothing if the clause
+// is empty.
 func (b *Builder) Clause(keyword string, e sqlparse.Expr) *Builder {
 	if e.SQL != "" {
 		b.Text(keyword).Text(e.SQL)
@@ -46,15 +49,15 @@ func (b *Builder) Clause(keyword string, e sqlparse.Expr) *Builder {
 	return b
 }
 
-// Matching is the query for columns of those rows of a target that the statement's own clauses choose. It has no
-// locking clause yet.
+// Matching builds a SELECT of columns from the rows of t that the statement's joins, WHERE, ORDER BY and LIMIT select.
+// The query has no locking clause.
 func (p Plan) Matching(t Target, columns []schema.Column) *Builder {
 	d, st, b := p.Dialect, p.Statement, p.Build()
 	if j := st.Joined; j != nil {
 		b.Clause("WITH ", j.With).Text(" SELECT " + d.SelectList(t.Statement.Qualifier(), columns))
 		b.Clause(" FROM ", j.From).Clause(" WHERE ", st.Where)
 	} else {
-		const clauses = 256 // about what follows the list
+		const clauses = 256 // estimated length of the text after the column list
 		list := d.SelectList("", columns)
 		b.text.Grow(len(list) + clauses)
 		b.Text("SELECT ").Text(list).Text(" FROM ").Text(d.QuoteTable(t.Named().Schema, st.Table))
@@ -69,7 +72,7 @@ func (p Plan) Matching(t Target, columns []schema.Column) *Builder {
 	return b
 }
 
-// Locking is Matching with a lock that is as strong as the statement's own.
+// Locking returns the query of Matching, with a locking clause that is as strong as the statement's own locks.
 func (p Plan) Locking(t Target, columns []schema.Column) dialect.Statement {
 	if !Writes(p.Statement) && p.Dialect.Capabilities().RowLocks {
 		return p.Matching(t, columns).Text(" " + p.Statement.ForUpdateSuffix).Statement
@@ -84,8 +87,8 @@ func (p Plan) Locking(t Target, columns []schema.Column) dialect.Statement {
 	return p.Matching(t, columns).Text(p.Dialect.ForUpdate(lock, of)).Statement
 }
 
-// Foresee returns the query that locks the rows which a DELETE of a WritableCTE will probably choose. It is false if
-// there is none, or if no foreign key makes it necessary.
+// Foresee returns a query that locks the rows that a DELETE within a WritableCTE will probably delete. It returns false
+// if the DELETE has no cascades and so needs no query, or if no query can be built for it.
 func (p Plan) Foresee(t Target, columns []schema.Column) (dialect.Statement, bool) {
 	for _, q := range p.Statement.Wrapped.Queries {
 		if q.Standalone != nil && q.Changes[0] == t.Statement && len(t.Cascades()) > 0 {

@@ -29,7 +29,9 @@ func (in Input) check(t Target) error {
 	if err := t.CheckUndoable(); err != nil {
 		return err
 	}
-	for i, name := range st.Set { // whether a given value is the row's own, only the before image shows
+	for i, name := range st.Set {
+		// Assigning a constant or an argument to a key column is allowed here, because only the before image shows
+		// whether it changes the value.
 		if v := st.SetTo[i]; table.IsKey(name) && !keeps(v) && (v.Kind == sqlparse.ValueExpr || st.Conflict != 0) {
 			return KeyChanged(table, name)
 		}
@@ -42,11 +44,14 @@ func (in Input) check(t Target) error {
 	return nil
 }
 
+// keeps reports whether an assignment of v leaves a key column as it is. That is assumed for the column's own value (id
+// = id), and for the value that an upsert tried to insert (id = VALUES(id)).
 func keeps(v sqlparse.Value) bool {
 	return v.Kind == sqlparse.ValueSame || v.Kind == sqlparse.ValueInserted
 }
 
-// fits reports whether the table has all columns that the statement writes.
+// fits reports whether the table has all columns that the statement writes, and whether an INSERT without a column list
+// has the right number of values.
 func (in Input) fits(t Target) bool {
 	st := t.Statement
 	unknown := func(name string) bool {
@@ -63,7 +68,7 @@ func (in Input) fits(t Target) bool {
 	return given == due || given < due && in.Dialect.Capabilities().ShortRows
 }
 
-// CheckUndoable refuses a change that would do more than its images show, or that a rollback could not reverse.
+// CheckUndoable refuses a change that would have effects beyond its images, or that a rollback could not reverse.
 func (t Target) CheckUndoable() error {
 	if t.keyless() {
 		if err := checkKeyless(t); err != nil {
@@ -71,7 +76,8 @@ func (t Target) CheckUndoable() error {
 		}
 	}
 	st := t.Statement
-	// A replaced row that others may refer to is restored by an UPDATE.
+	// A REPLACE counts as an update if foreign keys refer to the table, because a rollback then restores the row with
+	// an UPDATE.
 	updates := st.Kind == sqlparse.Update || st.Conflict == sqlparse.Change || st.Conflict == sqlparse.Replace && len(t.Table.References) > 0
 	for _, h := range t.Table.Hazards {
 		if h.Insert && st.Kind == sqlparse.Insert || h.Delete && t.Updated() == nil ||
@@ -82,7 +88,8 @@ func (t Target) CheckUndoable() error {
 	return nil
 }
 
-// checkCTE refuses a change that WritableCTE cannot follow.
+// checkCTE refuses a change that the WritableCTE strategy cannot record. merges is true if the change is an action of a
+// MERGE.
 func checkCTE(t Target, merges bool) error {
 	st := t.Statement
 	for i, name := range st.Set {
@@ -97,13 +104,15 @@ func checkCTE(t Target, merges bool) error {
 	return nil
 }
 
-// UpsertsPartitions reports whether the statement's result does not tell new rows from updated ones.
+// UpsertsPartitions reports whether the statement is an upsert that updates rows of a partitioned table. Its result
+// does not distinguish inserted rows from updated rows.
 func (t Target) UpsertsPartitions() bool {
 	return t.Table.Partitioned && t.Statement.Conflict == sqlparse.Change
 }
 
-// checkPartitionUpserts refuses other changes that may touch the rows of such an upsert. New rows are recognized by
-// having no row lock, and the check of a foreign key would leave one.
+// checkPartitionUpserts refuses a statement that combines an upsert on a partitioned table with another write that may
+// touch the same rows or refer to them. AT recognizes the upsert's new rows by the absence of a row lock, and a foreign
+// key check by the other write would leave a lock.
 func checkPartitionUpserts(targets []Target) error {
 	for i, t := range targets {
 		for j, other := range targets {
@@ -121,7 +130,7 @@ func ShareRows(a, b *schema.Table) bool {
 	return cmp.Or(a.Root, a.FullName()) == cmp.Or(b.Root, b.FullName())
 }
 
-// KeyChanged returns an ErrPrimaryKeyChanged.
+// KeyChanged returns an error that wraps ErrPrimaryKeyChanged, and names the table and the column.
 func KeyChanged(table *schema.Table, column string) error {
 	return fmt.Errorf("%w: table %s, column %s: delete the row and insert it anew", ErrPrimaryKeyChanged, table.Name, column)
 }

@@ -10,24 +10,27 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Name is a table as a statement spells it.
+// Name is the name of a table or view as it is written in a statement.
 type Name struct{ Schema, Table string }
 
-// Relation is what the catalogue says about a Name.
+// Relation holds the result of looking up a Name in the database's catalogue.
 type Relation struct {
 	Name  Name
 	Table *schema.Table
-	// Temporary tables belong to the session: neither other transactions nor phase two see their rows.
+	// Temporary is true for a temporary table. Its rows need no protection, because neither other transactions nor
+	// phase two can see them.
 	Temporary bool
-	// Err says why the name is not that of a usable table. If it is an updatable view of one table, View describes it.
-	Err  error
+	// Err is the reason why the name does not refer to a table that AT can use.
+	Err error
+	// View is set, in addition to Err, if the name refers to an updatable view of one table.
 	View *sqlparse.View
 }
 
-// Relations is a list, since a statement names few.
+// Relations holds the relations of one statement. It is a slice rather than a map, because a statement names only a
+// few.
 type Relations []Relation
 
-// named returns the zero Relation for a name that is not among them.
+// named returns the relation with the given name, or the zero Relation if there is none.
 func (all Relations) named(schemaName, table string) Relation {
 	for _, r := range all {
 		if r.Name == (Name{schemaName, table}) {
@@ -40,18 +43,22 @@ func (all Relations) named(schemaName, table string) Relation {
 // Target is a table whose rows a statement changes or locks.
 type Target struct {
 	Table *schema.Table
-	// Statement is the part that concerns the table, with the table's own names of columns.
+	// Statement is the part of the statement that concerns this table. It uses the table's own column names, even if
+	// the statement goes through a view.
 	Statement *sqlparse.Statement
-	// View describes the key as the view shows it through which the statement goes. It is nil without a view.
+	// View describes the view that the statement goes through, with only the primary key columns, under their names in
+	// the view. It is nil if the statement names the table directly.
 	View *schema.Table
 }
 
 // Named returns the view or table that the statement's clauses refer to.
 func (t Target) Named() *schema.Table { return cmp.Or(t.View, t.Table) }
 
+// keyless reports whether the target has no primary key, or is used through a view that does not expose it.
 func (t Target) keyless() bool { return len(t.Named().PrimaryKey) == 0 }
 
-// Updated lists the columns that may change in existing rows. It is nil if rows are deleted.
+// Updated returns the columns that the statement may change in existing rows. It returns nil if the statement deletes
+// or replaces rows, and a non-nil slice otherwise, even if that is empty.
 func (t Target) Updated() []string {
 	if t.Statement.Kind == sqlparse.Delete || t.Statement.Conflict == sqlparse.Replace {
 		return nil
@@ -67,9 +74,10 @@ func (t Target) Cascades() []schema.Reference {
 	return t.Table.Cascades(t.Updated())
 }
 
-// Names lists the relations that the plan of a statement depends on.
+// Names returns the tables and views that the caller must look up for Input.Relations before it plans the statement.
 func Names(st *sqlparse.Statement) []Name {
-	return appendNames(make([]Name, 0, 1), st) // inlined, so that one name stays on the caller's stack
+	// Names is small enough to be inlined, so a slice with one name stays on the caller's stack.
+	return appendNames(make([]Name, 0, 1), st)
 }
 
 func appendNames(names []Name, st *sqlparse.Statement) []Name {
@@ -81,7 +89,7 @@ func appendNames(names []Name, st *sqlparse.Statement) []Name {
 
 func isJoin(st *sqlparse.Statement) bool { return st.Joined != nil && len(st.Joined.Tables) > 0 }
 
-// appendParts splits a statement by the tables whose rows it may change or lock.
+// appendParts appends one statement for each table whose rows st may change or lock.
 func appendParts(all []*sqlparse.Statement, st *sqlparse.Statement) []*sqlparse.Statement {
 	switch {
 	case !Protected(st):
@@ -97,7 +105,8 @@ func appendParts(all []*sqlparse.Statement, st *sqlparse.Statement) []*sqlparse.
 	return all
 }
 
-// temporary reports whether the statement concerns temporary tables only.
+// temporary reports whether the statement uses only temporary tables. It refuses a statement that mixes temporary and
+// regular tables.
 func (in Input) temporary() (bool, error) {
 	found := 0
 	for _, r := range in.Relations {
@@ -129,8 +138,9 @@ func (in Input) targets() (targets []Target, err error) {
 	return targets, nil
 }
 
-// assignedTables gives each unqualified assignment of a joined UPDATE to the table that has the column, and leaves out
-// the tables that are only read. The database sees to it that no column is ambiguous.
+// assignedTables returns the tables that an UPDATE with joins changes, omitting tables that it only reads. It
+// attributes each unqualified assignment to the table that has the column. Ambiguous column names need no check here,
+// because the database rejects them.
 func (in Input) assignedTables() ([]*sqlparse.Statement, error) {
 	st := in.Statement
 	tables := slices.Clone(st.Joined.Tables)
@@ -165,7 +175,8 @@ func (in Input) target(st *sqlparse.Statement) (Target, error) {
 	return in.throughView(st, r)
 }
 
-// throughView targets the table beneath a view. The view must show the key, by which its rows are found in the table.
+// throughView returns the target for the underlying table of a view, with the statement's column names translated. The
+// view must expose the primary key, because AT finds the view's rows in the table by that key.
 func (in Input) throughView(st *sqlparse.Statement, r Relation) (Target, error) {
 	beneath, shown := map[string]string{}, map[string]string{}
 	var all []string
@@ -207,7 +218,7 @@ func (in Input) throughView(st *sqlparse.Statement, r Relation) (Target, error) 
 		t.View.Columns = append(t.View.Columns, c)
 	}
 	if !complete && (t.Table.KeyIndex != "" || t.keyless()) {
-		t.View.PrimaryKey = nil // locking reads, and work that is never undone, go on without
+		t.View.PrimaryKey = nil // Treat the target as keyless. Locking reads and LocksOnly work can still run on it.
 	} else if !complete {
 		return t, r.Err
 	}

@@ -11,7 +11,8 @@ import (
 // FiresTriggers reports whether the statement, or its undo, is known to fire a trigger that the executor has to check.
 func (p Plan) FiresTriggers() bool { return p.fires(func(schema.Trigger) bool { return true }) }
 
-// HidesWrites reports whether that includes one that the user cannot see, and which uses other tables.
+// HidesWrites reports whether the statement, or its undo, may fire an untrusted trigger that the database user cannot
+// see, and that uses other tables.
 func (p Plan) HidesWrites() bool {
 	return p.fires(func(r schema.Trigger) bool { return r.Name == schema.Unseen && !r.Trusted })
 }
@@ -37,8 +38,11 @@ func checkUpsertTriggers(t Target) error {
 	return nil
 }
 
-// OneWay reports whether row-level security may allow the statement and forbid its undo. That is so, too, if it changes
-// several tables, since the policies of one may read another, or goes through a view, whose owner has other policies.
+// OneWay reports whether row-level security may allow the statement but forbid its undo.
+//
+// The table's own policies can have that effect. It is also assumed if the statement changes several tables, because
+// the policies of one table may read another. The same holds for a statement through a view, because different policies
+// apply to the view's owner.
 func (p Plan) OneWay() bool {
 	return Writes(p.Statement) && slices.ContainsFunc(p.Targets, func(t Target) bool {
 		table, updates := t.Table, t.Statement.Kind == sqlparse.Update

@@ -20,6 +20,7 @@ func (p Plan) upsert() (_ Plan, err error) {
 		}
 		return p, err
 	}
+	// Ask how the session treats 0 in an AUTO_INCREMENT column only if that changes the searches.
 	if caps.AutoIncrement && !p.zeroKnown {
 		stored := p
 		stored.zeroIsKey = true
@@ -36,7 +37,8 @@ func (p Plan) upsert() (_ Plan, err error) {
 			}
 		}
 	case p.selected && searched < len(st.Rows) && (searched > 0 || !caps.AutoIncrement):
-		// Other transactions may take keys between those that it generates.
+		// The rows without a search cannot be found by their generated keys either, because other transactions may take
+		// keys in between.
 		return p, sqlparse.Refuse("an INSERT … SELECT that changes, replaces or skips rows, "+
 			"some of whose own rows have no value in any unique index", sqlparse.RemedyValues)
 	case searched == 0:
@@ -47,7 +49,8 @@ func (p Plan) upsert() (_ Plan, err error) {
 	return p, nil
 }
 
-// searchedRows returns the set of new rows that have values in some unique index.
+// searchedRows returns the positions of the INSERT's rows that have at least one search, because they have values in a
+// unique index.
 func (p Plan) searchedRows() map[int]bool {
 	rows := map[int]bool{}
 	for _, c := range p.Conflicts {
@@ -56,14 +59,18 @@ func (p Plan) searchedRows() map[int]bool {
 	return rows
 }
 
-// Guardable reports whether an upsert lists its rows, has exact searches for them, and stops at an error in an assignment.
+// Guardable reports whether the executor can add a guard to an upsert. A guard is an assignment that fails the
+// statement if it conflicts with a row that AT has not locked. The upsert must list its rows in VALUES, have only exact
+// searches, and not ignore errors in its assignments.
 func (p Plan) Guardable() bool {
 	st, seen := p.Statement, map[string]int{}
 	for _, c := range p.Conflicts {
-		// The usual collations ignore letter case and trailing spaces.
+		// Normalize the values, because the usual collations ignore letter case and trailing spaces.
 		search := strings.ToLower(strings.ReplaceAll(fmt.Sprintf("%v %#v", c.Columns, c.Values), " ", ""))
 		if row, ok := seen[search]; ok && row != c.Row {
-			return false // its own rows conflict, and a failed attempt would use up generated keys
+			// Two of the INSERT's own rows conflict. The guard would fail, and the failed run would waste generated
+			// keys.
+			return false
 		}
 		seen[search] = c.Row
 	}
@@ -71,8 +78,8 @@ func (p Plan) Guardable() bool {
 		!slices.ContainsFunc(p.Conflicts, func(c Conflict) bool { return c.Inexact != nil })
 }
 
-// ReplaceableID returns the AUTO_INCREMENT primary key of an upsert that generates all its values, if it has the same
-// effect when a row has the key of the one that it updates.
+// ReplaceableID returns the AUTO_INCREMENT primary key column of an upsert that lets the server generate all its keys.
+// ok is true if giving a row the key of the existing row that it updates would not change the statement's effect.
 func (p Plan) ReplaceableID() (column string, ok bool) {
 	table, st := p.Targets[0].Table, p.Statement
 	if p.Strategy != Upsert || st.Conflict != sqlparse.Change || len(table.PrimaryKey) != 1 || len(table.Triggers) > 0 ||
@@ -83,14 +90,15 @@ func (p Plan) ReplaceableID() (column string, ok bool) {
 		kind := st.SetTo[i].Kind
 		computed := kind != sqlparse.ValueSame && kind != sqlparse.ValueInserted
 		if computed && len(st.Rows) > 1 && table.IsUnique(name) && !table.IsKey(name) {
-			return "", false // an earlier row may change which one a later row meets
+			return "", false // An earlier row's update may change which existing row a later row conflicts with.
 		}
 	}
 	c, _ := table.Column(table.PrimaryKey[0])
 	return c.Name, c.AutoIncrement
 }
 
-// NewKeys returns the keys of an upsert's rows if it inserts all of them, as for InsertByKeys.
+// NewKeys returns the primary keys that an upsert's rows get if none of them conflicts. The results have the same
+// meaning as the fields Keys and Generated.
 func (p Plan) NewKeys() (keys [][]any, generated int, err error) { return p.insertedKeys(p.Targets[0]) }
 
 // MayMissConflicts reports whether new rows can conflict by a value that the database computes, such as CURRENT_DATE.
@@ -106,9 +114,13 @@ func (p Plan) MayMissConflicts() bool {
 	return slices.ContainsFunc(t.Table.Unique, func(key schema.UniqueKey) bool { return slices.ContainsFunc(key.Columns, computed) })
 }
 
-// UnsearchedKeys returns the keys of an upsert's rows that no search finds, as the database generates a part of them.
-// ORMs mix such rows with existing ones to save a list. Their keys are consecutive only if no other row uses one up or
-// raises the counter, so each of the others must give its key, and be among conflicting.
+// UnsearchedKeys returns the primary keys of an upsert's rows that have no search, because the database generates part
+// of their key. ORMs produce these statements when they save a list that mixes new and existing objects. generated is
+// the position of the generated column, which is nil in each key.
+//
+// The generated keys are consecutive only if no other row of the statement uses up a key or raises the auto-increment
+// counter. So each of the other rows must give its key explicitly and conflict with an existing row. conflicting holds
+// the positions of the rows that do. Otherwise the statement is refused.
 func (p Plan) UnsearchedKeys(conflicting map[int]bool) (keys [][]any, generated int, err error) {
 	t, searched := p.Targets[0], p.searchedRows()
 	if len(searched) == len(t.Statement.Rows) {

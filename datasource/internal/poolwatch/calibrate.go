@@ -9,7 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/connwait"
 )
 
-// calibrate shows package connwait a caller that queues in a full pool.
+// calibrate lets package connwait find the place in database/sql at which a caller waits for a connection. It builds a
+// dummy pool with one connection, takes that connection, and has connwait request a second.
 var calibrate = sync.OnceFunc(func() {
 	db := sql.OpenDB(stub{})
 	defer db.Close()
@@ -20,7 +21,7 @@ var calibrate = sync.OnceFunc(func() {
 	}
 })
 
-// stub is a connector and a connection without a database.
+// stub is a dummy connector and connection for calibrate. It has no database behind it.
 type stub struct{ driver.Conn }
 
 func (s stub) Connect(context.Context) (driver.Conn, error) { return s, nil }

@@ -8,18 +8,23 @@ import (
 	"github.com/qiao-tx/qiao/internal/connwait"
 )
 
-// generationBytes bounds the memory of holders.
+// generationBytes is the size at which holders starts a new generation of entries and drops the oldest. It limits the
+// memory use.
 const generationBytes = 256 << 10
 
-// holders has the lock keys of the latest transactions. Their ends may be seen by other processes only, so entries age
-// out instead. A stale one is harmless, because an ended transaction asks for no connection.
+// holders records the lock keys of recent global transactions, by XID. A holder is a transaction that has locked rows
+// through this data source.
+//
+// A transaction may end in another process, without this one noticing, so entries age out instead of being removed. A
+// stale entry is harmless, because a finished transaction does not request a connection.
 type holders struct {
 	keys aging.Map[string, []string]
-	// bytes is the size of the young generation.
+	// bytes is the size of the entries in the young generation of keys.
 	bytes int
 }
 
-// Hold records that a transaction has locked rows. keys is empty where only the database knows them.
+// Hold records that the global transaction xid has locked the rows with the given lock keys. keys is empty if only the
+// database knows which rows are locked, as under XA.
 func (w *Watch) Hold(xid, keys string) {
 	if xid == "" {
 		return
@@ -42,7 +47,8 @@ func (w *Watch) Hold(xid, keys string) {
 	h.bytes += len(xid) + len(keys)
 }
 
-// hasHiddenQueue reports whether callers may queue inside database/sql. The limit of a pool from Wrap or Register is unknown.
+// hasHiddenQueue reports whether callers may wait for a connection inside database/sql, which does not expose its
+// queue. If the pool comes from Wrap or Register, its limit is unknown, and a queue is assumed unless MaxConns is set.
 func (w *Watch) hasHiddenQueue() bool {
 	if db := w.DB.Load(); db != nil {
 		return db.Stats().MaxOpenConnections > 0
@@ -59,7 +65,7 @@ func (w *Watch) IsHolder(xid string) bool {
 	return w.holders.has(xid)
 }
 
-// HoldsAny reports whether a transaction has locked one of the rows.
+// HoldsAny reports whether the transaction xid has locked any of the rows with the given lock keys.
 func (w *Watch) HoldsAny(xid, keys string) bool {
 	w.mu.Lock()
 	held := w.holders.keys.Get(xid)

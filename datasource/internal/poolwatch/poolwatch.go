@@ -1,9 +1,16 @@
-// Package poolwatch breaks deadlocks between row locks and a limited connection pool: every connection waits for a row,
-// and the transaction that holds the row waits for a connection. Neither the database nor the coordinator sees that.
+// Package poolwatch detects and breaks deadlocks between row locks and a connection pool of limited size. AT and XA
+// both use it.
 //
-// A pool is stalled while all its connections wait. That alone is no deadlock, since the holder may be in a slow call.
-// It is one if the transactions that they wait for are queued for a connection. Then the newest waiter fails.
-// database/sql gives the freed connection to a random caller, so this repeats until a holder has it.
+// For example, transaction A has locked a row and needs a connection for its next statement. Meanwhile, all connections
+// of the pool are in use by statements that wait for A's row. Neither the database nor the coordinator can detect this
+// cycle, because they cannot see the pool.
+//
+// A pool is "stalled" while all its connections wait for rows. A stall alone is not a deadlock, since the lock holder
+// may be in a slow call. It is a deadlock if the lock holders are themselves queued for a connection. The newest waiter
+// is then chosen as the victim and fails, which frees its connection. database/sql gives the freed connection to a
+// random caller, so this repeats until a lock holder gets the connection.
+//
+// Start reading at [Watch].
 package poolwatch
 
 import (
@@ -21,49 +28,63 @@ import (
 )
 
 const (
-	// grace is how long a holder must be queued before the first deadlock is declared, as it may be queued at another pool.
+	// grace is how long a lock holder must have been queued before the first deadlock is declared. The delay is needed
+	// because the holder may be queued at a different pool.
 	grace = 200 * time.Millisecond
-	// memory is how long after a deadlock the next one gets no grace.
+	// memory is how long a deadlock is remembered. During that time, further deadlocks are declared without the grace
+	// period.
 	memory = 5 * time.Second
-	// slowPoll and fastPoll are the intervals of checking a stalled pool, before and after a deadlock.
+	// slowPoll is the usual interval between checks for a deadlock. fastPoll is the interval after a recent deadlock.
 	slowPoll, fastPoll = 25 * time.Millisecond, time.Millisecond
-	// longStall is the least stall that counts as a deadlock once a waiter has timed out in it. From then on, shortStall
-	// is enough. This covers the holders that package connwait misses.
+	// longStall and shortStall are a fallback for queued holders that package connwait fails to notice. If a waiter
+	// times out in a stall that has lasted at least longStall, a deadlock is suspected. While the suspicion lasts, any
+	// stall of shortStall counts as a deadlock.
 	longStall, shortStall = 500 * time.Millisecond, 5 * time.Millisecond
-	// shedAfter is the number of victims in a row that shows the pool's queue to consist of further waiters. After a
-	// recent deadlock, one is enough.
+	// shedAfter is the number of consecutive victims after which Admit starts to refuse writes. So many victims show
+	// that the pool's queue consists of statements that would also wait for the rows. After a recent deadlock, one
+	// victim is enough.
 	shedAfter = 2
 )
 
-// Watch observes the connections of one data source. Its mutex is never held while database/sql is called.
+// Watch detects pool deadlocks for one data source. The data source calls Hold when a transaction locks rows, Enter and
+// Leave around each wait for rows, and Admit before each statement.
+//
+// Its mutex is never held during a call of database/sql.
 type Watch struct {
 	// DB is the application's pool, if it is known.
 	DB atomic.Pointer[sql.DB]
-	// Open counts the connections of pools of database/sql.
+	// Open is the number of connections that pools of database/sql have open on this data source.
 	Open atomic.Int32
-	// MaxConns is the limit of a pool that reports its queue to package connwait itself. Set it before the first use.
+	// MaxConns is the limit of a pool that reports its own queue to package connwait, such as AT's pool under
+	// Config.MaxConns or a pgx pool. It is zero if there is no such pool. Set it before the Watch is first used.
 	MaxConns int
 
 	mu      sync.Mutex
 	holders holders
 	waiters []*Waiter // oldest first
+	// polling is set while a check is scheduled or running.
 	polling bool
-	// victims counts the waiters that have failed since the last progress, the latest with failure at failedAt.
+	// victims counts the waiters that have been made to fail since the pool last made progress. failure is the error of
+	// the latest victim, and failedAt is when it failed.
 	victims  int
 	failure  error
 	failedAt time.Time
-	// confirmed is when a holder last got a victim's connection. Until suspectUntil, any stall counts as a deadlock.
+	// confirmed is when a lock holder last got a connection that a victim had freed, which confirms that there was a
+	// deadlock. Until suspectUntil, any stall counts as a deadlock (see longStall).
 	confirmed, suspectUntil time.Time
 }
 
-// Waiter is a statement that waits for rows, or may do so.
+// Waiter represents a statement that is waiting for locked rows, or that may be waiting for them.
 type Waiter struct {
+	// XID identifies the statement's global transaction.
 	XID string
-	// Parked means that it holds none of the connections that MaxConns counts.
+	// Parked is set if the statement has given up its connection during the wait, so it does not count towards
+	// MaxConns.
 	Parked bool
-	// Optional means that its statement goes on when the wait fails, so it is the first choice as a victim.
+	// Optional is set if the statement continues even when the wait fails. Optional waiters are preferred as victims.
 	Optional bool
-	// BlockedBy reports whether it waits for a transaction, or with "" for any. Calls may be slow and concurrent.
+	// BlockedBy reports whether the statement is waiting for the transaction xid, or for any transaction if xid is "".
+	// It may be slow, and may be called concurrently.
 	BlockedBy func(xid string) bool
 	// Fail makes the statement return err. It must not block, and is called at most once, before Leave returns.
 	Fail func(err error)
@@ -73,10 +94,11 @@ type Waiter struct {
 
 type sharedKey struct{}
 
-// Share makes the connectors that are opened with the result use one Watch, because they serve one pool.
+// Share returns a context with which all connectors that are opened use the same Watch. It is for connectors that serve
+// a single pool together.
 func Share(ctx context.Context) context.Context { return context.WithValue(ctx, sharedKey{}, New(ctx)) }
 
-// New returns the Watch for a connector that is opened with ctx.
+// New returns the Watch for a connector that is opened with ctx. This is a new Watch unless ctx comes from Share.
 func New(ctx context.Context) *Watch {
 	if shared, ok := ctx.Value(sharedKey{}).(*Watch); ok {
 		return shared
@@ -85,8 +107,12 @@ func New(ctx context.Context) *Watch {
 	return new(Watch)
 }
 
-// Admit is called when a transaction has got a connection and runs a statement. During a deadlock it refuses the writes
-// of all but holders, which passes the connection on much faster than letting each run into the lock.
+// Admit must be called when a transaction has obtained a connection and is about to run a statement. It normally
+// returns nil.
+//
+// While a deadlock is being broken, Admit returns the deadlock error for writes of transactions that hold no locks.
+// This passes the connection on to a lock holder much faster than letting each of these writes block on the lock and
+// become a victim.
 func (w *Watch) Admit(xid string, writes bool) error {
 	if xid == "" {
 		return nil
@@ -110,6 +136,7 @@ func (w *Watch) Admit(xid string, writes bool) error {
 	return nil
 }
 
+// deadlock returns the error for a victim. setting names the pool limit that was reached.
 func deadlock(setting string) error {
 	remedy := "raise the limit, or run fewer transactions at once"
 	if setting != "MaxConns" {
@@ -119,7 +146,8 @@ func deadlock(setting string) error {
 		"all connections that %s allows wait for rows whose holder waits for a connection: %s", setting, remedy)}
 }
 
-// Enter registers a waiter until Leave. It may fail it at once.
+// Enter registers a waiter until Leave is called. If a deadlock is being broken, waiter.Fail may be called before Enter
+// returns.
 func (w *Watch) Enter(waiter *Waiter) {
 	waiter.since = time.Now()
 	w.mu.Lock()
@@ -132,7 +160,8 @@ func (w *Watch) Enter(waiter *Waiter) {
 	}
 }
 
-// Leave ends a wait with its outcome.
+// Leave unregisters a waiter. err is the outcome of the wait: success shows that the pool is making progress, and a
+// failure after a long stall suggests an undetected deadlock.
 func (w *Watch) Leave(waiter *Waiter, err error) {
 	suspect := false
 	if err != nil && !errors.Is(err, context.Canceled) && w.DB.Load() != nil && w.MaxConns == 0 {
@@ -157,7 +186,7 @@ func (w *Watch) remove(waiter *Waiter) bool {
 	return i >= 0
 }
 
-// schedule keeps checks going while there are waiters. The caller holds mu.
+// schedule starts periodic deadlock checks, which continue as long as there are waiters. The caller must hold mu.
 func (w *Watch) schedule() {
 	if w.polling || len(w.waiters) == 0 {
 		return
@@ -176,11 +205,14 @@ func (w *Watch) schedule() {
 	})
 }
 
-// stalled returns the waiters that occupy a whole pool, and the name of its limit.
+// stalled returns the waiters, oldest first, if they occupy all connections of a pool. It also returns the name of the
+// setting that limits the pool. It returns nil if the pool is not stalled.
 func (w *Watch) stalled() (waiters []*Waiter, setting string) {
 	limit := 0
 	if db := w.DB.Load(); db == nil && w.MaxConns == 0 {
-		limit = int(w.Open.Load()) // only a queued holder shows that there is a limit
+		// The pool's limit is unknown, so assume that it has been reached. Only a queued lock holder can confirm that
+		// there is a limit.
+		limit = int(w.Open.Load())
 	} else if db != nil {
 		if stats := db.Stats(); stats.WaitCount > 0 {
 			limit = stats.MaxOpenConnections
@@ -198,7 +230,7 @@ func (w *Watch) stalled() (waiters []*Waiter, setting string) {
 	return nil, ""
 }
 
-// check fails a waiter if there is a deadlock.
+// check looks for a deadlock, and breaks it by making one waiter fail.
 func (w *Watch) check() {
 	waiters, setting := w.stalled()
 	if waiters == nil || !w.deadlocked(waiters) {
@@ -207,7 +239,7 @@ func (w *Watch) check() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if slices.ContainsFunc(waiters, func(waiter *Waiter) bool { return !slices.Contains(w.waiters, waiter) }) {
-		return // one has moved on meanwhile
+		return // a wait has ended in the meantime
 	}
 	if i := slices.IndexFunc(waiters, func(waiter *Waiter) bool { return waiter.Optional }); i >= 0 {
 		w.remove(waiters[i])
@@ -220,7 +252,9 @@ func (w *Watch) check() {
 	victim.Fail(w.failure)
 }
 
-// deadlocked reports whether each waiter waits for a queued transaction, perhaps through other waiters.
+// deadlocked reports whether every waiter is blocked by a transaction that is queued for a connection, either directly
+// or through other waiters. While a deadlock is suspected, it is enough that every waiter is blocked by some
+// transaction.
 func (w *Watch) deadlocked(waiters []*Waiter) bool {
 	w.mu.Lock()
 	age := grace

@@ -8,8 +8,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/undolog"
 )
 
-// attempts are the running rollbacks, one for each branch. A rollback may take longer than its phase-two request: it
-// then goes on, and the retried request waits for it.
+// attempts tracks the running rollbacks, so that at most one runs for each branch. A rollback may outlast the timeout
+// of its phase-two request. It then continues in the background, and the retried request waits for its result.
 type attempts struct {
 	all sync.WaitGroup
 
@@ -18,6 +18,7 @@ type attempts struct {
 	running map[undolog.Key]*attempt
 }
 
+// attempt is one running rollback.
 type attempt struct {
 	cancel context.CancelFunc
 	done   chan struct{}
@@ -26,8 +27,8 @@ type attempt struct {
 
 func newAttempts() *attempts { return &attempts{running: map[undolog.Key]*attempt{}} }
 
-// do runs work, or waits for the work that runs for the same branch. Work's
-// context ends with the data source, not with ctx.
+// do runs work and waits for its result. If a rollback of the same branch is already running, do waits for that
+// rollback instead. Cancelling ctx only ends the wait: the context of work lasts until the data source is closed.
 func (a *attempts) do(ctx context.Context, key undolog.Key, work func(context.Context) error) error {
 	mine := a.join(ctx, key, work)
 	if mine == nil {
@@ -41,6 +42,7 @@ func (a *attempts) do(ctx context.Context, key undolog.Key, work func(context.Co
 	}
 }
 
+// join returns the running rollback of the branch, and starts work if there is none. It returns nil after close.
 func (a *attempts) join(ctx context.Context, key undolog.Key, work func(context.Context) error) *attempt {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -64,7 +66,7 @@ func (a *attempts) join(ctx context.Context, key undolog.Key, work func(context.
 	return mine
 }
 
-// close ends the rollbacks that run; their local transactions are rolled back.
+// close cancels the running rollbacks and waits for them. Their local transactions are rolled back.
 func (a *attempts) close() {
 	a.mu.Lock()
 	a.closed = true

@@ -9,20 +9,25 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 )
 
-// maxSteps bounds the statements of one round trip.
+// maxSteps is the maximum number of statements in one round trip.
 const maxSteps = 64
 
-// batch is a dialect.Session in a transaction, which holds statements back until an answer is needed. They keep their
-// order, and nothing but further queries is sent behind a query whose answer has not been judged.
+// batch is a dialect.Session that pipelines the statements of one local transaction. It queues statements until a
+// result is needed, and then sends them together. The first attempt at a rollback uses it to save round trips.
+//
+// Statements are sent in the order in which they were queued. Only further deferred queries may be sent behind a query
+// whose result has not been checked yet, so no write relies on an unchecked result.
 type batch struct {
-	conn     *sidepool.Session
+	conn *sidepool.Session
+	// steps are the queued statements, and verdicts are the callbacks that check their results.
 	steps    []pipeline.Step
 	verdicts []verdict
-	// failure is the first error. Statements that seemed to succeed are lost with it, so every later call fails too.
+	// failure is the first error. It also invalidates queued statements whose calls have already returned success, so
+	// every later call fails too.
 	failure error
 }
 
-// verdict judges the answers to the steps from first to before end.
+// verdict is a callback that checks the results of the queued queries steps[first:end].
 type verdict struct {
 	first, end int
 	judge      func(answers [][][]any) error
@@ -30,10 +35,10 @@ type verdict struct {
 
 var _ dialect.WriteDeferrer = (*batch)(nil)
 
-// beginBatch returns nil if the driver cannot pipeline.
+// beginBatch returns a batch with BEGIN queued, or nil if the driver does not support pipelining.
 func beginBatch(conn *sidepool.Session, d dialect.Dialect) *batch {
 	var can bool
-	_ = conn.Raw(func(c any) error { // a connection that is gone cannot
+	_ = conn.Raw(func(c any) error { // if the connection is gone, can stays false
 		_, can = pipeline.Of(c).(pipeline.Batcher)
 		return nil
 	})
@@ -43,7 +48,8 @@ func beginBatch(conn *sidepool.Session, d dialect.Dialect) *batch {
 	return &batch{conn: conn, steps: []pipeline.Step{{Statement: dialect.Statement{SQL: d.Begin()}}}}
 }
 
-// deferQueries has judge called when the rows of each query have arrived. Its error fails the batch.
+// deferQueries queues queries. judge is called with the rows of each query when all of them have arrived. If it returns
+// an error, the batch fails.
 func (b *batch) deferQueries(queries []dialect.Statement, judge func(answers [][][]any) error) {
 	first := len(b.steps)
 	for _, q := range queries {
@@ -52,6 +58,7 @@ func (b *batch) deferQueries(queries []dialect.Statement, judge func(answers [][
 	b.verdicts = append(b.verdicts, verdict{first, len(b.steps), judge})
 }
 
+// DeferWrite queues a write. The batch fails unless the write affects exactly count rows.
 func (b *batch) DeferWrite(ctx context.Context, write dialect.Statement, count int64) error {
 	return b.add(ctx, pipeline.Step{Statement: write, Kind: pipeline.Write, Count: count})
 }
@@ -60,6 +67,7 @@ func (b *batch) deferCommand(ctx context.Context, command string) error {
 	return b.add(ctx, pipeline.Step{Statement: dialect.Statement{SQL: command}})
 }
 
+// add queues a step, after the results of all earlier queries have been checked.
 func (b *batch) add(ctx context.Context, step pipeline.Step) error {
 	if err := b.settle(ctx); err != nil {
 		return err
@@ -97,7 +105,7 @@ func (b *batch) commit(ctx context.Context) error {
 	return b.flush(ctx)
 }
 
-// settle returns when all deferred queries have been judged.
+// settle flushes the batch if it has deferred queries, so that all their results have been checked when it returns.
 func (b *batch) settle(ctx context.Context) error {
 	if len(b.verdicts) == 0 {
 		return b.failure
@@ -105,7 +113,7 @@ func (b *batch) settle(ctx context.Context) error {
 	return b.flush(ctx)
 }
 
-// flush sends all steps, and judges their answers. A verdict may send further queries.
+// flush sends all queued steps, and then calls the verdicts with their results. A verdict may send further queries.
 func (b *batch) flush(ctx context.Context) error {
 	steps, verdicts := b.steps, b.verdicts
 	b.steps, b.verdicts = nil, nil
@@ -124,7 +132,8 @@ func (b *batch) flush(ctx context.Context) error {
 	return b.failure
 }
 
-// send runs at least the first step.
+// send runs as many of the steps as fit into one round trip, and returns a result for each step that ran. If the driver
+// cannot pipeline the first step, send runs that step alone.
 func (b *batch) send(ctx context.Context, steps []pipeline.Step) (answers [][][]any, err error) {
 	err = b.conn.Raw(func(c any) (err error) {
 		answers, err = pipeline.Of(c).(pipeline.Batcher).Batch(ctx, steps)

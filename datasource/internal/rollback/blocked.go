@@ -11,8 +11,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
-// retryBlocked writes blocked rows until no more of them can be written. Foreign keys change the rows of several
-// tables together, so no order of the steps need suit all of them.
+// retryBlocked retries the rows that could not be restored because of a constraint violation, until it makes no more
+// progress. Foreign key actions change rows of several tables together, so there may be no order of the steps that
+// suits all rows.
 func (tx *transaction) retryBlocked(ctx context.Context) error {
 	for progress := true; progress; {
 		progress = false
@@ -34,8 +35,9 @@ func (tx *transaction) retryBlocked(ctx context.Context) error {
 	return nil
 }
 
-// breakCycle writes all blocked rows, or fails. Deleted rows that refer to each other in a cycle are inserted with NULL
-// in place of these references, and updated after the other blocked rows, which may refer to them.
+// breakCycle restores all remaining blocked rows, or returns an error. It handles deleted rows that reference each
+// other in a cycle. It first inserts these rows with NULL in place of the references. It then writes the other blocked
+// rows, which may reference them. Finally it restores the references with an UPDATE.
 func (tx *transaction) breakCycle(ctx context.Context) error {
 	var deleted, others []blockedRows
 	for _, b := range tx.blocked {
@@ -82,7 +84,7 @@ func (tx *transaction) breakCycle(ctx context.Context) error {
 	return nil
 }
 
-// refersToBlocked reports whether a column refers to a table with blocked rows.
+// refersToBlocked reports whether column is part of a foreign key from table to a table that has blocked rows.
 func (tx *transaction) refersToBlocked(table *schema.Table, column string) bool {
 	for _, b := range tx.blocked {
 		for _, key := range b.step.table.References {
@@ -94,14 +96,14 @@ func (tx *transaction) refersToBlocked(table *schema.Table, column string) bool 
 	return false
 }
 
-// updatesItself reports whether a table refers to itself with an ON UPDATE action.
+// updatesItself reports whether a table has a self-referencing foreign key with an ON UPDATE action.
 func updatesItself(table *schema.Table) bool {
 	return slices.ContainsFunc(table.References, func(key schema.Reference) bool {
 		return key.OnUpdate != schema.NoAction && belongsTo(key, table)
 	})
 }
 
-// belongsTo reports whether table is the referring side of a foreign key.
+// belongsTo reports whether table is the referencing (child) table of a foreign key.
 func belongsTo(key schema.Reference, table *schema.Table) bool {
 	return key.Table == table.Name && (key.Schema == "" || key.Schema == table.Schema)
 }

@@ -12,10 +12,13 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
-// rebaseDebit turns a debit into an ordinary step that adds its amounts to the current, locked rows.
+// rebaseDebit converts a debit into an ordinary step. A debit is an update of a counter column, such as stock = stock -
+// 3, under a shared global lock. Other transactions may have changed the counter since, so the before image cannot be
+// written back. Instead, the converted step adds the debited amounts to the current rows, which the caller has locked.
 func (tx *transaction) rebaseDebit(ctx context.Context, s *step, current image.Image) (err error) {
 	counters, timestamps := counter.Columns(s.table, s.Entry)
-	// Only its own after image shows that a migrated column is the same, and in the same unit.
+	// A migration may have replaced a counter column or changed its unit. The only proof that it has not is that the
+	// counter still equals the after image.
 	if s.doubt != nil || !tx.how.RetypeKeepsUnit && slices.ContainsFunc(counters, s.isRetyped) {
 		left := mapFields(s.After, func(f image.Field) image.Field {
 			if !f.Key && !slices.Contains(counters, f.Name) {
@@ -40,8 +43,9 @@ func (tx *transaction) rebaseDebit(ctx context.Context, s *step, current image.I
 	return nil
 }
 
-// wroteEarlier reports whether the global transaction may have changed a debited row before, under an exclusive lock.
-// The undo of that change would take the debit's timestamps for a dirty write.
+// wroteEarlier reports whether the global transaction may have changed a debited row earlier, under an exclusive lock.
+// If so, the timestamps that the debit set must be restored too. Otherwise the undo of the earlier change would mistake
+// them for a dirty write.
 func (tx *transaction) wroteEarlier(ctx context.Context, debit *step) (bool, error) {
 	for _, s := range tx.steps {
 		if s == debit {
@@ -57,7 +61,7 @@ func (tx *transaction) wroteEarlier(ctx context.Context, debit *step) (bool, err
 	if err := tx.enter(ctx, undo.Entry{}); err != nil { // the statement's role may not read undo_log
 		return false, err
 	}
-	// Later branches have been undone.
+	// Later branches have been undone already, so the remaining records belong to earlier branches.
 	records, complete, err := tx.log.Remaining(ctx, tx.Session, tx.xid)
 	if err = cmp.Or(err, tx.enter(ctx, debit.Entry)); err != nil {
 		return false, fmt.Errorf("look for earlier changes of table %s: %w", debit.table.Name, err)
@@ -70,7 +74,9 @@ func (tx *transaction) wroteEarlier(ctx context.Context, debit *step) (bool, err
 	return !complete, nil
 }
 
-// follows reports whether an ordinary entry may have rows of the step. Java's keys may have other types than ours.
+// follows reports whether e is an ordinary entry (not a debit) that may have changed any of the step's rows. java is
+// set if a Java service wrote e. Java's key values may have different types from ours, so its rows are assumed to
+// overlap if the table matches.
 func (s *step) follows(e undo.Entry, java bool) bool {
 	t, name := s.table, e.After.Table
 	name = strings.Trim(name[strings.LastIndexByte(name, '.')+1:], "`\"")

@@ -14,8 +14,9 @@ import (
 	"github.com/qiao-tx/qiao/internal/rowdiff"
 )
 
-// Describe reads a record, and adapts it to its tables as a rollback would. It changes nothing, and returns nil if there
-// is no such record.
+// Describe returns the changes in an undo record as data, so that repair SQL can be generated for a transaction that
+// the coordinator has lost. It adapts the record to the current table definitions, as a rollback would, but changes
+// nothing. It returns nil if the record does not exist.
 func (r *Runner) Describe(ctx context.Context, key undolog.Key) (described *rowdiff.Record, err error) {
 	err = r.pool.InTransaction(ctx, func(s dialect.Session) error {
 		record, keys, err := r.log.Read(ctx, s, key)
@@ -62,7 +63,8 @@ func (tx *transaction) describeStep(s *step) (rows []rowdiff.RecordedRow, err er
 	return rows, nil
 }
 
-// describeUpdate lists the columns that have changed, without those that the database sets by itself.
+// describeUpdate describes the rows of an UPDATE. It lists only the changed columns, and omits columns that the
+// database sets automatically.
 func (tx *transaction) describeUpdate(s *step) (rows []rowdiff.RecordedRow, err error) {
 	before := image.Untimed(s.table, s.Before)
 	after, err := image.Matching(s.table, s.After, before)
@@ -76,7 +78,8 @@ func (tx *transaction) describeUpdate(s *step) (rows []rowdiff.RecordedRow, err 
 	for i, row := range before.Rows {
 		updated := tx.describeRow(s, rowdiff.Updated, row, after.Rows[i])
 		updated.Debit = s.Extension == undo.Debit
-		updated.Manual = updated.Manual || len(s.table.Cascades(s.Assigned())) > 0 // it might change rows that have come since
+		// A cascade might change rows that were added after the statement.
+		updated.Manual = updated.Manual || len(s.table.Cascades(s.Assigned())) > 0
 		updated.Columns = slices.DeleteFunc(updated.Columns, func(c rowdiff.ChangedColumn) bool {
 			return c.Before.Type == "" || c.Before == c.After || slices.Contains(timestamps, c.Name)
 		})
@@ -87,7 +90,7 @@ func (tx *transaction) describeUpdate(s *step) (rows []rowdiff.RecordedRow, err 
 	return rows, nil
 }
 
-// describeRow takes nil for a version in which the row does not exist.
+// describeRow describes the change of one row. before is nil for an inserted row, and after is nil for a deleted row.
 func (tx *transaction) describeRow(s *step, change string, before, after image.Row) rowdiff.RecordedRow {
 	t := s.table
 	row := rowdiff.ChangedRow{Schema: t.Schema, Table: t.Name, Change: change, Manual: len(s.retyped) > 0 || s.doubt != nil}
@@ -107,7 +110,8 @@ func (tx *transaction) describeRow(s *step, change string, before, after image.R
 	return rowdiff.RecordedRow{ChangedRow: row}
 }
 
-// childrenOf describes the rows that refer to a row by a foreign key with an ON DELETE action.
+// childrenOf returns the table and the foreign key values of rows that would be affected by deleting row, for each
+// foreign key with an ON DELETE action.
 func (tx *transaction) childrenOf(s *step, row image.Row) (children []rowdiff.ChangedRow) {
 	for _, key := range s.table.Cascades(nil) {
 		child := rowdiff.ChangedRow{Schema: key.Schema, Table: key.Table}

@@ -20,20 +20,24 @@ import (
 )
 
 const (
-	// reportBudget is what the rows of a report may take, beside its other fields.
+	// reportBudget is the number of bytes available for the rows of a report. The remainder is reserved for its other
+	// fields.
 	reportBudget = rowdiff.MaxBytes - 200
-	// A row that exceeds the budget is reported with cutColumns columns and cutBytes of each value.
+	// A row that alone exceeds reportBudget is truncated to cutColumns columns, and each value to cutBytes bytes.
 	cutColumns, cutBytes = 8, 64
 )
 
-// rowVersions is a row before the branch, after it, and now. A version is nil where there is no row.
+// rowVersions holds three versions of a row: before the branch, after the branch, and as the rollback found it. A
+// version is nil if the row did not exist at that time.
 type rowVersions struct {
 	step                 *step
 	key                  []image.Field
 	before, after, found image.Row
 }
 
-// withDifferences adds the changed rows of the steps that are not undone yet to the error of the last of them.
+// withDifferences attaches a report of the dirty rows to the error dirty, so that an operator can repair them. Rows are
+// dirty if another writer has changed them since phase one. steps are the steps that have not been undone yet, and the
+// last of them has caused the error.
 func (tx *transaction) withDifferences(ctx context.Context, steps []*step, dirty error) error {
 	report := rowdiff.Differences{ID: rand.Text(), Dialect: tx.Dialect.ID().String(), Undone: errors.Is(dirty, errUndone)}
 	left := reportBudget
@@ -58,8 +62,11 @@ func (tx *transaction) withDifferences(ctx context.Context, steps []*step, dirty
 	return &rowdiff.Error{Err: dirty, Differences: report}
 }
 
-// versions follows the rows of dirty steps back to the start of the branch, so that one repair covers all statements.
-// It stops at a step whose images do not say what the rollback expects; a later attempt reports the rest.
+// versions collects the rows of the dirty steps, and traces each row back to the start of the branch, so that one
+// repair covers all statements.
+//
+// It stops at a debit or at a step that a migration may have affected, because their images do not show which values
+// the rollback expects. A later attempt reports the remaining rows.
 func (tx *transaction) versions(ctx context.Context, steps []*step) (all []*rowVersions) {
 	seen := map[string]*rowVersions{}
 	for _, s := range slices.Backward(steps) {
@@ -91,7 +98,8 @@ func (tx *transaction) versions(ctx context.Context, steps []*step) (all []*rowV
 	return all
 }
 
-// overlay completes a before image, which has only the columns that its statement changed.
+// overlay completes the before image of a row, which has only the columns that its statement changed. The other columns
+// are taken from later, a later version of the same row.
 func overlay(before, later image.Row) image.Row {
 	if before == nil {
 		return nil
@@ -105,8 +113,9 @@ func overlay(before, later image.Row) image.Row {
 	return whole
 }
 
+// identify returns a row's primary key, and an id made of the table name and that key.
 func (s *step) identify(row image.Row) (id string, key []image.Field) {
-	key, _ = row.Key(s.table) // the rows were read by it
+	key, _ = row.Key(s.table) // cannot fail: the rows were read by this key
 	id = s.table.FullName()
 	for _, f := range key {
 		id += strconv.Quote(image.KeyText(f.Value))
@@ -114,6 +123,7 @@ func (s *step) identify(row image.Row) (id string, key []image.Field) {
 	return id, key
 }
 
+// byKey indexes the rows of an image by the id that identify returns.
 func (s *step) byKey(img image.Image) map[string]image.Row {
 	rows := make(map[string]image.Row, len(img.Rows))
 	for _, row := range img.Rows {
@@ -123,7 +133,8 @@ func (s *step) byKey(img image.Image) map[string]image.Row {
 	return rows
 }
 
-// describe reports how a row differs, with at most limit bytes of each value.
+// describe compares the row as it was found with its after image, and returns the difference for the report. Values
+// longer than limit bytes are truncated.
 func (tx *transaction) describe(v *rowVersions, limit int) (row rowdiff.ChangedRow, differs bool) {
 	t := v.step.table
 	row = rowdiff.ChangedRow{
@@ -149,7 +160,7 @@ func (tx *transaction) describe(v *rowVersions, limit int) (row rowdiff.ChangedR
 		column := rowdiff.ChangedColumn{
 			Name: c.Name, Before: tx.value(c, v.before, limit), After: tx.value(c, v.after, limit), Found: tx.value(c, v.found, limit),
 		}
-		if column.After.Type == "" && column.Found.Type == "" { // the images lack it
+		if column.After.Type == "" && column.Found.Type == "" { // the images lack this column
 			row.Manual = row.Manual || !c.Stamped
 			continue
 		}
@@ -158,7 +169,8 @@ func (tx *transaction) describe(v *rowVersions, limit int) (row rowdiff.ChangedR
 	return row, row.Change != rowdiff.Updated || len(row.Columns) > 0
 }
 
-// columnDiffers compares one column as the rollback does.
+// columnDiffers reports whether the current value of a column differs from the after image, by the same rules as the
+// rollback's own comparison.
 func (tx *transaction) columnDiffers(v *rowVersions, name string) bool {
 	f, imaged := v.after.Field(name)
 	if !imaged {
@@ -169,7 +181,8 @@ func (tx *transaction) columnDiffers(v *rowVersions, name string) bool {
 	return difference != nil
 }
 
-// value returns the zero value if the row lacks the column.
+// value formats a row's value in column c for a report. It truncates a value that is longer than limit bytes or is not
+// valid UTF-8. It returns the zero value if the row lacks the column.
 func (tx *transaction) value(c schema.Column, row image.Row, limit int) (v rowdiff.ColumnValue) {
 	f, ok := row.Field(c.Name)
 	if !ok {
@@ -177,7 +190,7 @@ func (tx *transaction) value(c schema.Column, row image.Row, limit int) (v rowdi
 	}
 	v.Type, v.Text = tx.valueText(c, f.Value, limit)
 	if _, local := f.Value.(image.Timestamp); local && tx.how.EnterUTC != "" && tx.how.Zoned(c.DatabaseType) {
-		v.Cut = !tx.inUTC // its zone is not known
+		v.Cut = !tx.inUTC // otherwise the value's time zone is unknown
 	}
 	if len(v.Text) > limit || !utf8.ValidString(v.Text) {
 		v.Text, v.Cut = strings.ToValidUTF8(v.Text[:min(len(v.Text), cutBytes)], "\ufffd"), true
@@ -185,6 +198,7 @@ func (tx *transaction) value(c schema.Column, row image.Row, limit int) (v rowdi
 	return v
 }
 
+// valueText returns the rowdiff type of a value, and its text.
 func (tx *transaction) valueText(c schema.Column, value any, limit int) (kind, text string) {
 	arg := image.Arg(tx.Dialect.ID(), c, value)
 	base, _, _ := strings.Cut(c.DatabaseType, "(")

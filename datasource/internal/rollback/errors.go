@@ -8,13 +8,15 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// ErrDirty means that rows were changed outside global transactions. The error is a *DirtyError.
+// ErrDirty means that the branch's rows were changed outside of global transactions after phase one, so the rollback
+// would overwrite that change. The actual error is a *DirtyError.
 var ErrDirty = errors.New("the rows were changed by others")
 
-// DirtyError is the evidence of a rollback that would have overwritten somebody else's change.
+// DirtyError describes the rows that stopped a rollback because another writer had changed them.
 type DirtyError struct {
+	// Difference is the first mismatch that was found.
 	Difference image.Difference
-	// Rows has a line for each such row, with its values before the global transaction, after it, and now.
+	// Rows has one line for each dirty row, with its values before the global transaction, after it, and now.
 	Rows string
 }
 
@@ -29,14 +31,19 @@ func (e *DirtyError) Error() string {
 // Is makes errors.Is(err, ErrDirty) true.
 func (e *DirtyError) Is(target error) bool { return target == ErrDirty }
 
-// ErrHidden is retried: another service may see the rows, or the permission may come back.
+// ErrHidden means that row-level security keeps the rollback from seeing or changing its rows. The rollback is retried,
+// because another service may be able to see the rows, or the permission may be restored.
 var ErrHidden = errors.New("row-level security hides rows from the rollback, or keeps it from changing them")
 
 func hidden(table *schema.Table) error { return fmt.Errorf("table %s: %w", table.Name, ErrHidden) }
 
-// errUnaccounted is final: a retry might reach an older process, which would report success.
+// errUnaccounted means that the table's definition differs from the recorded one in a way that makes the undo unsafe,
+// for example by a new trigger. The rollback is not retried automatically: a retry might reach a process of an older
+// release, which would report success.
 var errUnaccounted = errors.New("the undo record does not account for the table's definition")
 
+// unaccounted returns an errUnaccounted for the table of a step. finding describes the problem, and remedy says how an
+// operator can fix it.
 func unaccounted(s *step, finding, remedy string) error {
 	return fmt.Errorf("%w: table %s %s: %s, then retry the rollback; or restore the rows by hand and resolve the transaction",
 		errUnaccounted, s.table.Name, finding, remedy)

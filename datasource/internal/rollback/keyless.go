@@ -13,7 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Bounds of the rows that one scan of a table without a key looks for.
+// A table without a primary key has to be scanned to find inserted rows. These constants limit one scan: the number of
+// rows that it looks for, their number of values and their size, and the size of the prefilter's IN list.
 const (
 	scanRows    = 100
 	scanValues  = 5000
@@ -21,15 +22,18 @@ const (
 	filterBytes = 512 << 10
 )
 
-// copies is a row, and how often a statement inserted it.
+// copies represents identical rows that a statement inserted into a table without a key. n is their number.
 type copies struct {
 	row image.Row
 	id  string // see exactID
 	n   int64
 }
 
-// undoKeyless deletes as many rows with exactly the inserted values as were inserted. Nothing distinguishes equal rows,
-// so it does not matter whose they are. A missing row is dirty: it may have been updated rather than deleted.
+// undoKeyless undoes an INSERT into a table without a primary key. For each inserted row, it deletes one row with
+// exactly the same values. Identical rows cannot be distinguished, so it does not matter who inserted the row that is
+// deleted.
+//
+// A missing row counts as dirty, because another writer may have updated it rather than deleted it.
 func (tx *transaction) undoKeyless(ctx context.Context, s *step) error {
 	if len(s.After.Rows) == 0 {
 		return nil
@@ -63,11 +67,11 @@ func (tx *transaction) undoKeyless(ctx context.Context, s *step) error {
 	return nil
 }
 
-// exactID is the same for rows whose values have the same types and spelling.
+// exactID returns a string that is equal for two rows if their values have the same types and the same spelling.
 func exactID(row image.Row) string {
 	var id []byte
 	for _, f := range row {
-		switch v := f.Value.(type) { // these may come back from a record as other types
+		switch v := f.Value.(type) { // Normalize the types that may be decoded from an undo record as a different type.
 		case image.Moment:
 			f.Value = v.Local
 		case image.Time:
@@ -80,7 +84,7 @@ func exactID(row image.Row) string {
 	return string(id)
 }
 
-// countCopies counts equal rows, the last row first.
+// countCopies groups identical rows and counts them. The result starts with the last row.
 func countCopies(rows []image.Row) (all []*copies) {
 	seen := map[string]*copies{}
 	for _, row := range slices.Backward(rows) {
@@ -94,7 +98,8 @@ func countCopies(rows []image.Row) (all []*copies) {
 	return all
 }
 
-// scans splits rows into batches of at most limit.
+// scans splits rows into batches for one table scan each. A batch has at most limit rows, and about scanBytes bytes at
+// most.
 func scans(rows []*copies, limit int) (batches [][]*copies) {
 	size := 0
 	for _, c := range rows {
@@ -107,8 +112,9 @@ func scans(rows []*copies, limit int) (batches [][]*copies) {
 	return batches
 }
 
-// deleteUnshared saves scans: it deletes at once those rows of which the table has only the inserted copies, and returns
-// the others.
+// deleteUnshared deletes several distinct rows with one statement, to save table scans. It can do so for rows of which
+// the table has exactly as many copies as the branch inserted. It returns the remaining rows, which the caller must
+// delete individually.
 func (tx *transaction) deleteUnshared(ctx context.Context, table *schema.Table, batch []*copies) (rest []*copies, err error) {
 	if len(batch) <= 2 {
 		return batch, nil
@@ -139,7 +145,8 @@ func (tx *transaction) deleteUnshared(ctx context.Context, table *schema.Table, 
 	return rest, tx.deleteExactly(ctx, table, expected, where, args)
 }
 
-// deleteExactly fails, so that the rollback is retried, unless n rows meet the condition.
+// deleteExactly deletes the rows that match the condition. If their number is not n, it returns an error, so that the
+// rollback is retried.
 func (tx *transaction) deleteExactly(ctx context.Context, table *schema.Table, n int64, where string, args []any) error {
 	deleted, err := tx.Session.Exec(ctx, "DELETE FROM "+table.Quoted(tx.Dialect.ID())+" WHERE "+where, args...)
 	if err == nil && deleted < n && table.Policies {
@@ -151,14 +158,16 @@ func (tx *transaction) deleteExactly(ctx context.Context, table *schema.Table, n
 	return err
 }
 
+// whereAny returns a condition that matches any row of the batch, and appends its arguments to args.
 func (tx *transaction) whereAny(table *schema.Table, batch []*copies, args []any) (string, []any) {
 	filter, args := tx.prefilter(table, batch, args)
 	conditions, args := tx.whereRows(table, batch, args)
 	return filter + " AND (" + strings.Join(conditions, " OR ") + ")", args
 }
 
-// prefilter is an IN list for the simple column that varies most. That rules out most rows at once, whereas the database
-// tries other conditions one by one.
+// prefilter returns an IN condition on the integer, UUID or VARCHAR column that has the most distinct values in the
+// batch, or "1 = 1" if there is none. An IN list rules out most rows of the table quickly, whereas the database
+// evaluates conditions joined by OR one by one.
 func (tx *transaction) prefilter(table *schema.Table, batch []*copies, args []any) (string, []any) {
 	d, filter := tx.Dialect.ID(), "1 = 1"
 	var column schema.Column
@@ -180,7 +189,8 @@ func (tx *transaction) prefilter(table *schema.Table, batch []*copies, args []an
 	return filter, args
 }
 
-// simpleValues returns the distinct values of the i-th field, or nil unless IN certainly finds all of them.
+// simpleValues returns the distinct values of the i-th field of the rows. It returns nil if an IN list is not certain
+// to match all these values, or would be too long.
 func simpleValues(column schema.Column, batch []*copies, i int) (distinct []any) {
 	seen, size := map[any]bool{}, 0
 	for _, c := range batch {
@@ -204,6 +214,7 @@ func simpleValues(column schema.Column, batch []*copies, i int) (distinct []any)
 	return distinct
 }
 
+// whereRows returns one condition for each row of the batch, and appends their arguments to args.
 func (tx *transaction) whereRows(table *schema.Table, batch []*copies, args []any) (conditions []string, _ []any) {
 	for _, c := range batch {
 		where, more := image.WhereRow(tx.Dialect.ID(), table, c.row, len(args)+1)
@@ -212,13 +223,15 @@ func (tx *transaction) whereRows(table *schema.Table, batch []*copies, args []an
 	return conditions, args
 }
 
+// deleteCopies deletes c.n rows with the values of c.row. It returns a DirtyError if the table has fewer, or if newer
+// columns make it unclear which rows to delete.
 func (tx *transaction) deleteCopies(ctx context.Context, table *schema.Table, c *copies) error {
 	where, args := image.WhereRow(tx.Dialect.ID(), table, c.row, 1)
 	added := slices.DeleteFunc(image.Columns(table), func(column schema.Column) bool {
 		_, recorded := c.row.Field(column.Name)
 		return recorded || column.Generated
 	})
-	if len(added) > 0 { // rows that were equal may differ in columns that a migration has added
+	if len(added) > 0 { // Rows that were identical may differ in columns that a migration has added since.
 		rows, err := tx.Session.Query(ctx, "SELECT "+tx.Dialect.SelectList("", added)+" FROM "+table.Quoted(tx.Dialect.ID())+
 			" WHERE "+where+tx.Dialect.ForUpdate(dialect.LockRow, ""), args...)
 		if err != nil {

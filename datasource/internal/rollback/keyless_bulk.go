@@ -13,20 +13,22 @@ import (
 )
 
 const (
-	// bulkRows bounds the distinct rows of one bulk deletion.
+	// bulkRows is the maximum number of distinct rows in one bulk deletion.
 	bulkRows = 10_000
-	// bulkExcess bounds how many rows it reads for each that it looks for.
+	// bulkExcess is the maximum number of rows that a bulk deletion reads for each row that it looks for.
 	bulkExcess = 4
 )
 
-// mergeKeyless moves the rows of INSERTs into a table without a key to the last of them, so that they share their
-// scans. They are then deleted early, so nothing may depend on them.
+// mergeKeyless merges the steps that insert into the same table without a key, so that they share their table scans. It
+// moves the rows to the last of these steps, which is undone first. The rows are thus deleted earlier than usual, so it
+// only merges if no foreign key, trigger or policy can depend on them.
 func mergeKeyless(steps []*step) {
 	last := map[*schema.Table]*step{}
 	sameName := func(a, b image.Field) bool { return a.Name == b.Name }
 	for _, s := range steps {
 		switch t := s.table; {
-		case t.Policies || slices.ContainsFunc(t.Triggers, func(r schema.Trigger) bool { return !r.Local }): // these may read any table
+		case t.Policies || slices.ContainsFunc(t.Triggers, func(r schema.Trigger) bool { return !r.Local }):
+			// policies and triggers may read any table
 			clear(last)
 		case s.Extension == undo.Keyless && len(t.References) == 0 && len(s.After.Rows) > 0:
 			if earlier := last[t]; earlier != nil && slices.EqualFunc(earlier.After.Rows[0], s.After.Rows[0], sameName) {
@@ -37,8 +39,9 @@ func mergeKeyless(steps []*step) {
 	}
 }
 
-// deleteInBulk matches many rows in memory, since the database would need a scan for every few. It returns those that
-// it has not deleted, which are left to the database's own comparison.
+// deleteInBulk deletes a large number of rows from a table without a key. It reads candidate rows and matches them in
+// memory, because matching them in SQL would take a table scan for every few rows. It returns the rows that it has not
+// deleted, which the caller then matches in SQL.
 func (tx *transaction) deleteInBulk(ctx context.Context, table *schema.Table, all []*copies) ([]*copies, error) {
 	columns := slices.DeleteFunc(image.Columns(table), func(c schema.Column) bool { return c.Generated })
 	sameName := func(c schema.Column, f image.Field) bool { return c.Name == f.Name }
@@ -55,7 +58,7 @@ func (tx *transaction) deleteInBulk(ctx context.Context, table *schema.Table, al
 			return nil, err
 		}
 		rows, err := tx.Decode(table, columns, found, 1)
-		if err != nil || len(found) == limit { // rows of others are in the way
+		if err != nil || len(found) == limit { // too many unrelated rows pass the filter
 			continue
 		}
 		if tags, n := takeTags(batch, found, rows); n > 0 {
@@ -67,7 +70,11 @@ func (tx *transaction) deleteInBulk(ctx context.Context, table *schema.Table, al
 	return slices.DeleteFunc(all, func(c *copies) bool { return c.n == 0 }), nil
 }
 
-// takeTags returns the tags, from the first column of found, all of whose n rows are wanted. It deducts these from batch.
+// takeTags selects the rows for a bulk deletion. found is the result of the scan, whose first column is a tag by which
+// a DELETE can address the row (see RowTag of the dialect). rows is the same result, decoded.
+//
+// Several rows may share a tag, so a tag is selected only if all its rows are to be deleted. takeTags returns the
+// selected tags and the number of their rows, and subtracts these rows from the counts in batch.
 func takeTags(batch []*copies, found [][]any, rows image.Image) (tags []string, n int64) {
 	wanted, tagged := map[string]*copies{}, map[string][]*copies{}
 	for _, c := range batch {

@@ -16,23 +16,28 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
-// migration is how a table differs from the one that a statement found.
+// migration describes how a table's definition has changed between a statement and its rollback.
 type migration struct {
-	// retyped has the former type of each column whose type has changed, by its present name in lower case.
+	// retyped holds the former type of each column whose type has changed. The key is the column's current name in
+	// lower case.
 	retyped map[string]string
-	// rekeyed means that the key of the entry is not the table's any more.
+	// rekeyed is set if the primary key in the undo entry is no longer the table's primary key.
 	rekeyed bool
-	// doubt is the error for rows that do not equal the after image, if the migration may be the reason.
+	// doubt is set if the migration itself could make the rows differ from the after image, for example because a
+	// column is only presumed to have been renamed. If the rows then differ, the rollback returns this error instead of
+	// treating them as dirty or as already undone.
 	doubt error
 }
 
-// checkedTable is a table as it is now, as far as need goes.
+// checkedTable is a table definition that this transaction has verified to be current. need says which parts of it were
+// verified.
 type checkedTable struct {
 	*schema.Table
 	need meta.Need
 }
 
-// table returns a table as it is now, and keeps migrations of it out.
+// table returns the current definition of a table, verified to the extent that need requires. It also takes the table
+// lock that blocks migrations until the transaction ends.
 func (tx *transaction) table(ctx context.Context, schemaName, name string, need meta.Need) (*schema.Table, error) {
 	key := [3]string{schemaName, name, tx.path}
 	if t := tx.tables[key]; t.need >= need {
@@ -49,7 +54,9 @@ func (tx *transaction) table(ctx context.Context, schemaName, name string, need 
 	return t, nil
 }
 
-// checkTable probes a cached table. In a batch the probe travels with the table's rows, and fails the attempt if need be.
+// checkTable returns a table from the cache, and probes the database to verify that the definition is current. In a
+// batch, the probe is deferred and sent together with the queries for the table's rows. If it shows that the definition
+// is stale, the attempt fails.
 func (tx *transaction) checkTable(ctx context.Context, schemaName, name string, need meta.Need) (*schema.Table, error) {
 	if tx.batch == nil {
 		return tx.cache.CurrentIn(ctx, tx.Session, tx.path, schemaName, name, need)
@@ -77,6 +84,7 @@ func (tx *transaction) checkTable(ctx context.Context, schemaName, name string, 
 	return t, nil
 }
 
+// tableOf returns the current definition of the table that an entry has changed.
 func (tx *transaction) tableOf(ctx context.Context, e undo.Entry) (*schema.Table, error) {
 	schemaName, name := "", rowsOf(e).Table
 	if tx.how.TableName != nil {
@@ -97,7 +105,8 @@ func (tx *transaction) tableOf(ctx context.Context, e undo.Entry) (*schema.Table
 	return tx.table(ctx, schemaName, name, meta.NeedOf(t, renamed, assigned))
 }
 
-// newStep adapts an entry to its table. utc is its twin in undolog.Stored.UTC.
+// newStep adapts an undo entry to the current definition of its table, taking account of renamed columns, changed types
+// and a changed primary key. utc is the corresponding entry of undolog.Stored.UTC.
 func (tx *transaction) newStep(ctx context.Context, e, utc undo.Entry) (*step, error) {
 	if err := tx.enter(ctx, e); err != nil {
 		return nil, err
@@ -117,7 +126,8 @@ func (tx *transaction) newStep(ctx context.Context, e, utc undo.Entry) (*step, e
 	for i, name := range s.Set {
 		s.Set[i] = cmp.Or(names[name], name)
 	}
-	// The recorded key is the one that is locked, and the only one that every image has.
+	// Find the rows by the recorded key, even if the table has a different key now. The global locks are on the
+	// recorded key, and it is the only key that every image contains.
 	key := keyOf(s.Entry)
 	isOther := func(column string) bool { return !table.IsKey(column) }
 	if s.rekeyed = len(key) > 0 && (len(key) != len(table.PrimaryKey) || slices.ContainsFunc(key, isOther)); s.rekeyed {
@@ -150,7 +160,8 @@ func keyOf(e undo.Entry) (key []string) {
 	return key
 }
 
-// checkReplaced looks at another table of the same name. A copy will do, as after a restore or an online migration.
+// checkReplaced handles a table that has been replaced by another table of the same name. The rollback may continue if
+// the new table is a copy with the same rows, as after a restore or an online migration.
 func (tx *transaction) checkReplaced(ctx context.Context, s *step) error {
 	replaced := unaccounted(s, "was replaced by one without its rows", "put the former table or its rows back")
 	if s.Kind == sqlparse.Delete {
@@ -161,13 +172,14 @@ func (tx *transaction) checkReplaced(ctx context.Context, s *step) error {
 		return err
 	}
 	former, err := tx.how.ColumnSlots(ctx, tx.Session, s.Shape.OID)
-	if len(former) > 0 { // the change may live on there
+	if len(former) > 0 { // the former table still exists, and may still contain the change
 		s.doubt = replaced
 	}
 	return err
 }
 
-// checkKey refuses rows that the recorded key does not tell apart.
+// checkKey returns an error if the table's primary key has changed and several of the current rows have the same value
+// of the recorded key.
 func (s *step) checkKey(current image.Image) error {
 	if !s.rekeyed {
 		return nil

@@ -11,13 +11,16 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 )
 
-// errOtherDatabase keeps a rollback waiting for a service that would see its record.
+// errOtherDatabase is returned when the undo record is missing, but this service may be connected to a different
+// database than phase one was. The coordinator retries the rollback until it reaches a service that would see the
+// record.
 var errOtherDatabase = errors.New("this service finds no undo record, but the branch may have run on another database of the same name; " +
 	"start the service that registered the branch, and give different databases different ResourceIDs. " +
 	"If its database is gone, or has no record of this XID in undo_log, stop the transaction's retries and then resolve the branch")
 
-// Origin says where phase one of a branch ran. The coordinator keeps it with the branch, because a resource id such as
-// db:5432/app may mean several databases.
+// Origin identifies the database server and the application that ran phase one of a branch. The coordinator stores it
+// with the branch. It is needed because a resource id such as db:5432/app may refer to different databases in different
+// services.
 type Origin struct {
 	dialect.Fingerprint
 	// Application is a hash of the application's id, so that its length and characters fit every store.
@@ -30,9 +33,11 @@ func HashApplication(id string) string {
 	return base64.RawURLEncoding.EncodeToString(sum[:6])
 }
 
+// branchData is the JSON form of an AT branch's application data.
 type branchData struct {
 	Origin *Origin `json:"qiao-origin"`
-	// Guarded is read by ext.Guarded. undo.Entry.GoOnly keeps its promise.
+	// Guarded promises the coordinator that a Java service will either undo the record exactly or fail to read it (see
+	// ext.Guarded). undo.Entry.GoOnly implements that guarantee.
 	Guarded bool `json:"qiao-guarded"`
 }
 
@@ -42,7 +47,7 @@ func (o Origin) ApplicationData() string {
 	return string(data)
 }
 
-// originOf decodes a branch's application data. It returns nil if that has no origin.
+// originOf returns the origin in a branch's application data, or nil if there is none.
 func originOf(applicationData string) *Origin {
 	var data branchData
 	if json.Unmarshal([]byte(applicationData), &data) != nil {
@@ -51,9 +56,11 @@ func originOf(applicationData string) *Origin {
 	return data.Origin
 }
 
-// sameDatabase reports whether a service of origin o sees what one of the other origin has committed. Nothing in a
-// server distinguishes a promoted replica from a copy, so only the branch's own application may follow it to another
-// server, and only if the data is not known to be unrelated.
+// sameDatabase reports whether a service with origin o sees the data that a service with origin other has committed.
+// That is the case if both use the same server.
+//
+// A different server may be a promoted replica, but nothing distinguishes a promoted replica from a copy. So it is
+// accepted only for the branch's own application, and only if its data is not known to be unrelated.
 func (o Origin) sameDatabase(other Origin) bool {
 	if o.Server != "" && o.Server == other.Server {
 		return true
@@ -62,8 +69,9 @@ func (o Origin) sameDatabase(other Origin) bool {
 	return o.Application == other.Application && !unrelated
 }
 
-// wouldSeeRecord reports whether a missing record proves that a branch has changed nothing. Branches of Java and of
-// earlier releases have no origin, so the resource id alone speaks for them.
+// wouldSeeRecord reports whether this service, whose origin is own, would see the undo record of a branch if it
+// existed. Only then does a missing record prove that the branch has changed nothing. Branches from Java and from
+// earlier releases have no origin, so for them the matching resource id has to suffice.
 func (r *Runner) wouldSeeRecord(ctx context.Context, own Origin, branch *Origin) (bool, error) {
 	if branch == nil || own.sameDatabase(*branch) {
 		return true, nil

@@ -11,18 +11,21 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
-// outsideWriters says how a rollback treats writers outside of global transactions, and what it has found of them.
+// outsideWriters holds the options for handling changes by writers outside of global transactions, and records the
+// changes of such writers that the rollback has found.
 type outsideWriters struct {
-	// changedOnly accepts their changes of columns that an UPDATE left alone.
+	// changedOnly tolerates outside changes to columns that an UPDATE neither assigned nor changed. See
+	// Options.CompareChangedOnly.
 	changedOnly bool
-	// stopIfUndone makes rows dirty that they have given the values of the before image.
+	// stopIfUndone treats rows as dirty if an outside writer has set them to the values of the before image. See
+	// checkUndone.
 	stopIfUndone bool
-	// dryRun ends a rollback that would succeed with errDryRun.
+	// dryRun makes a rollback that would succeed fail with errDryRun, so that it does not commit.
 	dryRun bool
 
-	// undone is the first row that they have given the values of the before image.
+	// undone is the first row that an outside writer has set to the values of the before image.
 	undone *image.Difference
-	// otherColumns means that changedOnly might have kept the rollback from stopping.
+	// otherColumns is set if the rollback stopped at dirty rows that changedOnly might have tolerated.
 	otherColumns bool
 }
 
@@ -35,13 +38,17 @@ var (
 const changedOnlyAdvice = "only columns that the statements left alone differ: with datasource.Config.CompareChangedOnly, " +
 	"a retry rolls this branch back and keeps them"
 
-// checkUndone looks at a step whose rows equal its before image. If a sale took 1 and a job added 1, to leave them
-// alone loses the job's change.
+// checkUndone examines a step whose rows already equal its before image. This can be a coincidence that hides an
+// outside writer's change. For example, the branch reduced the stock from 10 to 9, and then a job added 1. The correct
+// result is 11, so leaving the stock at 10 loses the job's change.
+//
+// checkUndone records such rows in tx.outside.undone. It returns an error for them only if stopIfUndone is set.
 func (tx *transaction) checkUndone(s *step, current image.Image) error {
 	if s.initial == nil {
 		return nil
 	}
-	// Rows that were different at first have been restored by a cascade or a trigger of this rollback.
+	// If the rows differed from the before image when the rollback began, one of its own cascades or triggers has
+	// restored them.
 	if difference, err := tx.compare(s, s.Before, *s.initial); err != nil || difference != nil {
 		return err
 	}
@@ -70,14 +77,14 @@ func (s *step) changes(column string) bool {
 	return found
 }
 
-// mayBeRevertedBy reports whether a later step can explain that the branch itself left the rows of s as it found them.
-// The undo of that step has then checked them.
+// mayBeRevertedBy reports whether a later step of the same branch may have reverted the change of s. That would explain
+// why the rows equal the before image of s. The undo of the later step has then checked them already.
 func (s *step) mayBeRevertedBy(later *step) bool {
 	if later.changedNothing() {
 		return false
 	}
 	if s.Kind == sqlparse.Delete && later.Kind == sqlparse.Update && len(later.table.Cascades(later.Assigned())) > 0 {
-		return true // rows that a cascade gives another key are recorded under their former key only
+		return true // If a cascade changes a row's key, the row is recorded under its former key only.
 	}
 	if later.table.FullName() != s.table.FullName() {
 		return false
@@ -87,14 +94,18 @@ func (s *step) mayBeRevertedBy(later *step) bool {
 	return err == nil && len(shared.Rows) > 0 && (s.Kind != sqlparse.Update || slices.ContainsFunc(changed, later.changes))
 }
 
-// comparesInPart reports whether changedOnly applies. After a doubtful migration, the whole row has to prove that the
-// table and its columns are the same.
+// comparesInPart reports whether outsideWriters.changedOnly applies to the step. It does not apply after a migration
+// that has set s.doubt, because the whole row must then match to prove that the table and its columns are the same.
 func (s *step) comparesInPart() bool {
 	return s.Kind == sqlparse.Update && s.Set != nil && s.Extension != undo.Debit && s.doubt == nil
 }
 
-// adoptOtherColumns rewrites the images as if others had changed the columns that the UPDATE left alone before it. Their
-// rows keep the time of the last update too: a job that copies rows by that time would otherwise miss their change.
+// adoptOtherColumns implements changedOnly. For the columns that the UPDATE neither assigned nor changed, it copies the
+// current values into the after image. The outside changes then look as if they had been made before the UPDATE, and do
+// not count as dirty.
+//
+// Rows with outside changes also keep their current last-update timestamp. Otherwise a job that copies rows by that
+// timestamp would miss the outside change.
 func (tx *transaction) adoptOtherColumns(s *step, current image.Image) {
 	before, found := s.byKey(s.Before), s.byKey(current)
 	for _, after := range s.After.Rows {
@@ -112,6 +123,7 @@ func (tx *transaction) adoptOtherColumns(s *step, current image.Image) {
 	}
 }
 
+// copyValues copies the values of the chosen columns from one row to another. It skips key columns.
 func copyValues(to, from image.Row, chosen func(column string) bool) {
 	for i, f := range to {
 		if now, ok := from.Field(f.Name); ok && !f.Key && chosen(f.Name) {

@@ -11,9 +11,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
-// checkCount checks that the inverse statements have reached all rows but the blocked ones. Policies, rules and triggers
-// skip rows without an error. But a count also leaves out rows that a cascade took first, and may leave out those that
-// kept their values. So if it is too low, the rows decide.
+// checkCount verifies that the inverse statements have affected all the given rows except the blocked ones. count is
+// the number of affected rows that the database reported. The check is needed because policies, rules and triggers can
+// skip rows without an error.
+//
+// A low count is not always a failure. It omits rows that a cascade removed first, and may omit rows whose values did
+// not change. So if the count is too low, checkCount reads the rows and compares them.
 func (tx *transaction) checkCount(ctx context.Context, s *step, rows, blocked []image.Row, count int) error {
 	due := len(rows) - len(blocked)
 	if count == due {
@@ -24,7 +27,8 @@ func (tx *transaction) checkCount(ctx context.Context, s *step, rows, blocked []
 		return failure
 	}
 	if s.table.Policies {
-		if failure = hidden(s.table); s.Kind == sqlparse.Insert { // rows that are left may be invisible by now
+		if failure = hidden(s.table); s.Kind == sqlparse.Insert {
+			// Undeleted rows may have become invisible, so reading them would prove nothing.
 			return failure
 		}
 	}
@@ -51,12 +55,14 @@ func (tx *transaction) checkCount(ctx context.Context, s *step, rows, blocked []
 	return failure
 }
 
-// checkMissing fails unless the rows of the after image that the session has not found are really gone.
+// checkMissing verifies that rows of the after image that are missing from current have really been deleted. It returns
+// ErrHidden if row-level security may merely be hiding them.
 func (tx *transaction) checkMissing(ctx context.Context, s *step, current image.Image) error {
 	if tx.how.HidesRows == "" || len(current.Rows) >= len(s.After.Rows) {
 		return nil
 	}
-	// The cached table may be out of date, since no probe shows that a role has lost a privilege.
+	// Ask the database instead of the cached table, which may be out of date: no schema probe detects that a role has
+	// lost a privilege.
 	if hides, err := tx.Session.Query(ctx, tx.how.HidesRows, s.table.Quoted(tx.Dialect.ID())); err != nil || len(hides) == 0 {
 		return err
 	}
@@ -69,7 +75,8 @@ func (tx *transaction) checkMissing(ctx context.Context, s *step, current image.
 	return err
 }
 
-// isGone inserts a row, and takes that back. No policy hides a row from its key's index.
+// isGone reports whether a row's key is free. It tries to insert the row, and then rolls back to a savepoint. This
+// works under row-level security, because no policy hides a row from its primary key index.
 func (tx *transaction) isGone(ctx context.Context, s *step, row image.Row) (gone bool, err error) {
 	rows := image.Image{Rows: []image.Row{row}}
 	insert, err := undo.Inverse(tx.Dialect.ID(), s.table, sqlparse.Delete, rows.Rows)
@@ -77,8 +84,10 @@ func (tx *transaction) isGone(ctx context.Context, s *step, row image.Row) (gone
 		return false, err
 	}
 	n, refused := tx.Session.Exec(ctx, insert.SQL+tx.how.SkipTakenKey(s.table), insert.Args...)
-	if gone = tx.Dialect.Classify(refused).Is(dialect.Duplicate | dialect.ForeignKey); n == 1 { // those are checked after the key
-		rows, err = tx.Current(ctx, s.table, rows) // a trigger may have given it another key
+	if gone = tx.Dialect.Classify(refused).Is(dialect.Duplicate | dialect.ForeignKey); n == 1 {
+		// The database checks other unique indexes and foreign keys after the primary key, so violating them also shows
+		// that the key is free.
+		rows, err = tx.Current(ctx, s.table, rows) // a trigger may have changed the new row's key
 		gone = len(rows.Rows) == 1
 	}
 	return gone, cmp.Or(err, tx.exec(ctx, "ROLLBACK TO SAVEPOINT qiao_gone"), tx.exec(ctx, "RELEASE SAVEPOINT qiao_gone"))

@@ -14,9 +14,11 @@ import (
 
 const waitsForReferences = "the rollback waits until they are deleted or refer to others"
 
-// guardReferences refuses to undo a step while foreign keys would change rows of others along with it.
+// guardReferences returns an error if undoing the step would make a foreign key action change rows that do not belong
+// to the branch. For example, deleting an inserted order would cascade to an order line that another transaction has
+// added since. The rollback is retried until no such rows remain.
 func (tx *transaction) guardReferences(ctx context.Context, s *step, current image.Image) error {
-	if tx.trial { // others cannot see the change yet
+	if tx.trial { // other transactions cannot see the change yet
 		return nil
 	}
 	if s.Kind == sqlparse.Insert {
@@ -41,7 +43,8 @@ func (tx *transaction) guardReferences(ctx context.Context, s *step, current ima
 	return nil
 }
 
-// disturbedRows counts the rows of a table that the undo of an UPDATE would part from the row to which they refer by key.
+// disturbedRows counts the child rows that would lose their current parent row through the ON UPDATE action of key if
+// an UPDATE were undone. It also returns the name of the child table.
 func (tx *transaction) disturbedRows(ctx context.Context, s *step, current image.Image, key schema.Reference) (n int, table string, err error) {
 	mayHaveOrphans := key.CascadesToOrphans() && !s.Shape.NoOrphans
 	if key.OnUpdate == schema.NoAction || key.OnUpdate == schema.Cascade && !mayHaveOrphans {
@@ -64,8 +67,10 @@ func (tx *transaction) disturbedRows(ctx context.Context, s *step, current image
 	return tx.foreignRows(ctx, s, changed, []schema.Reference{key})
 }
 
-// adoptedRows counts the rows that may have outlived a row which the branch had deleted, and whose referenced values an
-// UPDATE then gave to one of the changed rows. They must not follow that one back.
+// adoptedRows counts the child rows that the undo of an UPDATE must not cascade to. They arise when the branch deletes
+// a parent row whose children remain, and then updates another row to the deleted row's referenced values. That row
+// thereby adopts the children. ON UPDATE CASCADE would wrongly move them along when the row gets its former values
+// back.
 func (tx *transaction) adoptedRows(ctx context.Context, s *step, changed image.Image, key schema.Reference) (int, error) {
 	pending := tx.steps[:slices.Index(tx.steps, s)+1]
 	deleted := rowsOfSteps(pending, s.table, func(earlier *step) bool { return earlier.Kind == sqlparse.Delete })
@@ -76,7 +81,7 @@ func (tx *transaction) adoptedRows(ctx context.Context, s *step, changed image.I
 	if err != nil {
 		return 0, err
 	}
-	if len(child.PrimaryKey) == 0 { // they cannot be told apart
+	if len(child.PrimaryKey) == 0 { // without a key, the child rows cannot be distinguished
 		return 1, nil
 	}
 	orphans, err := tx.Referring(ctx, s.table, deleted, key, child, rowread.KeyColumns(child))
@@ -98,7 +103,7 @@ func (tx *transaction) adoptedRows(ctx context.Context, s *step, changed image.I
 	return len(adopted.Rows), err
 }
 
-// rowsOfSteps collects the rows of a table from the steps that match.
+// rowsOfSteps returns the rows of all steps on the given table for which match returns true.
 func rowsOfSteps(steps []*step, table *schema.Table, match func(*step) bool) (all image.Image) {
 	for _, s := range steps {
 		if s.table.FullName() == table.FullName() && match(s) {
@@ -108,8 +113,11 @@ func rowsOfSteps(steps []*step, table *schema.Table, match func(*step) bool) (al
 	return all
 }
 
-// foreignRows finds a table with n rows that refer to rows of the step and are not the branch's own. Where those are
-// to be deleted, only rows that it had inserted by then are its own.
+// foreignRows looks for child rows that reference the given rows through one of the keys, and that do not belong to the
+// branch. It returns the first table that has any, and their number.
+//
+// A child row normally belongs to the branch if any step has changed it. If s is an INSERT, whose rows are about to be
+// deleted, a child row belongs to the branch only if s or an earlier step inserted it.
 func (tx *transaction) foreignRows(ctx context.Context, s *step, rows image.Image, keys []schema.Reference) (n int, table string, err error) {
 	if keys, err = tx.Referenced(ctx, s.table, rows, keys); err != nil {
 		return 0, "", err
@@ -119,7 +127,7 @@ func (tx *transaction) foreignRows(ctx context.Context, s *step, rows image.Imag
 		if err != nil {
 			return 0, "", err
 		}
-		if len(child.PrimaryKey) == 0 { // they cannot be told from the branch's own
+		if len(child.PrimaryKey) == 0 { // Without a key, the child rows cannot be distinguished from the branch's own.
 			return 1, child.Name, nil
 		}
 		foreign, err := tx.Referring(ctx, s.table, rows, key, child, rowread.KeyColumns(child))
@@ -142,11 +150,15 @@ func (tx *transaction) foreignRows(ctx context.Context, s *step, rows image.Imag
 	return 0, "", nil
 }
 
-// isHidden reports whether the session may be unable to read the rows that refer by a key.
+// isHidden reports whether the session may be unable to read the child rows of a foreign key.
 func isHidden(key schema.Reference) bool { return key.Policies || key.Unreadable }
 
-// guardHidden calls write, which undoes a step for n rows. It fails if hidden rows went with inserted ones; the end of
-// the transaction then brings them back.
+// guardHidden calls write, which undoes n rows of a step. It covers the foreign keys that guardReferences cannot check,
+// because the session may not read their child rows.
+//
+// When an INSERT is undone, guardHidden compares the transaction's statistics before and after the write. It returns an
+// error if the deletion has changed hidden child rows. The local transaction is then rolled back, which restores these
+// rows.
 func (tx *transaction) guardHidden(ctx context.Context, s *step, n int, write func() error) (err error) {
 	if s.Kind != sqlparse.Insert || tx.how.ChangedRows == nil {
 		return write()

@@ -13,21 +13,24 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
-// mapColumns returns the present name of each recorded column that has lost its own, or "" if the step goes on without
-// it. It fails if a value might have to be written into a column that cannot be identified.
+// mapColumns matches the recorded columns of a step to the table's current columns. For each recorded column that was
+// renamed or dropped, the result has the current name, or "" if the step can be undone without the column. It returns
+// an error if a value might have to be written to a column that cannot be identified.
 func (tx *transaction) mapColumns(ctx context.Context, s *step) (map[string]string, error) {
 	names, err := tx.certainRenames(ctx, s)
 	if err != nil {
 		return nil, err
 	}
 	first := image.Image{Rows: rowsOf(s.Entry).Rows[:1]}
-	// undropped lacks the lost columns if the table has no new one that could hold their values.
+	// undropped omits the missing columns only if the table has no new column that could be one of them under a new
+	// name.
 	undropped := renamed(first, names)
 	image.Kept(s.table, undropped, &undropped)
 	for _, f := range first.Rows[0] {
 		taken := slices.Contains(slices.Collect(maps.Values(names)), f.Name)
 		moved, present := names[f.Name] != "", hasColumn(s.table, f.Name) && !taken
-		if moved && present && s.writes(f.Name) { // either may be in use, and the new one may hold a copy
+		if moved && present && s.writes(f.Name) {
+			// Either column may be the one in use, and the new column may hold a copy of the values.
 			return nil, unaccounted(s, "has a new column "+f.Name+" beside the former one, now called "+names[f.Name], "take that migration back")
 		}
 		if moved || present {
@@ -37,7 +40,8 @@ func (tx *transaction) mapColumns(ctx context.Context, s *step) (map[string]stri
 			names[f.Name] = ""
 			continue
 		}
-		// This is retried, because the rest of the migration may resolve it.
+		// This error is retryable, because the migration may still be running and its later steps may resolve the
+		// problem.
 		s.doubt = fmt.Errorf("table %s has lost the column %s since the undo record was written; "+
 			"if it was renamed, give it back its name until the transaction is rolled back", s.table.Name, f.Name)
 		if names[f.Name] = s.successor(f.Name); names[f.Name] == "" {
@@ -47,8 +51,11 @@ func (tx *transaction) mapColumns(ctx context.Context, s *step) (map[string]stri
 	return names, nil
 }
 
-// certainRenames follows columns by their slots, which are never used again. It ends at the first dropped column,
-// which may have gone before the statement or after it.
+// certainRenames returns the renames that PostgreSQL's column numbers (slots) prove, as a map from recorded to current
+// names. A column keeps its slot when it is renamed, and slots are never reused.
+//
+// It stops at the first dropped column. That column may have been dropped before or after the statement, so the
+// positions of the following columns are ambiguous.
 func (tx *transaction) certainRenames(ctx context.Context, s *step) (map[string]string, error) {
 	names := map[string]string{}
 	sameName := func(was [2]string, c schema.Column) bool { return was[0] == c.Name }
@@ -76,8 +83,11 @@ func (s *step) writes(column string) bool {
 	return err != nil || slices.Contains(undo.Entry{Before: changed}.Assigned(), column)
 }
 
-// successor returns the new column with the position and type of a lost one, or "". The after image has to prove that
-// it is the same, so it must hold a value that a column which was merely added would not have.
+// successor guesses the new name of a missing column. It returns the new column that has the same position and type, or
+// "" if there is none.
+//
+// The comparison with the after image must later confirm the guess. So successor also returns "" unless the after image
+// has a value that a newly added column would not have, unlike NULL, zero or the default.
 func (s *step) successor(lost string) string {
 	position := func(name string) int {
 		return slices.IndexFunc(s.Shape.Columns, func(c [2]string) bool { return strings.EqualFold(c[0], name) })
@@ -105,7 +115,7 @@ func hasColumn(t *schema.Table, name string) bool {
 	return found
 }
 
-// renamed applies the result of mapColumns.
+// renamed returns an image whose columns are renamed or removed according to names, the result of mapColumns.
 func renamed(img image.Image, names map[string]string) image.Image {
 	if len(names) == 0 {
 		return img
@@ -118,7 +128,8 @@ func renamed(img image.Image, names map[string]string) image.Image {
 	})
 }
 
-// mapFields returns a changed copy of an image, without the fields that lose their names.
+// mapFields returns a copy of an image with change applied to each field. A field is removed if change sets its name to
+// "".
 func mapFields(img image.Image, change func(image.Field) image.Field) image.Image {
 	rows := make([]image.Row, len(img.Rows))
 	for i, row := range img.Rows {

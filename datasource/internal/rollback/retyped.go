@@ -19,8 +19,9 @@ import (
 
 const formerType = "give the column its former type"
 
-// convert finds the retyped columns of a step, and prepares its values for the types of today. The database does the
-// rest when they are written, and verify checks that nothing was lost.
+// convert finds the columns of a step whose type has changed, records them in s.retyped, and converts the recorded
+// values for the current types. The database completes the conversion when the values are written, and verify checks
+// that no data was lost.
 func (tx *transaction) convert(ctx context.Context, s *step, names map[string]string, utc undo.Entry) error {
 	now := s.currentShape().Columns
 	s.retyped = map[string]string{}
@@ -43,6 +44,7 @@ func (tx *transaction) convert(ctx context.Context, s *step, names map[string]st
 	return cmp.Or(tx.convertValues(s, s.Before, utc.Before), tx.convertValues(s, s.After, utc.After))
 }
 
+// convertValues converts the values of img in place. utc is the same image with its timestamps decoded in UTC.
 func (tx *transaction) convertValues(s *step, img, utc image.Image) (err error) {
 	if tx.how.Retype == nil && len(s.retyped) == 0 {
 		return nil
@@ -51,7 +53,8 @@ func (tx *transaction) convertValues(s *step, img, utc image.Image) (err error) 
 		for j, f := range row {
 			c, _ := s.table.Column(f.Name)
 			if v, ok := f.Value.(float32); ok && c.JDBCType == schema.JDBCDouble {
-				row[j].Value = float64(v) // as ALTER TABLE does; its shortest text would be another number
+				// Widen the value as ALTER TABLE does. Its shortest decimal text would parse as a different double.
+				row[j].Value = float64(v)
 			} else if tx.how.Retype != nil {
 				row[j].Value, err = tx.how.Retype(c, f.Value, utc.Rows[i][j].Value)
 			}
@@ -65,8 +68,9 @@ func (tx *transaction) convertValues(s *step, img, utc image.Image) (err error) 
 	return nil
 }
 
-// checkZone refuses to write times into a column that has gained or lost its time zone, unless all zones are UTC: the
-// one by which the migration converted them is not known.
+// checkZone handles a column whose type has gained or lost its time zone. The zone in which the migration converted the
+// values is unknown. So checkZone returns an error if a time would have to be written to the column, unless all zones
+// involved are UTC.
 func (tx *transaction) checkZone(ctx context.Context, s *step, column string, utc image.Image) error {
 	local, err := tx.Session.Query(ctx, tx.how.LocalZone)
 	for i, row := range s.Before.Rows {
@@ -86,7 +90,8 @@ func (m *migration) isRetyped(column string) bool {
 	return found
 }
 
-// comparable makes the values of retyped columns equal to those that mean the same in the other type.
+// comparable returns an image in which the values of retyped columns are normalized by untyped. A value in the former
+// type then equals the same value in the new type.
 func (m *migration) comparable(img image.Image) image.Image {
 	if len(m.retyped) == 0 {
 		return img
@@ -99,7 +104,7 @@ func (m *migration) comparable(img image.Image) image.Image {
 	})
 }
 
-// explain adds the retyped columns to an error that they may have caused.
+// explain adds the retyped columns to an error message, because the change of type may have caused the error.
 func (m *migration) explain(err error) error {
 	if err == nil || len(m.retyped) == 0 || errors.Is(err, errUnaccounted) {
 		return err
@@ -111,7 +116,8 @@ func (m *migration) explain(err error) error {
 	return fmt.Errorf("a migration has changed types (%s); if that is the cause, %s: %w", strings.Join(columns, ", "), formerType, err)
 }
 
-// untyped returns a value as a text without the padding and formatting of its type, or nil for NULL.
+// untyped returns a value as a string without the padding and formatting of its type, or nil for NULL. For example, the
+// decimal 1.50 becomes "1.5", and true becomes "1".
 func untyped(v any) any {
 	text := fmt.Sprint(v)
 	switch v := v.(type) {
@@ -138,7 +144,7 @@ func untyped(v any) any {
 	var document any
 	decoder := json.NewDecoder(strings.NewReader(text))
 	if decoder.UseNumber(); json.Valid([]byte(text)) && decoder.Decode(&document) == nil {
-		sorted, _ := json.Marshal(document) // what was decoded can be encoded
+		sorted, _ := json.Marshal(document) // a decoded document always encodes
 		return string(sorted)
 	}
 	return strings.TrimSuffix(strings.TrimRight(text, " "), " 00:00:00")

@@ -1,4 +1,11 @@
-// Package rollback restores the rows of an AT branch from its undo record. DESIGN.md gives the reasons.
+// Package rollback implements the phase-two rollback of AT. It restores the rows of a branch from the branch's undo
+// record, which holds their images before and after each statement of phase one.
+//
+// Rows are written back only if they still equal the after image. If another writer has changed them, they are "dirty",
+// and the rollback stops for an operator.
+//
+// Start reading at [Runner.Rollback], and continue with transaction.go. DESIGN.md explains the mechanism and the
+// reasons for it.
 package rollback
 
 import (
@@ -20,7 +27,8 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// maxAttempts bounds how often a rollback starts again by itself. After that the coordinator retries.
+// maxAttempts is the maximum number of step-by-step attempts for one phase-two request. Any further retry is up to the
+// coordinator.
 const maxAttempts = 5
 
 // Runner rolls back the branches of one database. It is safe for concurrent use.
@@ -35,9 +43,10 @@ type Runner struct {
 
 // Options configure a Runner.
 type Options struct {
-	// CompareChangedOnly is that of at.Config.
+	// CompareChangedOnly tolerates other writers' changes to columns that an UPDATE neither assigned nor changed. See
+	// the field of the same name in at.Config.
 	CompareChangedOnly bool
-	// Pipelined allows statements to share a round trip, where the driver can do that.
+	// Pipelined allows several statements to be sent in one round trip, if the driver supports that.
 	Pipelined bool
 }
 
@@ -49,8 +58,11 @@ func New(d dialect.Dialect, pool *sidepool.Pool, log *undolog.Log, tables *meta.
 // Close cancels the running rollbacks and waits for them.
 func (r *Runner) Close() { r.attempts.close() }
 
-// Rollback undoes a branch in one local transaction, or proves that there is nothing to undo. It is idempotent. If ctx
-// ends first, the work goes on, and the next call waits for it. own is the origin of this service's branches.
+// Rollback undoes a branch in one local transaction, or verifies that there is nothing to undo. It is idempotent. The
+// returned status tells the coordinator whether to retry after an error.
+//
+// If ctx ends first, the rollback continues in the background, and the next call for the branch waits for it. own is
+// the origin with which this service registers its branches.
 func (r *Runner) Rollback(ctx context.Context, b rm.Branch, own Origin) (protocol.BranchStatus, error) {
 	key := undolog.Key{XID: b.XID, BranchID: b.ID}
 	err := r.attempts.do(ctx, key, func(ctx context.Context) error { return r.runAndReport(ctx, b, own) })
@@ -67,7 +79,9 @@ func (r *Runner) Rollback(ctx context.Context, b rm.Branch, own Origin) (protoco
 	}
 }
 
-// runAndReport runs the rollback, and tells what it has found of writers outside of global transactions.
+// runAndReport runs the rollback, and reports its findings about writers outside of global transactions. It reports a
+// hazard for rows that were already undone. If CompareChangedOnly would let a dirty rollback succeed, it adds that
+// advice to the error.
 func (r *Runner) runAndReport(ctx context.Context, b rm.Branch, own Origin) error {
 	resolved := ext.BranchResolved.In(b.ApplicationData)
 	w := outsideWriters{changedOnly: r.options.CompareChangedOnly, stopIfUndone: ext.BranchChecked.In(b.ApplicationData) && !resolved}
@@ -87,11 +101,11 @@ func (r *Runner) runAndReport(ctx context.Context, b rm.Branch, own Origin) erro
 	return err
 }
 
-// branch is what is known of one before its record is read.
+// branch holds the facts about a branch that are known before its undo record is read.
 type branch struct {
 	key       undolog.Key
 	hasOrigin bool
-	// wouldSeeRecord means that a missing record proves that the branch has changed nothing.
+	// wouldSeeRecord is set if a missing record proves that the branch has changed nothing. See Runner.wouldSeeRecord.
 	wouldSeeRecord bool
 }
 
@@ -103,6 +117,7 @@ func (r *Runner) newTransaction(b branch, w *outsideWriters) *transaction {
 	}
 }
 
+// run tries a pipelined rollback first if that is enabled, and falls back to sending one statement at a time.
 func (r *Runner) run(ctx context.Context, request rm.Branch, own Origin, w *outsideWriters) error {
 	origin := originOf(request.ApplicationData)
 	wouldSeeRecord, err := r.wouldSeeRecord(ctx, own, origin)
@@ -118,12 +133,12 @@ func (r *Runner) run(ctx context.Context, request rm.Branch, own Origin, w *outs
 	return r.runStepwise(ctx, b, w)
 }
 
-// errStepwise means that a pipelined attempt has failed. It has acted on answers that it did not have yet, so its error
-// decides nothing.
+// errStepwise means that the pipelined attempt has failed or is not possible, and that the rollback must run step by
+// step. The original error is dropped. It is not reliable, because a pipelined attempt proceeds on assumed results.
 var errStepwise = errors.New("the rollback has to run step by step")
 
-// runPipelined undoes an ordinary branch in three round trips: for its record, for its tables and rows, and for its
-// writes with COMMIT.
+// runPipelined undoes a branch with pipelined statements. An ordinary branch takes three round trips: one for its
+// record, one for its tables and rows, and one for its writes and COMMIT.
 func (r *Runner) runPipelined(ctx context.Context, b branch, w *outsideWriters) error {
 	return r.pool.Do(ctx, func(s *sidepool.Session) error {
 		tx := r.newTransaction(b, w)
@@ -140,16 +155,20 @@ func (r *Runner) runPipelined(ctx context.Context, b branch, w *outsideWriters) 
 			return nil
 		}
 		s.Rollback(ctx)
-		if tx.inUTC || tx.needsUnset() { // it may have kept that time zone
+		if tx.inUTC || tx.needsUnset() { // the connection may have kept the time zone or a setting
 			s.Discard()
 		}
 		return errStepwise
 	})
 }
 
+// runStepwise undoes a branch with one statement per round trip. It starts a new attempt after errors that a repetition
+// can cure, such as a deadlock, a stale schema, or a constraint violation in an optimistic attempt.
 func (r *Runner) runStepwise(ctx context.Context, b branch, w *outsideWriters) (err error) {
 	optimistic := r.dialect.Capabilities().ErrorAborts
-	var asStatement error // why the statements' own sessions have failed
+	// asStatement is the error of the attempt that ran with the roles and settings of the original statements. Once it
+	// is set, attempts use the data source's own role.
+	var asStatement error
 	for attempt := range maxAttempts {
 		tx := r.newTransaction(b, w)
 		tx.optimistic = optimistic
@@ -172,12 +191,15 @@ func (r *Runner) runStepwise(ctx context.Context, b branch, w *outsideWriters) (
 		case err == nil, errors.Is(err, errDryRun):
 			return err
 		default:
-			for name := range tx.tables { // a probe does not show privileges, nor what they hide
+			for name := range tx.tables {
+				// Reload the tables, because a probe detects neither changed privileges nor the objects that privileges
+				// hide.
 				r.tables.Invalidate(name[0], name[1])
 			}
 			switch dirty := errors.Is(err, ErrDirty); {
 			case attempt == 0 && (dirty || class.Is(dialect.StaleSchema) || tx.needsUnset()):
-			case !tx.ownRole && tx.mayBeSession(err, class): // the role may have lost a permission that the data source has
+			case !tx.ownRole && tx.mayBeSession(err, class):
+				// The statement's role may have lost a permission that the data source's role has.
 				asStatement = err
 			case dirty:
 				return err

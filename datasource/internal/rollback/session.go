@@ -10,20 +10,25 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
-// session is what a rollback has made of its connection. All of it ends with the transaction.
+// session tracks the role, search path and settings that a rollback has applied to its PostgreSQL connection. They are
+// all local to the transaction.
 type session struct {
-	// ownRole means that the rollback keeps the role and search path of the data source, and resets no setting.
+	// ownRole is set if the rollback keeps the data source's role and search path instead of using the statement's. It
+	// then also never resets a setting.
 	ownRole bool
-	// defaultsToUTF8 means that an entry names any other encoding. Earlier releases name none, so their entries are
-	// taken to have that of the data source.
+	// defaultsToUTF8 is set if an entry that names no client_encoding was written in UTF-8. Earlier releases never
+	// record the encoding, so their entries are assumed to use the data source's encoding.
 	defaultsToUTF8 bool
-	// switched means that it has left the role or path of the data source.
+	// switched is set once the session has used a role or search path other than the data source's.
 	switched bool
+	// settings are the values that enter has last applied.
 	settings map[string]string
-	path     string
+	// path identifies the current role and search path for the table cache. It is "" while the session uses the data
+	// source's role and path.
+	path string
 }
 
-// enter gives the session the role, the search path and the settings that the statement of an entry had.
+// enter switches the session to the role, search path and settings with which the entry's statement ran.
 func (tx *transaction) enter(ctx context.Context, e undo.Entry) (err error) {
 	d, ok := tx.Dialect.(dialect.SessionSwitcher)
 	if !ok || tx.trial {
@@ -45,13 +50,14 @@ func (tx *transaction) enter(ctx context.Context, e undo.Entry) (err error) {
 	return err
 }
 
-// needsUnset reports whether a statement ran without a setting that its table reads. Once a connection has had a
-// setting, it keeps it as an empty text, which policies may take for something else.
+// needsUnset reports whether a statement ran without a setting that its table's policies or triggers read. The undo may
+// then need a new connection. Once a setting has been set on a connection, it remains as an empty string, which a
+// policy may treat differently from an unset value.
 func (tx *transaction) needsUnset() bool {
 	return slices.ContainsFunc(tx.steps, func(s *step) bool { return len(s.Settings) < len(s.table.Settings) })
 }
 
-// mayBeSession reports whether an attempt may have failed because of what enter did.
+// mayBeSession reports whether err may have been caused by the role, search path or settings that enter applied.
 func (tx *transaction) mayBeSession(err error, class dialect.Class) bool {
 	return tx.switched && (errors.Is(err, ErrHidden) || class.Is(dialect.Denied|dialect.StaleSchema)) ||
 		tx.needsUnset() && (errors.Is(err, ErrHidden) || class.Is(dialect.Recoverable))

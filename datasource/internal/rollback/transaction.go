@@ -18,49 +18,56 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// transaction is one attempt to undo a record.
+// transaction holds the state of one attempt to undo a record, which runs in one local transaction. It turns each entry
+// of the record into a step, locks the rows of all steps, and then undoes the steps in reverse order. Try and Describe
+// use it too, for parts of that work.
 type transaction struct {
 	rowread.Reader
+	// how holds the database-specific statements and functions for restoring rows.
 	how   dialect.Restoration
 	cache *meta.Cache
-	// batch is the Session if that is pipelined, and otherwise nil.
+	// batch is the same object as Session in a pipelined attempt, and nil otherwise.
 	batch *batch
-	// log has the other records of the global transaction xid. It is nil where the entries come from no record.
+	// log gives access to the undo records of the global transaction xid. It is nil in a trial, whose entries do not
+	// come from a record.
 	log *undolog.Log
 	xid string
-	// optimistic saves the round trips that let a transaction survive a violated constraint.
+	// optimistic is set if the attempt assumes that no constraint will be violated. It then omits the savepoints that
+	// let a PostgreSQL transaction survive a violation, which saves round trips.
 	optimistic bool
-	// java means that a Java service wrote the record.
+	// java is set if a Java service wrote the record.
 	java bool
-	// inUTC means that the session is in UTC.
+	// inUTC is set if the session's time zone is switched to UTC for this record.
 	inUTC bool
-	// trial means that phase one only tries the undo.
+	// trial is set if phase one is only testing whether the undo would work. See Try.
 	trial bool
-	// probed counts the updates of triggerReplaces.
+	// probed counts the extra row updates that triggerReplaces and compareRestored make.
 	probed  int
 	outside *outsideWriters
 
-	tables map[[3]string]checkedTable // by schema, name and path
+	// tables holds the tables that this transaction has checked, by schema, name and session.path.
+	tables map[[3]string]checkedTable
 	session
 	// steps are in the order of phase one.
 	steps []*step
-	// blocked are rows that wait for those of other steps.
+	// blocked holds the rows that cannot be restored until rows of other steps have been restored.
 	blocked []blockedRows
 	written written
 }
 
-// step is an entry, adapted to its table as that is now.
+// step is an undo entry (the change of one table by one statement), adapted to the table's current definition.
 type step struct {
 	undo.Entry
 	migration
 	table *schema.Table
-	// current are its rows as they were when they were last read, or nil.
+	// current holds the step's rows as they were last read from the database. It is nil before the first read.
 	current *image.Image
-	// initial are its rows before the rollback wrote anything. It is nil in a trial.
+	// initial holds the step's rows as they were before the rollback wrote anything. It is nil in a trial.
 	initial *image.Image
 }
 
-// rowsOf returns the image that has all rows and columns of an entry.
+// rowsOf returns the image that has all rows and columns of an entry: the before image of a DELETE, and otherwise the
+// after image.
 func rowsOf(e undo.Entry) image.Image {
 	if e.Kind == sqlparse.Delete {
 		return e.Before
@@ -68,7 +75,7 @@ func rowsOf(e undo.Entry) image.Image {
 	return e.After
 }
 
-// undoBranch takes the record of a branch, and undoes it.
+// undoBranch reads and deletes the undo record of a branch, and restores its rows.
 func (tx *transaction) undoBranch(ctx context.Context, b branch) error {
 	record, err := tx.log.Take(ctx, tx.Session, b.key)
 	if err == nil && record == nil && !b.wouldSeeRecord {
@@ -94,8 +101,8 @@ func (tx *transaction) undoRecord(ctx context.Context, record *undolog.Stored) (
 		}
 		defer func() { err = wrap.Also(err, tx.exec(ctx, tx.how.LeaveUTC)) }()
 	}
-	// Tables and rows are locked in the order of phase one, which is also that of the writers who now compete for them.
-	// Locking a later table early would deadlock with a writer that waits behind a migration of it.
+	// Lock tables and rows in the order of phase one, because competing writers use that order too. Locking a later
+	// table early would deadlock with a writer that is waiting behind a migration of that table.
 	for i, e := range record.Entries {
 		s, err := tx.newStep(ctx, e, record.UTC[i])
 		if err != nil {
@@ -116,7 +123,8 @@ func (tx *transaction) undoRecord(ctx context.Context, record *undolog.Stored) (
 	return tx.undoSteps(ctx)
 }
 
-// lockInitial reads the rows of a step before anything is written. In a batch they arrive with those of the other steps.
+// lockInitial locks and reads the rows of a step before the rollback writes anything. In a batch, the read is deferred,
+// and is sent together with the reads of the other steps.
 func (tx *transaction) lockInitial(ctx context.Context, s *step) error {
 	if tx.batch == nil {
 		_, err := tx.lock(ctx, s)
@@ -137,7 +145,7 @@ func (tx *transaction) lockInitial(ctx context.Context, s *step) error {
 	return nil
 }
 
-// readerOf takes the locks that the undo of a step needs.
+// readerOf returns a Reader that takes row locks just strong enough for the undo of a step.
 func (tx *transaction) readerOf(s *step) rowread.Reader {
 	if s.Kind == sqlparse.Insert {
 		return tx.ForChange(s.table, nil)
@@ -145,13 +153,14 @@ func (tx *transaction) readerOf(s *step) rowread.Reader {
 	return tx.ForChange(s.table, s.Assigned())
 }
 
-// undoSteps undoes the last step first.
+// undoSteps undoes all steps in reverse order.
 func (tx *transaction) undoSteps(ctx context.Context) error {
 	mergeKeyless(tx.steps)
 	for i, s := range slices.Backward(tx.steps) {
 		waiting := len(tx.blocked) > 0
 		err := tx.undoStep(ctx, s)
-		if waiting && (errors.Is(err, ErrDirty) || errors.Is(err, ErrHidden)) { // a row that is missing may be a blocked one
+		if waiting && (errors.Is(err, ErrDirty) || errors.Is(err, ErrHidden)) {
+			// A row that seems to be missing may be a blocked row that has not been restored yet.
 			if err = tx.breakCycle(ctx); err == nil {
 				err = tx.undoStep(ctx, s)
 			}
@@ -169,7 +178,8 @@ func (tx *transaction) undoSteps(ctx context.Context) error {
 	return tx.breakCycle(ctx)
 }
 
-// undoStep writes the rows back if they are as the statement left them.
+// undoStep restores the rows of a step if they still equal its after image. Rows that violate a constraint are added to
+// tx.blocked.
 func (tx *transaction) undoStep(ctx context.Context, s *step) error {
 	if s.Extension == undo.Keyless {
 		return tx.undoKeyless(ctx, s)
@@ -204,7 +214,9 @@ func (tx *transaction) undoStep(ctx context.Context, s *step) error {
 	}
 	blocked, err := tx.write(ctx, s, rows)
 	if err == nil && len(blocked.rows) == 0 && s.Kind == sqlparse.Update && updatesItself(s.table) {
-		blocked, err = tx.write(ctx, s, rows) // some rows lost their references while others got their values
+		// Write the rows again, because restoring some rows has fired the ON UPDATE action and changed the references
+		// of other rows.
+		blocked, err = tx.write(ctx, s, rows)
 	}
 	if err != nil {
 		return err
@@ -220,7 +232,8 @@ func (s *step) changedNothing() bool {
 	return err == nil && len(altered.Rows) == 0 && len(s.Before.Rows) == len(s.After.Rows)
 }
 
-// lock returns the rows of a step as they are now.
+// lock locks the rows of a step and returns their current values. It reuses an earlier read unless the rollback may
+// have changed the rows since.
 func (tx *transaction) lock(ctx context.Context, s *step) (image.Image, error) {
 	if err := tx.enter(ctx, s.Entry); err != nil {
 		return image.Image{}, err
@@ -235,8 +248,8 @@ func (tx *transaction) lock(ctx context.Context, s *step) (image.Image, error) {
 	return *s.current, s.checkKey(*s.current)
 }
 
-// alreadyUndone reports whether the rows equal the before image instead of the after image. If they equal neither, or
-// checkUndone objects, the error is ErrDirty.
+// alreadyUndone compares the current rows with the step's images. It returns false if they equal the after image, and
+// true if they equal the before image. It returns ErrDirty if they equal neither image, or if checkUndone rejects them.
 func (tx *transaction) alreadyUndone(ctx context.Context, s *step, current image.Image) (bool, error) {
 	if tx.outside.changedOnly && s.comparesInPart() {
 		tx.adoptOtherColumns(s, current)
@@ -264,7 +277,8 @@ func (s *step) dirtyError(first *image.Difference, current image.Image) error {
 	return &DirtyError{*first, strings.Join(rows, "\n")}
 }
 
-// compare returns nil if the rows that were found are as an image of the step expects.
+// compare returns the first difference between an image of the step and the rows that were found, or nil if they match.
+// It ignores last-update timestamps, and allows for retyped columns and for the precision of Java's records.
 func (tx *transaction) compare(s *step, expected, found image.Image) (*image.Difference, error) {
 	expected, found = s.comparable(image.Untimed(s.table, expected)), s.comparable(found)
 	if tx.java && tx.how.LossyJava {
@@ -273,7 +287,7 @@ func (tx *transaction) compare(s *step, expected, found image.Image) (*image.Dif
 	return image.Diff(s.table, expected, found)
 }
 
-// exec runs a statement unless it is empty.
+// exec runs a statement without a result, or queues it in a batch. It does nothing if the statement is empty.
 func (tx *transaction) exec(ctx context.Context, statement string) (err error) {
 	switch {
 	case statement == "":

@@ -16,19 +16,24 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
-// Change is an entry with the table that it was just recorded for.
+// Change is an undo entry that phase one has just recorded, together with its table.
 type Change struct {
 	undo.Entry
 	Table *schema.Table
 }
 
-// Try undoes changes on the session that has made them, and checks the result as a rollback does. The caller takes that
-// back with a savepoint. probed counts the rows that it has written beyond those of the changes.
+// Try tests during phase one whether changes can be undone, which triggers or row-level security might prevent. It
+// undoes the changes on the session that made them, and checks the result as a real rollback does. The caller must then
+// roll back to a savepoint.
+//
+// probed is the number of row updates that Try has made in addition to undoing the changes.
 func Try(ctx context.Context, d dialect.Dialect, s dialect.Session, changes []Change) (probed int, err error) {
 	tx := &transaction{Reader: rowread.Reader{Dialect: d, Session: s}, how: d.Restoration(), trial: true, outside: new(outsideWriters)}
-	tx.how.Write = nil // it may change the session's settings
+	tx.how.Write = nil // Write may change the settings of the application's session
 	for _, c := range changes {
-		if c.Extension != undo.Keyless || c.Table.Policies { // the planner refuses triggers on the undo of those
+		if c.Extension != undo.Keyless || c.Table.Policies {
+			// Keyless inserts need a trial only under policies: the planner refuses them if their undo would fire a
+			// trigger.
 			tx.steps = append(tx.steps, &step{Entry: c.Entry, table: c.Table})
 		}
 	}
@@ -36,8 +41,9 @@ func Try(ctx context.Context, d dialect.Dialect, s dialect.Session, changes []Ch
 	return tx.probed, err
 }
 
-// compareUnstamped is compare for tables on which a hidden or trusted trigger may write the time into a column. Such a
-// column holds nothing that anybody could lose, since the trigger replaces whatever is assigned.
+// compareUnstamped is like compare, but ignores columns that a hidden or trusted trigger sets to the current time. It
+// finds such a column by experiment, and marks it as Stamped in the step's copy of the table. Ignoring the column
+// cannot lose anyone's change, since the trigger replaces any value that is assigned to it.
 func (tx *transaction) compareUnstamped(ctx context.Context, s *step, expected, found image.Image) (*image.Difference, error) {
 	for {
 		difference, err := tx.compare(s, expected, found)
@@ -57,8 +63,8 @@ func (tx *transaction) compareUnstamped(ctx context.Context, s *step, expected, 
 	}
 }
 
-// timeColumn returns the index of the column that differs if it holds a time, or else -1. An integer counts if it is
-// about the current Unix time, in seconds or milliseconds.
+// timeColumn returns the index of the column in which d was found if that column holds a time, and -1 otherwise. An
+// integer counts as a time if it is within a day of the current Unix time, in seconds or milliseconds.
 func timeColumn(table *schema.Table, d *image.Difference) int {
 	const day = 24 * time.Hour
 	n, _ := strconv.ParseInt(d.Found, 10, 64)
@@ -66,8 +72,11 @@ func timeColumn(table *schema.Table, d *image.Difference) int {
 	return slices.IndexFunc(table.Columns, func(c schema.Column) bool { return c.Name == d.Column && (c.HoldsTime() || current) })
 }
 
-// compareRestored is compareUnstamped for rows that have just been written back. A hidden trigger may write the time
-// only into new rows, or only along with other changes. Phase one cannot refuse that, but an UPDATE repairs it.
+// compareRestored reads rows that have just been written back, and compares them like compareUnstamped.
+//
+// A hidden trigger may set a time column only on INSERT, or only when other columns change. Phase one cannot refuse
+// such a statement, but a separate UPDATE of the column restores its value. compareRestored tries that once for each
+// time column that differs.
 func (tx *transaction) compareRestored(ctx context.Context, s *step, expected, written image.Image) (*image.Difference, error) {
 	unseen := slices.ContainsFunc(s.table.Triggers, func(r schema.Trigger) bool { return r.Name == schema.Unseen })
 	for repaired := map[string]bool{}; ; {
@@ -88,7 +97,8 @@ func (tx *transaction) compareRestored(ctx context.Context, s *step, expected, w
 	}
 }
 
-// onlyColumn narrows rows to their key, one column, and those that an UPDATE changes unless it assigns them.
+// onlyColumn reduces rows to their key, the given column, and the columns that the database changes automatically
+// unless an UPDATE assigns them.
 func onlyColumn(table *schema.Table, rows image.Image, column string) (narrow image.Image) {
 	for _, row := range rows.Rows {
 		narrow.Rows = append(narrow.Rows, slices.DeleteFunc(slices.Clone(row), func(f image.Field) bool {
@@ -99,10 +109,11 @@ func onlyColumn(table *schema.Table, rows image.Image, column string) (narrow im
 	return narrow
 }
 
-// triggerReplaces tries whether an UPDATE can give a column its expected value.
+// triggerReplaces reports whether a trigger overwrites the value that an UPDATE assigns to a column. It writes the
+// expected value to one row, reads the row back, and rolls back to a savepoint.
 func (tx *transaction) triggerReplaces(ctx context.Context, table *schema.Table, column string, expected, found image.Image) (bool, error) {
 	wanted, _, err := image.Altered(table, image.Untimed(table, onlyColumn(table, expected, column)), found)
-	if err != nil || len(wanted.Rows) == 0 { // the rows differ in more than that
+	if err != nil || len(wanted.Rows) == 0 { // the rows differ in more than this column
 		return false, nil
 	}
 	wanted.Rows = wanted.Rows[:1]

@@ -11,13 +11,16 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// checkEffects refuses to undo a step if that would change rows outside of its images, or if the statement may have.
-// Java accepts any trigger, so its records are undone as it would undo them.
+// checkEffects returns an error if a trigger or rule would make the undo of a step change rows outside of its images.
+// It also returns an error if the original statement may have changed such rows unnoticed. Java accepts any trigger, so
+// records written by Java are undone without this check, as Java would undo them.
 func (tx *transaction) checkEffects(s *step) error {
 	if tx.java {
 		return nil
 	}
-	probed := s.Shape.Columns != nil // otherwise phase one may have fired a trigger without knowing it
+	// If an entry has no shape, phase one did not probe the schema. The statement may then have fired a trigger
+	// unnoticed.
+	probed := s.Shape.Columns != nil
 	for _, r := range s.table.Triggers {
 		fires := firesOnUndo(r, s.Kind) || !probed && s.Kind != sqlparse.Update && (r.Insert || r.Delete)
 		if fires && !r.Local && !r.ReadOnly && !r.Trusted && r.Name != schema.Unseen {
@@ -40,7 +43,8 @@ func (tx *transaction) checkEffects(s *step) error {
 	return nil
 }
 
-// checkCascades refuses a step if phase one may have overlooked a foreign key that acted on it.
+// checkCascades returns an error if the table has a foreign key that phase one did not record, but that may have
+// existed and cascaded when the statement ran.
 func (tx *transaction) checkCascades(ctx context.Context, s *step) error {
 	if s.Shape.Columns == nil || tx.how.MayOverlook == nil {
 		return nil
@@ -55,6 +59,7 @@ func (tx *transaction) checkCascades(ctx context.Context, s *step) error {
 	return nil
 }
 
+// unnoticed returns the error for a trigger or foreign key that phase one did not know about.
 func unnoticed(s *step, what string) error {
 	return unaccounted(s, "has "+what+" of which the statement did not know, and which may have changed other rows",
 		"repair those rows, and drop it for the time being")
@@ -65,7 +70,8 @@ func firesOnUndo(r schema.Trigger, kind sqlparse.Kind) bool {
 	return kind == sqlparse.Insert && r.Delete || kind == sqlparse.Update && r.Update || kind == sqlparse.Delete && r.Insert
 }
 
-// mayDeviate reports whether the database may store something else than the undo of a step writes.
+// mayDeviate reports whether the database may store different values than the undo of a step writes, because of a
+// trigger or a changed column type.
 func (s *step) mayDeviate() bool {
 	storesValues := s.Kind != sqlparse.Insert
 	return storesValues && len(s.retyped) > 0 ||
@@ -75,7 +81,8 @@ func (s *step) mayDeviate() bool {
 		})
 }
 
-// verify checks that rows, except for the blocked ones, are as they were before the step.
+// verify reads the restored rows back, and checks that they are as they were before the step. It skips the blocked
+// rows. It does nothing for Java's records, or if the values cannot deviate.
 func (tx *transaction) verify(ctx context.Context, s *step, rows, blocked []image.Row) error {
 	if tx.java || !s.mayDeviate() {
 		return nil
@@ -101,7 +108,8 @@ func (tx *transaction) verify(ctx context.Context, s *step, rows, blocked []imag
 		"drop the trigger for the time being; seeing it may take the TRIGGER privilege")
 }
 
-// wholeBefore returns some rows of a step as they were before it, with the columns that an UPDATE left alone.
+// wholeBefore returns the given rows of a step as they were before the statement. For an UPDATE, it adds the unchanged
+// columns from the after image. For an INSERT, the result is empty.
 func (s *step) wholeBefore(rows image.Image) (image.Image, error) {
 	if s.Kind == sqlparse.Insert {
 		return image.Image{}, nil

@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
-// Bounds of one statement that has an argument for each value. A single row may exceed them.
+// Limits for one inverse statement on databases where each value is a separate argument. A single row may exceed them.
 const (
 	maxRows        = 300
 	maxUpdatedRows = 150
@@ -21,19 +21,23 @@ const (
 	maxBytes       = 256 << 10
 )
 
-// maxDeferredBytes bounds the rows of a write in a batch. Longer ones may need dialect.Restoration.Write.
+// maxDeferredBytes is the maximum size of the rows of a write that is queued in a batch. Larger writes may need
+// dialect.Restoration.Write.
 const maxDeferredBytes = 32 << 10
 
-// blockedRows are rows of a step that violate a constraint for now.
+// blockedRows holds rows of a step that cannot be restored yet, because they violate a constraint.
 type blockedRows struct {
 	step      *step
 	rows      []image.Row
-	violation error // the last one
+	violation error // the most recent violation
 }
 
-// write undoes a step for some of its rows. They may refer to each other, or take unique values from each other. The
-// database found an order to change them, so there is one to change them back, mostly the reverse. Rows that violate a
-// constraint are retried while others succeed, and then returned.
+// write runs the inverse statements for the given rows of a step.
+//
+// The order of the rows can matter, because they may reference each other or take over each other's unique values. The
+// database found a valid order for the original change, so one exists for the undo too, usually the reverse. write
+// therefore retries rows that violate a constraint as long as other rows succeed. It returns the rows that are still
+// blocked.
 func (tx *transaction) write(ctx context.Context, s *step, rows []image.Row) (blocked blockedRows, err error) {
 	if err := tx.enter(ctx, s.Entry); err != nil {
 		return blocked, err
@@ -55,6 +59,7 @@ func (tx *transaction) write(ctx context.Context, s *step, rows []image.Row) (bl
 	return blocked, tx.checkCount(ctx, s, all, blocked.rows, count)
 }
 
+// batches splits rows into groups that each fit into one inverse statement.
 func (tx *transaction) batches(s *step, rows []image.Row) (batches [][]image.Row) {
 	if tx.how.OneStatement {
 		return [][]image.Row{rows}
@@ -63,7 +68,7 @@ func (tx *transaction) batches(s *step, rows []image.Row) (batches [][]image.Row
 	if s.Kind == sqlparse.Update {
 		limit = maxUpdatedRows
 	}
-	limit = max(min(limit, maxArgs/((len(s.table.PrimaryKey)+1)*len(rows[0]))), 1) // an UPDATE has the key beside each value
+	limit = max(min(limit, maxArgs/((len(s.table.PrimaryKey)+1)*len(rows[0]))), 1) // an UPDATE repeats the key for each value
 	first, size := 0, 0
 	for i, row := range rows {
 		n := sizeOf(row)
@@ -84,8 +89,8 @@ func sizeOf(rows ...image.Row) (size int) {
 	return size
 }
 
-// bisect writes rows with one statement or, if that violates a constraint, in halves. It adds those to blocked that
-// violate one by themselves, and the database's counts to count.
+// bisect writes rows with one statement. If that violates a constraint, it recursively writes each half. It adds single
+// rows that violate a constraint to blocked, and adds the numbers of affected rows to count.
 func (tx *transaction) bisect(ctx context.Context, rows []image.Row, blocked *blockedRows, count *int) error {
 	s := blocked.step
 	st, err := undo.Inverse(tx.Dialect.ID(), s.table, s.Kind, rows)
@@ -114,7 +119,8 @@ func (tx *transaction) bisect(ctx context.Context, rows []image.Row, blocked *bl
 	return tx.bisect(ctx, rows[len(rows)/2:], blocked, count)
 }
 
-// try runs a statement whose failure the transaction survives, unless it is optimistic.
+// try runs an inverse statement and returns the number of affected rows. On databases where an error aborts the
+// transaction, it uses a savepoint so that the transaction survives a failure, unless the attempt is optimistic.
 func (tx *transaction) try(ctx context.Context, table *schema.Table, rows []image.Row, st dialect.Statement) (n int64, err error) {
 	if !tx.optimistic && tx.Dialect.Capabilities().ErrorAborts {
 		if err := tx.exec(ctx, "SAVEPOINT qiao"); err != nil {

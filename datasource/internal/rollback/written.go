@@ -9,15 +9,17 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// written tracks the rows that a rollback may have changed, so that others need not be read a second time.
+// written tracks which rows the rollback may have changed so far. All other rows need not be read a second time before
+// their step is undone.
 type written struct {
+	// anything is set if any row may have changed, for example through a cascade or a trigger.
 	anything bool
 	rows     map[rowID]bool
 	tables   map[string]bool
 }
 
-// rowID has no key unless that consists of integers: other keys may be equal in several spellings. It then stands for
-// any row of the table.
+// rowID identifies a row, or any row of the table if key is empty. key is set only for primary keys that consist of
+// integers, because equal keys of other types may be spelled differently.
 type rowID struct{ table, key string }
 
 func idOf(table *schema.Table, row image.Row) rowID {
@@ -33,7 +35,7 @@ func idOf(table *schema.Table, row image.Row) rowID {
 	return id
 }
 
-// add notes that a step is being undone.
+// add records that the rows of a step are about to be written.
 func (w *written) add(s *step) {
 	t, rows := s.table, rowsOf(s.Entry).Rows
 	cascades := slices.ContainsFunc(t.References, func(k schema.Reference) bool {
@@ -45,7 +47,8 @@ func (w *written) add(s *step) {
 	if w.rows == nil {
 		w.rows, w.tables = map[rowID]bool{}, map[string]bool{}
 	}
-	if w.tables[t.FullName()] = true; len(rows) > maxRows { // not worth the memory
+	if w.tables[t.FullName()] = true; len(rows) > maxRows {
+		// Mark the whole table, because tracking so many rows is not worth the memory.
 		rows = []image.Row{nil}
 	}
 	for _, row := range rows {
@@ -53,7 +56,7 @@ func (w *written) add(s *step) {
 	}
 }
 
-// affects reports whether the rows of a step may look different by now.
+// affects reports whether the rollback's writes so far may have changed the rows of a step, or their visibility.
 func (w *written) affects(s *step) bool {
 	if w.anything || s.table.Policies && len(w.tables) > 0 { // a policy may read any table
 		return true

@@ -13,13 +13,14 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// argsPerQuery is the number of arguments after which Referenced sends a query.
+// argsPerQuery is the number of arguments at which Referenced starts a new query.
 const argsPerQuery = 300
 
 var errReplica = errors.New("a proxy sent this read to a replica, although the local transaction writes: " +
 	"have it send such a transaction to the primary as a whole")
 
-// Referenced returns those of the foreign keys by which any row refers to one of the rows. It usually takes one query.
+// Referenced returns the subset of keys through which at least one child row references one of the given rows of table.
+// It usually takes one query.
 func (r Reader) Referenced(ctx context.Context, table *schema.Table, rows image.Image, keys []schema.Reference) ([]schema.Reference, error) {
 	if len(keys) == 0 || len(rows.Rows) == 0 {
 		return nil, nil
@@ -74,7 +75,7 @@ func (r Reader) Referenced(ctx context.Context, table *schema.Table, rows image.
 	return found, nil
 }
 
-// Referring reads and locks the rows of child that refer to the rows of parent by key.
+// Referring reads and locks the rows of child that reference the given rows of parent through the foreign key.
 func (r Reader) Referring(ctx context.Context, parent *schema.Table, rows image.Image, key schema.Reference,
 	child *schema.Table, columns []schema.Column,
 ) (image.Image, error) {
@@ -91,7 +92,8 @@ func (r Reader) Referring(ctx context.Context, parent *schema.Table, rows image.
 	return img, nil
 }
 
-// referencedValues lists the values that a foreign key can refer to, which excludes NULL.
+// referencedValues returns each row's values in the columns that a foreign key references. It skips rows with a NULL in
+// these columns, because they cannot be referenced.
 func referencedValues(table *schema.Table, rows image.Image, key schema.Reference) (all [][]any, err error) {
 	for _, row := range rows.Rows {
 		values := make([]any, 0, len(key.To))

@@ -1,4 +1,6 @@
-// Package rowread reads and locks row images, by their keys and through foreign keys, for both phases of AT.
+// Package rowread reads and locks rows, and returns them as images. It finds rows by primary key or through foreign
+// keys. Phase one of AT uses it to take before and after images, and the rollback uses it to read the current rows.
+// Start reading at [Reader].
 package rowread
 
 import (
@@ -10,17 +12,19 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Reader reads images in one transaction.
+// Reader reads row images within the local transaction of Session.
 type Reader struct {
 	Dialect dialect.Dialect
 	Session dialect.Session
-	// exclusive is set by ForChange.
+	// exclusive selects the stronger row lock, which also blocks new references to the rows. ForChange sets it.
 	exclusive bool
 }
 
-// ForChange returns a Reader for rows that are about to be deleted, if updated is nil, or to get new values in these
-// columns. Only if that change conflicts with references to the rows do its locks: on a busy row, such a lock may wait
-// for ever behind the shared locks of foreign keys.
+// ForChange returns a Reader whose locks suit the change that will follow: an update of the columns in updated, or a
+// delete if updated is nil.
+//
+// It uses the stronger lock, which conflicts with references to the rows, only if the change itself conflicts with
+// them. On a busy row, the stronger lock could wait forever behind the shared locks that foreign key checks take.
 func (r Reader) ForChange(table *schema.Table, updated []string) Reader {
 	r.exclusive = updated == nil || len(table.Cascades(updated)) > 0 || slices.ContainsFunc(table.References, func(k schema.Reference) bool {
 		return slices.ContainsFunc(k.To, func(to string) bool { return slices.Contains(updated, to) })
@@ -28,7 +32,8 @@ func (r Reader) ForChange(table *schema.Table, updated []string) Reader {
 	return r
 }
 
-// Select reads columns of rows. from is all that follows FROM.
+// Select reads the given columns as an image. from is the rest of the query after the keyword FROM, including any
+// conditions and locking clause.
 func (r Reader) Select(ctx context.Context, table *schema.Table, columns []schema.Column, from string, args []any) (image.Image, error) {
 	rows, err := r.Session.Query(ctx, "SELECT "+r.Dialect.SelectList("", columns)+" FROM "+from, args...)
 	if err != nil {
@@ -37,7 +42,7 @@ func (r Reader) Select(ctx context.Context, table *schema.Table, columns []schem
 	return r.Decode(table, columns, rows, 0)
 }
 
-// Decode converts a result in which the columns begin at offset.
+// Decode converts a query result to an image. It skips the first offset values of each row.
 func (r Reader) Decode(table *schema.Table, columns []schema.Column, rows [][]any, offset int) (image.Image, error) {
 	img := image.Image{Table: table.FullName()}
 	for _, values := range rows {
@@ -50,18 +55,19 @@ func (r Reader) Decode(table *schema.Table, columns []schema.Column, rows [][]an
 	return img, nil
 }
 
-// Lookup is a locking read of rows, which the caller may send together with other statements.
+// Lookup is a locking read that has not been sent yet. The caller may pipeline Queries with other statements, and then
+// passes their results to Decode.
 type Lookup struct {
 	Queries []dialect.Statement
 
 	reader  Reader
 	table   *schema.Table
 	columns []schema.Column
-	// repeats means that a row is returned as often as its key was given.
+	// repeats is set if a key that was given several times returns its row several times.
 	repeats bool
 }
 
-// Decode converts the rows of each query.
+// Decode converts the results of l.Queries, in the same order, to one image.
 func (l Lookup) Decode(answers [][][]any) (image.Image, error) {
 	var values [][]any
 	if len(answers) == 1 {
@@ -93,7 +99,7 @@ func (r Reader) ByKeys(ctx context.Context, table *schema.Table, keys [][]any) (
 	return r.LookupKeys(table, keys).run(ctx)
 }
 
-// LookupKeys returns what ByKeys sends.
+// LookupKeys returns the queries that ByKeys would send, without sending them.
 func (r Reader) LookupKeys(table *schema.Table, keys [][]any) Lookup {
 	if r.Dialect.Capabilities().UnionLookups && len(keys) > 1 && len(keys) <= maxLookups {
 		return r.eachKey(table, keys)
@@ -103,11 +109,11 @@ func (r Reader) LookupKeys(table *schema.Table, keys [][]any) Lookup {
 	})
 }
 
-// maxLookups bounds the parts of a UNION.
+// maxLookups is the maximum number of SELECTs in the UNION of eachKey.
 const maxLookups = 100
 
-// eachKey has a SELECT for each key. For a list of keys the optimizer may scan a small table, another index or a prefix
-// of the key, and so lock gaps and wait for the rows of others.
+// eachKey builds a UNION with one SELECT for each key. Given a list of keys in a single SELECT, the optimizer may scan
+// a small table, another index or a prefix of the key. That would lock gaps and wait for other transactions' rows.
 func (r Reader) eachKey(table *schema.Table, keys [][]any) Lookup {
 	d, columns := r.Dialect, image.Columns(table)
 	head := "SELECT " + d.SelectList("", columns) + " FROM " + table.Quoted(d.ID()) + " WHERE "
@@ -121,7 +127,8 @@ func (r Reader) eachKey(table *schema.Table, keys [][]any) Lookup {
 	return Lookup{[]dialect.Statement{{SQL: d.UnionAll(parts), Args: args}}, r, table, columns, true}
 }
 
-// Current reads and locks those rows of an image that exist now.
+// Current reads and locks the rows that have the primary keys of the given rows. Rows that no longer exist are missing
+// from the result.
 func (r Reader) Current(ctx context.Context, table *schema.Table, rows image.Image) (image.Image, error) {
 	keys, err := Keys(table, rows)
 	if err != nil {
@@ -130,6 +137,7 @@ func (r Reader) Current(ctx context.Context, table *schema.Table, rows image.Ima
 	return r.ByKeys(ctx, table, keys)
 }
 
+// inChunks builds one locking query for each chunk of values. where returns the condition for a chunk.
 func (r Reader) inChunks(table *schema.Table, columns []schema.Column, values [][]any, where func(chunk [][]any) (string, []any)) Lookup {
 	d, lock := r.Dialect, dialect.LockValues
 	if r.exclusive {

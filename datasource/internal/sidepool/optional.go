@@ -11,26 +11,32 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// ErrUnavailable means that Try got no session. The caller may do without a hint. For a proof it must use its own
-// connection, assume the worst, or fail.
+// ErrUnavailable means that Try could not get a connection. If the read was only a hint, the caller may skip it. If
+// correctness depends on the read, the caller must use its own connection, assume the worst, or fail.
 var ErrUnavailable = errors.New("no second connection to the database is available")
 
 const (
-	// sessionWait is how long Try waits, unless connections are being opened: these may take connectWait.
+	// sessionWait is how long Try normally waits for a connection. It waits up to connectWait while connections are
+	// being opened.
 	sessionWait, connectWait = 250 * time.Millisecond, 2 * time.Second
-	// suspension is how long the pool rests after that, so that waiting takes a small share of the time.
+	// suspension is how long Try fails immediately after such a timeout. It is much longer than sessionWait, so that
+	// callers spend only a small share of their time waiting.
 	suspension = 20 * sessionWait
-	// abandonedWait bounds a request that nobody waits for.
+	// abandonedWait is the timeout of a connection request that continues in the background after Try has given up.
 	abandonedWait = time.Minute
 )
 
-// Try is InTransaction for a caller that holds another connection. A pooler or the server may have no further session
-// until that one is released, so Try waits briefly, and acts as a circuit breaker.
+// Try is like InTransaction, but is for callers that already hold another connection. A connection pooler or the server
+// may have no further session available until the caller's connection is released, so a long wait could deadlock.
+//
+// Try therefore waits only briefly, and then returns ErrUnavailable. It also acts as a circuit breaker: after a
+// timeout, it suspends the pool, and further calls fail immediately for a while.
 func (p *Pool) Try(ctx context.Context, work func(dialect.Session) error) error {
 	if p.Suspended() {
 		return ErrUnavailable
 	}
-	// The request is abandoned and not cancelled, because some drivers wait for the answer to a cancellation.
+	// On a timeout, the request is left running in the background instead of being cancelled, because some drivers
+	// block until the server responds to a cancellation.
 	ready, outcome, ended := make(chan dialect.Session, 1), make(chan error, 1), make(chan error, 1)
 	defer close(outcome)
 	go func() {
@@ -73,8 +79,9 @@ func (p *Pool) Try(ctx context.Context, work func(dialect.Session) error) error 
 	}
 }
 
-// noteWait follows a wait that has brought no session. One that the caller's deadline has cut short says little about
-// the server, so those suspend the pool only if they add up without a success in between.
+// noteWait records that Try has waited without getting a connection, and decides whether to suspend the pool. A wait
+// that was cut short by the caller's deadline says little about the server. Short waits therefore suspend the pool only
+// if they add up to connectWait without a success in between.
 func (p *Pool) noteWait(waited time.Duration) {
 	overdue := waited >= sessionWait && !p.Connecting()
 	wasted := time.Duration(p.wasted.Add(int64(waited)))
@@ -83,7 +90,8 @@ func (p *Pool) noteWait(waited time.Duration) {
 	}
 }
 
-// Suspended reports whether the pool should not be used now.
+// Suspended reports whether the circuit breaker is open, in which case the pool should not be used. It also ends a
+// suspension that has expired.
 func (p *Pool) Suspended() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -94,6 +102,7 @@ func (p *Pool) Suspended() bool {
 	return !p.resumeAt.IsZero()
 }
 
+// suspend opens the circuit breaker, and makes the pool close its idle connections.
 func (p *Pool) suspend() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -102,14 +111,16 @@ func (p *Pool) suspend() {
 	p.KeepNoIdle(true)
 }
 
-// YieldTo opens a connection that is needed more than the pool's. At the server's limit, it takes the place of these.
+// YieldTo opens a connection through c that has priority over this pool's connections. If the server has reached its
+// connection limit, YieldTo suspends this pool to free its connections, and retries for up to a second.
 func (p *Pool) YieldTo(ctx context.Context, c driver.Connector) (driver.Conn, error) {
 	conn, err := c.Connect(ctx)
 	if !sqlerr.TooManyConnections(err) || p.Stats().OpenConnections == 0 && !p.Suspended() {
 		return conn, err
 	}
 	p.suspend()
-	// The server counts a closed connection for a moment longer. The caller gets the driver's own error.
+	// The server keeps counting a closed connection for a moment, so retry. The Poller's error is dropped, so that the
+	// caller gets the driver's own error.
 	_ = Poller{Wait: time.Second, Interval: 10 * time.Millisecond, Retry: sqlerr.TooManyConnections}.Do(ctx, func(time.Duration) error {
 		conn, err = c.Connect(ctx)
 		return err

@@ -8,16 +8,18 @@ import (
 	"github.com/qiao-tx/qiao/internal/backoff"
 )
 
-// Poller repeats an attempt at growing intervals.
+// Poller retries an operation with backoff until it succeeds or a timeout expires.
 type Poller struct {
-	// For names what is awaited, for errors.
+	// For describes the awaited thing in error messages.
 	For string
-	// Wait bounds the whole time. Interval is the first pause, which grows to ten times as much.
+	// Wait is the overall timeout. Interval is the first delay between attempts, which grows to ten times that value.
 	Wait, Interval time.Duration
-	Retry          func(error) bool
+	// Retry reports whether to try again after an error.
+	Retry func(error) bool
 }
 
-// Do makes at least one attempt. An attempt may itself wait for the time that is left.
+// Do calls attempt until it succeeds, returns an error that Retry rejects, or the time is up. It makes at least one
+// attempt. left is the remaining time, for which the attempt itself may block.
 func (p Poller) Do(ctx context.Context, attempt func(left time.Duration) error) error {
 	end := time.Now().Add(p.Wait)
 	for n := 0; ; n++ {

@@ -1,5 +1,7 @@
-// Package sidepool holds the connections that AT uses beside the application's: for phase two, and for reads that must
-// stay out of the application's transaction.
+// Package sidepool provides the "side connections" that AT opens in addition to the application's pool. AT uses them
+// for phase two, and for reads that must not run in the application's transaction.
+//
+// Start reading at [Pool]. Callers that already hold a connection use [Pool.Try], which cannot block for long.
 package sidepool
 
 import (
@@ -17,18 +19,21 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// cleanupWait bounds a ROLLBACK, which must run although the caller's context has ended.
+// cleanupWait is the timeout of a ROLLBACK, which must run even if the caller's context has ended.
 const cleanupWait = 5 * time.Second
 
 // Options configure a Pool.
 type Options struct {
-	// Synced makes reads wait for what other nodes of a cluster have committed.
+	// Synced makes reads wait until the node has applied the commits of the other nodes of a database cluster.
 	Synced bool
-	// BusyWait bounds the wait for a lock on the whole database, and Poll is the first interval between attempts.
+	// BusyWait is the maximum wait for a lock on the whole database, as in SQLite. Poll is the first delay between
+	// attempts to get that lock.
 	BusyWait, Poll time.Duration
-	// Displaces, if set, gives up its connections when the server refuses one of this pool.
+	// Displaces, if set, is a pool of lower priority. It gives up its connections when the server refuses a connection
+	// for this pool because of its connection limit.
 	Displaces *Pool
-	// AsApplication leaves the sessions as the DSN makes them, for queries of the application.
+	// AsApplication skips AT's session setup, so that sessions have only the DSN's settings and can run the
+	// application's queries.
 	AsApplication bool
 	// Budget is the data source's share of the server's connections. Nil means no limit.
 	Budget *connbudget.Account
@@ -36,19 +41,21 @@ type Options struct {
 	Purpose connbudget.Purpose
 }
 
-// Pool is a small pool on the application's driver. Closing it leaves the driver's connector open.
+// Pool is a small connection pool that uses the application's driver. Closing it leaves the driver's connector open.
 type Pool struct {
 	*connbudget.Pool
 	dialect dialect.Dialect
 	options Options
-	// afterClose is context.AfterFunc for the context that close ends.
+	// afterClose arranges for a function to run when the pool is closed. It is context.AfterFunc on the context that
+	// close cancels.
 	afterClose func(func()) (stop func() bool)
 	close      context.CancelFunc
 
-	// wasted is the time.Duration that callers of Try have waited in vain since the last success or suspension.
+	// wasted is the total time.Duration that callers of Try have waited without getting a connection, since the last
+	// success or suspension.
 	wasted atomic.Int64
 	mu     sync.Mutex
-	// resumeAt is the end of a suspension, or zero.
+	// resumeAt is when the current suspension ends. It is zero if the pool is not suspended.
 	resumeAt time.Time
 }
 
@@ -76,11 +83,13 @@ func (p *Pool) Close() error {
 	return p.DB.Close()
 }
 
+// connector wraps the driver's connector, and applies AT's session setup to each new connection.
 type connector struct {
 	driver.Connector
 	pool *Pool
 }
 
+// setup returns the SQL that initializes a new connection, or "" if none is needed.
 func (c connector) setup() string {
 	if c.pool.options.AsApplication {
 		return ""
@@ -110,8 +119,8 @@ func (c connector) Connect(ctx context.Context) (conn driver.Conn, err error) {
 	return conn, nil
 }
 
-// Do runs work on one connection. It discards a connection to a read-only server, so that after a fail-over the next
-// one finds the new primary.
+// Do runs work on one connection of the pool. If work fails because the server is read-only, Do discards the
+// connection, so that after a failover the next connection reaches the new primary.
 func (p *Pool) Do(ctx context.Context, work func(*Session) error) error {
 	conn, err := p.Conn(ctx)
 	if err != nil {
@@ -145,7 +154,8 @@ func (p *Pool) InTransaction(ctx context.Context, work func(dialect.Session) err
 	})
 }
 
-// ExecWhenFree is RetryBusy for one statement, on any session of the database.
+// ExecWhenFree runs one statement, and retries it like RetryBusy. s may be any session of the database, even one from
+// another pool.
 func (p *Pool) ExecWhenFree(ctx context.Context, s dialect.Session, statement string) error {
 	return p.RetryBusy(ctx, func() error {
 		_, err := s.Exec(ctx, statement)
@@ -153,7 +163,8 @@ func (p *Pool) ExecWhenFree(ctx context.Context, s dialect.Session, statement st
 	})
 }
 
-// RetryBusy repeats work while another connection has locked the whole database.
+// RetryBusy runs work, and retries it for up to Options.BusyWait while another connection has locked the whole
+// database.
 func (p *Pool) RetryBusy(ctx context.Context, work func() error) error {
 	return Poller{
 		For: "the " + p.dialect.ID().String() + " file, which another connection writes", Wait: p.options.BusyWait, Interval: p.options.Poll,

@@ -8,30 +8,32 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// longStatement is the length from which a statement is kept prepared. Those that restore many rows differ only in
-// their arguments, and take the server long to parse.
+// longStatement is the length in bytes above which a statement is kept prepared for reuse. Statements that restore many
+// rows are slow to parse, and often differ only in their arguments.
 const longStatement = 4096
 
 // Session is a connection of a Pool. It implements dialect.Session.
 type Session struct {
 	conn *sql.Conn
-	// stmt is the last long statement, and text its SQL.
+	// stmt is the most recently prepared long statement, and text is its SQL.
 	stmt *sql.Stmt
 	text string
-	// committed means that Commit has ended the transaction.
+	// committed is set once Commit has ended the transaction.
 	committed bool
 }
 
-// SessionOn returns a session for short statements on a connection that the caller has taken from a Pool.
+// SessionOn wraps a connection that the caller has taken from a Pool. The session is for short statements only, because
+// it never closes a statement that it has prepared.
 func SessionOn(conn *sql.Conn) *Session { return &Session{conn: conn} }
 
-// inliner is a driver's connection on which arguments cost a round trip, unless they are written into the text. A
-// wrapper hides it, and so keeps the values of rows out of its traces.
+// inliner is implemented by driver connections on which arguments cost an extra round trip unless they are interpolated
+// into the SQL text. A driver wrapper hides this interface, which keeps row values out of the wrapper's traces.
 type inliner interface {
 	Inline(query string, args []any) (text string, ok bool)
 }
 
-// inlined returns a short statement without arguments, if the connection prefers that.
+// inlined interpolates the arguments into a short statement if the connection supports that. Otherwise it returns query
+// and args unchanged.
 func (s *Session) inlined(query string, args []any) (string, []any) {
 	_ = s.conn.Raw(func(conn any) error { // the statement fails too if the connection is gone
 		if c, ok := conn.(inliner); ok && len(args) > 0 && len(query) <= longStatement {
@@ -44,7 +46,8 @@ func (s *Session) inlined(query string, args []any) (string, []any) {
 	return query, args
 }
 
-// prepared returns nil for a short statement.
+// prepared returns a prepared statement for a long query with arguments, and reuses the previous statement if the text
+// is the same. It returns nil for other queries.
 func (s *Session) prepared(ctx context.Context, query string, args []any) (_ *sql.Stmt, err error) {
 	if len(query) <= longStatement || len(args) == 0 {
 		return nil, nil
@@ -90,14 +93,14 @@ func (s *Session) Exec(ctx context.Context, query string, args ...any) (int64, e
 // Raw calls f with the driver's connection.
 func (s *Session) Raw(f func(conn any) error) error { return s.conn.Raw(f) }
 
-// Commit is Raw for an f that ends with COMMIT, which InTransaction then need not send.
+// Commit calls f like Raw. f must end by sending COMMIT. If it succeeds, InTransaction does not send another COMMIT.
 func (s *Session) Commit(f func(conn any) error) error {
 	err := s.Raw(f)
 	s.committed = err == nil
 	return err
 }
 
-// Rollback ends the transaction, or else the connection. It runs even if ctx has ended.
+// Rollback rolls the transaction back, and discards the connection if that fails. It runs even if ctx has ended.
 func (s *Session) Rollback(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupWait)
 	defer cancel()
@@ -108,7 +111,8 @@ func (s *Session) Rollback(ctx context.Context) {
 
 // Discard closes the connection, which ends its transaction.
 func (s *Session) Discard() {
-	_ = s.conn.Raw(func(any) error { return driver.ErrBadConn }) // it returns the same error
+	// ErrBadConn makes database/sql close the connection. Raw only returns that same error.
+	_ = s.conn.Raw(func(any) error { return driver.ErrBadConn })
 }
 
 func (s *Session) closeStmt() {

@@ -13,8 +13,9 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// Commit deletes the record of a committed branch. It answers only when the record is gone, so that the coordinator
-// retries after a crash. No caller waits for this answer.
+// Commit handles the phase-two commit of a branch by deleting its undo record. It returns only after the record has
+// been deleted, so that the coordinator retries the request if this process crashes. The delay costs nothing, because
+// the application does not wait for this reply.
 func (l *Log) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
 	key := Key{XID: b.XID, BranchID: b.ID}
 	d := &deletion{key: key, written: l.Forget(key)}
@@ -27,6 +28,7 @@ func (l *Log) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatus, e
 	return protocol.BranchPhaseTwoCommitted, nil
 }
 
+// deleteCommitted deletes the records of a batch for the deleter, and marks the records that did not exist.
 func (l *Log) deleteCommitted(ctx context.Context, batch []*deletion) error {
 	return l.pool.Do(ctx, func(s *sidepool.Session) error {
 		l.findAbsent(ctx, s, batch)
@@ -42,8 +44,9 @@ func (l *Log) deleteCommitted(ctx context.Context, batch []*deletion) error {
 	})
 }
 
-// deleteRecords takes one statement unless a record is split or missing. Parts are deleted by their keys, because a
-// search by context would lock every row of the global transaction. It reports whether any record existed.
+// deleteRecords deletes the records with the given keys, and reports whether any of them existed. This takes one
+// statement, unless a record is missing or is split over several rows. The parts of a split record are deleted by their
+// keys, because a search on the context column would lock every row of the global transaction.
 func (l *Log) deleteRecords(ctx context.Context, s dialect.Session, keys []Key) (found bool, err error) {
 	where, args := l.table.Where(keys)
 	splits := l.table.MaxContent() != 0

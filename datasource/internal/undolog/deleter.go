@@ -9,24 +9,26 @@ import (
 )
 
 const (
-	// maxBatch bounds the rows that one statement deletes, and deleteTimeout its time.
+	// maxBatch is the maximum number of rows that one statement deletes, and deleteTimeout is the statement's timeout.
 	maxBatch      = 1000
 	deleteTimeout = 5 * time.Second
-	// A statement waits up to maxLinger for up to lingerBatch records. For many more it would have to be prepared.
+	// The deleter "lingers" for up to maxLinger to collect up to lingerBatch records for one statement. With many more
+	// records, the statement would have to be prepared.
 	maxLinger   = 200 * time.Millisecond
 	lingerBatch = 40
-	// lingerBackoff is how long statements do not wait after one has waited in vain.
+	// lingerBackoff is how long lingering is disabled after it has brought no benefit.
 	lingerBackoff = 20 * maxLinger
-	// closeGrace is how long a statement may go on after close.
+	// closeGrace is how long a running statement may continue after close is called.
 	closeGrace = time.Second
 )
 
-// deletion is one undo record that somebody waits to see deleted.
+// deletion is a request to delete one undo record.
 type deletion struct {
 	key Key
-	// written is the result of Log.Forget.
+	// written is when this process committed the record, or zero if the record is not expected to exist. See
+	// Log.Forget.
 	written time.Time
-	// absent is set if the record is known not to have existed. It and err may be read once done is closed.
+	// absent is set if the record is known not to have existed. absent and err may be read only after done is closed.
 	absent bool
 	err    error
 	done   chan struct{}
@@ -40,7 +42,8 @@ func keysOf(batch []*deletion) []Key {
 	return keys
 }
 
-// deleter deletes the undo records of committed branches in batches.
+// deleter deletes the undo records of committed branches. A single goroutine collects the requests, and deletes each
+// batch with one statement.
 type deleter struct {
 	delete func(context.Context, []*deletion) error
 	queue  chan *deletion
@@ -48,7 +51,7 @@ type deleter struct {
 	cancel context.CancelFunc
 	once   sync.Once
 	done   sync.WaitGroup
-	// lingerFrom is when statements may wait for further records again. Only run uses it.
+	// lingerFrom is the time from which gather may wait for further records again. Only the goroutine of run uses it.
 	lingerFrom time.Time
 }
 
@@ -60,13 +63,14 @@ func newDeleter(del func(context.Context, []*deletion) error) *deleter {
 	return d
 }
 
-// remove returns when the record is deleted, for good. On an error it may still
-// be there; the same record may be removed again.
+// remove queues a deletion, and waits until it has been committed. After an error the record may still exist, and it is
+// safe to remove it again.
 func (d *deleter) remove(ctx context.Context, w *deletion) error {
 	w.done = make(chan struct{})
 	select {
 	case d.queue <- w:
-		phasetwo.Park(ctx) // or else a batch would keep rollbacks waiting
+		// Stop counting towards the client's limit on concurrent requests, or a waiting batch would delay rollbacks.
+		phasetwo.Park(ctx)
 	case <-d.closed:
 		return ErrClosed
 	case <-ctx.Done():
@@ -82,7 +86,8 @@ func (d *deleter) remove(ctx context.Context, w *deletion) error {
 	}
 }
 
-// close ends the goroutine, after the statement that runs or closeGrace. The coordinator repeats what is left.
+// close stops the goroutine. It waits for the running statement, which it cancels after closeGrace. The coordinator
+// retries the requests that were not completed.
 func (d *deleter) close() {
 	d.once.Do(func() { close(d.closed) })
 	defer d.cancel()
@@ -106,8 +111,8 @@ func (d *deleter) run(ctx context.Context) {
 	}
 }
 
-// gather waits for one record, and briefly for more. That also keeps the statement out of the way of the next writer
-// of a hot row, who starts at the same moment. It returns nil after close.
+// gather returns the next batch, or nil after close. It waits for one record, and then briefly for more. The delay also
+// keeps the DELETE from competing with the next writer of a hot row, who starts at the same moment.
 func (d *deleter) gather() (batch []*deletion) {
 	var linger <-chan time.Time
 	var first, last time.Time
@@ -116,7 +121,8 @@ func (d *deleter) gather() (batch []*deletion) {
 		case <-d.closed:
 			return nil
 		case now := <-linger:
-			// Records that stop coming may be all that the sender has open, and waiting would throttle it.
+			// If records stopped arriving early, the sender may have no more transactions open, and waiting would only
+			// throttle it.
 			if want = 0; last.Sub(first) < maxLinger/3 {
 				d.lingerFrom = now.Add(lingerBackoff)
 			}

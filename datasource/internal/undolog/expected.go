@@ -11,21 +11,24 @@ import (
 )
 
 const (
-	// maxExpected bounds a generation of expected records. Those that other processes finish are never taken.
+	// maxExpected is the maximum number of entries in one generation of expected. Entries have to age out, because they
+	// are never removed if another process handles phase two.
 	maxExpected = 1 << 15
-	// minPurgeAge is the age from which a record may have been purged.
+	// minPurgeAge is the age from which a record may have been purged, so that it is no longer expected to exist.
 	minPurgeAge = 24 * time.Hour
-	// minFailover is less than the time that a database takes to fail over.
+	// minFailover is a lower bound for the duration of a database failover.
 	minFailover = 500 * time.Millisecond
 )
 
-// expected has the times of the records that this process has committed, until their first phase-two request.
+// expected records when this process committed each undo record, until the branch's first phase-two request. If phase
+// two does not find an expected record, the database has lost an acknowledged commit, for example in a failover, and
+// that is reported.
 type expected struct {
 	mu      sync.Mutex
 	written aging.Map[Key, time.Time]
 }
 
-// Expect notes that the database has acknowledged the COMMIT of a record.
+// Expect records that the database has acknowledged the COMMIT of an undo record, so phase two should find the record.
 func (l *Log) Expect(key Key) {
 	e := &l.expected
 	e.mu.Lock()
@@ -36,7 +39,8 @@ func (l *Log) Expect(key Key) {
 	e.written.Put(key, time.Now())
 }
 
-// Forget ends the expectation of a record. It returns when that was written, or zero if it need not exist.
+// Forget removes the entry that Expect has made for a record. It returns when the record was written, or zero if the
+// record is not expected to exist.
 func (l *Log) Forget(key Key) time.Time {
 	e := &l.expected
 	e.mu.Lock()
@@ -49,17 +53,19 @@ func (l *Log) Forget(key Key) time.Time {
 	return written
 }
 
-// findAbsent marks the records of a batch that do not exist, which the count of a DELETE tells only of a single one.
-// It saves the query unless a fail-over can have happened since one was written.
+// findAbsent marks the records of a batch that do not exist. This takes an extra query, because the count of a DELETE
+// identifies the missing record only in a batch of one. The query is skipped unless an expected record is old enough
+// for a failover to have happened since it was written.
 func (l *Log) findAbsent(ctx context.Context, s dialect.Session, batch []*deletion) {
 	old := func(d *deletion) bool { return !d.written.IsZero() && time.Since(d.written) >= minFailover }
 	if len(batch) == 1 || !slices.ContainsFunc(batch, old) {
 		return
 	}
-	// For the key alone, InnoDB would scan and lock ix_log_created, and so deadlock with rollbacks. That index lacks the status.
+	// Also select log_status, which the index ix_log_created lacks. For the key columns alone, InnoDB would scan and
+	// lock that index, and deadlock with rollbacks.
 	rows, err := l.lockRows(ctx, s, "branch_id, log_status", keysOf(batch))
 	if err != nil {
-		return // a report must not fail a commit
+		return // this check must not fail the commit
 	}
 	present := make(map[int64]bool, len(rows))
 	for _, row := range rows {

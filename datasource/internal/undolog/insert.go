@@ -17,8 +17,10 @@ import (
 // Codec returns the codec in which records are written.
 func (l *Log) Codec() undo.Codec { return l.codec }
 
-// Insert writes a record, except for the last statement, which the caller sends with COMMIT. That statement fails as
-// a duplicate if the branch has been rolled back already.
+// Insert encodes an undo record, and returns the INSERT statement for its row without running it. The caller sends that
+// statement together with COMMIT. It fails with a duplicate key error if the branch has already been rolled back.
+//
+// If the record is too large for one row, Insert writes the additional rows on s itself.
 func (l *Log) Insert(ctx context.Context, s dialect.Session, record undo.Record) (last dialect.Statement, err error) {
 	content, err := l.codec.Encode(record)
 	if err != nil {
@@ -44,12 +46,13 @@ func (l *Log) Insert(ctx context.Context, s dialect.Session, record undo.Record)
 	return l.table.Insert(ctx, s, []any{key.BranchID, key.XID, format.String(), content, statusNormal})
 }
 
-// insertParts writes the rest of a record into rows of their own, and adds their IDs to format. The IDs ascend, because
-// Java reads the rows in the order of the index. They are short, because the column context holds all of them.
+// insertParts writes the remaining parts of a split record into separate rows, and returns format with their IDs added.
+// The IDs are ascending, because Java reads the rows in index order. They are small numbers, because all of them must
+// fit into the context column.
 func (l *Log) insertParts(ctx context.Context, s dialect.Session, key Key, format undo.Context, parts [][]byte) (undo.Context, error) {
 	const attempts = 6
 	maxFirstID := int64(1_000_000)
-	if format.GoOnly { // as many parts must fit beside its mark
+	if format.GoOnly { // Use shorter IDs, so that the same number of parts fits beside the GoOnly marker.
 		maxFirstID = 90_000
 	}
 	for range attempts {
@@ -77,11 +80,11 @@ func (l *Log) insertParts(ctx context.Context, s dialect.Session, key Key, forma
 	return format, errors.New("the ids of its parts are taken by other branches of the transaction; try again")
 }
 
-// fenceTimeout bounds Fence, which the application waits for.
+// fenceTimeout is the timeout of Fence, for which the application waits.
 const fenceTimeout = 5 * time.Second
 
-// Fence commits a tombstone in the place of a branch's record. Success proves that the branch has not committed, and
-// never will: its record would violate the unique key, at whichever node of a cluster.
+// Fence inserts and commits a tombstone with the key of a branch's undo record. Success proves that the branch has not
+// committed and never will, because its record would violate the unique key on any node of a cluster.
 func (l *Log) Fence(ctx context.Context, key Key) error {
 	ctx, cancel := context.WithTimeout(ctx, fenceTimeout)
 	defer cancel()
@@ -92,7 +95,7 @@ func (l *Log) insertTombstone(ctx context.Context, s dialect.Session, key Key) e
 	return l.insertRow(ctx, s, key.BranchID, key.XID, undo.Context{}.String(), []byte(undo.EmptyContent), statusTombstone)
 }
 
-// insertRow takes the values of dialect.UndoColumns.
+// insertRow inserts one row into undo_log. values are in the order of dialect.UndoColumns.
 func (l *Log) insertRow(ctx context.Context, s dialect.Session, values ...any) error {
 	st, err := l.table.Insert(ctx, s, values)
 	if err == nil {

@@ -10,20 +10,22 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 )
 
-// Phase two deletes a record when its transaction ends. So an old record may be the only trace of a transaction that the
-// coordinator's store has lost, and the only means to undo it. It may also be that of a commit which Java has not deleted.
-// Nothing here can tell the two apart, so Purge warns of both.
+// Phase two deletes a record when its transaction ends, so old records should not exist. An old record may belong to a
+// transaction that the coordinator's store has lost, and is then the only trace of that transaction and the only way to
+// undo it. It may also belong to a committed transaction whose record Java has not deleted. This package cannot
+// distinguish the two cases, so Purge warns about both.
 
 const (
-	// warnAge is the age from which records are reported before they are deleted.
+	// warnAge is the age from which Purge warns about records that it does not delete yet.
 	warnAge = 24 * time.Hour
-	// keepFor is how much longer records stay under Options.KeepRecords.
+	// keepFor is how much longer records are kept if Options.KeepRecords is set.
 	keepFor = 90 * 24 * time.Hour
-	// maxNamed bounds the XIDs in one warning.
+	// maxNamed is the maximum number of XIDs in one warning.
 	maxNamed = 100
 )
 
-// Purge deletes the tombstones and records that are older than age, in batches. It deletes no record without a warning.
+// Purge deletes the tombstones and records that are older than age, in batches. It always logs a warning before it
+// deletes records.
 func (l *Log) Purge(ctx context.Context, age time.Duration) error {
 	recordAge := age
 	if l.options.KeepRecords {

@@ -9,18 +9,19 @@ import (
 )
 
 const (
-	// maxRemaining keeps the rollback of very many branches from reading each record once for each other one.
+	// maxRemaining and maxOthers are the maximum numbers of rows that Remaining and Others read. Without maxRemaining,
+	// the rollback of a transaction with very many branches would read a quadratic number of records.
 	maxRemaining = 32
 	maxOthers    = 1000
 )
 
-// Remaining reads the records of a global transaction without locking them. complete is false if it has left out some
-// that are too many, split into parts, or unreadable.
+// Remaining reads the undo records of the global transaction xid without locking them. complete is false if records
+// were omitted, because there are too many, or because they are split into parts or unreadable.
 func (l *Log) Remaining(ctx context.Context, s dialect.Session, xid string) (records []*Stored, complete bool, err error) {
 	return l.readAll(ctx, s, "=", xid, maxRemaining)
 }
 
-// Others is Remaining for all other global transactions.
+// Others is like Remaining, but reads the records of all global transactions except xid.
 func (l *Log) Others(ctx context.Context, s dialect.Session, xid string) (records []*Stored, complete bool, err error) {
 	return l.readAll(ctx, s, "<>", xid, maxOthers)
 }

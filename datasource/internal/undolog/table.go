@@ -15,7 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/script/ddl"
 )
 
-// Remedies for a table that cannot be used.
+// Advice for error messages about an unusable undo_log table.
 const (
 	addColumns = "the table undo_log is there, but lacks columns: add them as `qiao undo-table --print` shows them; " +
 		"or, if it is empty, drop it and run `qiao undo-table`"
@@ -24,7 +24,7 @@ const (
 		"otherwise " + dialect.CreateTables
 )
 
-// Queries that succeed if the table exists, and if it has all columns.
+// probeTable succeeds if the table exists. probeColumns succeeds only if it also has all required columns.
 const (
 	probeTable   = "SELECT 1 FROM undo_log WHERE 1 = 0"
 	probeColumns = "SELECT " + dialect.UndoColumns + " FROM undo_log WHERE 1 = 0"
@@ -39,7 +39,7 @@ func DDL(d schema.Dialect) (string, error) {
 	return string(script), nil
 }
 
-// Create runs DDL. The error is dialect.ErrNoUndoTable if an existing table lacks columns.
+// Create runs the script from DDL. It returns dialect.ErrNoUndoTable if the table already exists but lacks columns.
 func Create(ctx context.Context, db *sql.DB, d schema.Dialect) error {
 	script, err := DDL(d)
 	if err != nil {
@@ -55,6 +55,7 @@ func Create(ctx context.Context, db *sql.DB, d schema.Dialect) error {
 	return nil
 }
 
+// openTable checks that undo_log is usable. If it is not, the error says how to fix that.
 func openTable(ctx context.Context, s dialect.Session, d dialect.Dialect) (dialect.UndoTable, error) {
 	_, err := s.Query(ctx, probeColumns)
 	if err == nil {
@@ -69,8 +70,8 @@ func openTable(ctx context.Context, s dialect.Session, d dialect.Dialect) (diale
 	return nil, unusable(err, dialect.CreateTables)
 }
 
-// Explain adds the remedy to an error which says that the table is gone, as after a migration that drops the tables it
-// does not know.
+// Explain adds advice to an error that says that undo_log does not exist, and returns other errors unchanged. The table
+// can disappear when a migration tool drops the tables that it does not know.
 func Explain(err error) error {
 	if errors.Is(err, meta.ErrNoTable) || sqlerr.NoTable(err) {
 		return unusable(err, dialect.CreateTables)

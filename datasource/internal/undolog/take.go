@@ -12,23 +12,24 @@ import (
 	"github.com/qiao-tx/qiao/protocol/compress"
 )
 
-// ErrLateRecord means that phase one committed its record while Take looked for it. A new transaction finds it,
-// unless it is hidden.
+// ErrLateRecord means that Take found no record, but could not insert a tombstone either, because the key was taken.
+// Usually phase one has committed the record in between, and a new transaction will find it. Row-level security that
+// hides the record has the same effect.
 var ErrLateRecord = errors.New("the undo record came while the branch was being rolled back, " +
 	"or row-level security hides it: if this lasts, disable that for undo_log")
 
-// Stored is a record that has been read back.
+// Stored is an undo record that has been read from undo_log.
 type Stored struct {
 	undo.Record
-	// UTC are the same entries with Java's timestamps decoded in UTC, for dialect.Restoration.Retype: a record does not
-	// say which of them are instants.
+	// UTC holds the same entries as Record, but with Java's timestamps decoded in UTC. dialect.Restoration.Retype needs
+	// both forms, because a record does not say which timestamps are instants.
 	UTC []undo.Entry
-	// Java means that a Java service wrote the record.
+	// Java is set if a Java service wrote the record.
 	Java bool
 }
 
-// Take reads and deletes a record, within the transaction that undoes it. If there is none, it returns nil and leaves
-// a tombstone.
+// Take reads and deletes an undo record. It must run in the transaction that undoes the record. If there is no record,
+// Take returns nil and leaves a tombstone, which keeps a late phase one from committing.
 func (l *Log) Take(ctx context.Context, s dialect.Session, key Key) (*Stored, error) {
 	stored, keys, err := l.Read(ctx, s, key)
 	if err != nil {
@@ -46,13 +47,14 @@ func (l *Log) Take(ctx context.Context, s dialect.Session, key Key) (*Stored, er
 	where, args := l.table.Where(keys)
 	remove := dialect.Statement{SQL: "DELETE FROM " + l.table.Name() + " WHERE " + where, Args: args}
 	n, err := dialect.ExecExpecting(ctx, s, remove, int64(len(keys)))
-	if err == nil && n < int64(len(keys)) { // a repeated request would undo it again
+	if err == nil && n < int64(len(keys)) { // If the record remained, a repeated request would undo it again.
 		err = errors.New("the undo record cannot be deleted: remove the policies, rules and triggers of undo_log")
 	}
 	return stored, err
 }
 
-// Read locks and reads a record, and returns the keys of the rows that hold it. A tombstone has a key, but no record.
+// Read locks and reads an undo record, and also returns the keys of the rows that store it. For a tombstone, it returns
+// the key and a nil record. If there is no row, both results are nil.
 func (l *Log) Read(ctx context.Context, s dialect.Session, key Key) (*Stored, []Key, error) {
 	rows, err := l.lockRows(ctx, s, "context, rollback_info, log_status", []Key{key})
 	if err != nil || len(rows) == 0 {
@@ -103,12 +105,14 @@ func (l *Log) decode(format undo.Context, content []byte) (*Stored, error) {
 	return &Stored{Record: record, UTC: utc.Entries, Java: format.Java}, err
 }
 
-// lockRows reads rows. The lock also keeps proxies from asking a replica, which may lack them.
+// lockRows locks the rows with the given keys, and returns the given columns. The lock also keeps proxies from sending
+// the query to a replica, which may not have the rows yet.
 func (l *Log) lockRows(ctx context.Context, s dialect.Session, columns string, keys []Key) ([][]any, error) {
 	where, args := l.table.Where(keys)
 	return s.Query(ctx, "SELECT "+columns+" FROM "+l.table.Name()+" WHERE "+where+l.dialect.ForUpdate(dialect.LockRow, ""), args...)
 }
 
+// partKeys returns the keys of the additional rows of a split record.
 func partKeys(xid string, format undo.Context) (keys []Key) {
 	for _, id := range format.Parts {
 		keys = append(keys, Key{XID: xid, BranchID: id})

@@ -1,5 +1,8 @@
-// Package undolog keeps undo records in the table undo_log, as Java Seata does: compressed when they are long, and
-// split over several rows when one packet cannot carry them.
+// Package undolog reads, writes and deletes AT's undo records in the table undo_log. Phase one inserts a record, a
+// commit deletes it, and package rollback takes it to restore the rows.
+//
+// Records are stored as Java Seata stores them: compressed if they are long, and split over several rows if they do not
+// fit into one packet. Start reading at [Log].
 package undolog
 
 import (
@@ -30,25 +33,26 @@ var ErrClosed = errors.New("the data source is closed")
 // Values of the column log_status.
 const (
 	statusNormal int64 = iota
-	// statusTombstone marks the row that a rollback leaves when it finds no record. If phase one comes later, its
-	// record violates the unique key.
+	// statusTombstone marks a tombstone, the row that a rollback inserts when it finds no record. If phase one tries to
+	// commit later, its record violates the unique key.
 	statusTombstone
 )
 
-// Options say how records are written and purged.
+// Options configure how records are written and purged.
 type Options struct {
-	// Zone and JavaPackage are those of undo.Codec.
+	// Zone and JavaPackage are passed to undo.Codec, as its fields Zone and Package.
 	Zone        *time.Location
 	JavaPackage string
-	// Compressor names the compression of records with more than Threshold bytes.
+	// Compressor names the compression algorithm for records that are longer than Threshold bytes.
 	Compressor string
 	Threshold  int
-	// KeepRecords makes Purge keep records longer than it is asked to, and Warnings is where it reports them.
+	// KeepRecords makes Purge keep records for keepFor beyond the requested age. Warnings is the logger to which Purge
+	// reports old records.
 	KeepRecords bool
 	Warnings    *slog.Logger
 }
 
-// Log is the undo_log of one database. It is safe for concurrent use.
+// Log gives access to the undo_log table of one database. It is safe for concurrent use.
 type Log struct {
 	dialect     dialect.Dialect
 	table       dialect.UndoTable
@@ -65,7 +69,8 @@ type Log struct {
 	privileged atomic.Bool
 }
 
-// Open checks the table of a dialect that has been opened. The error may be dialect.ErrNoUndoTable.
+// Open checks that undo_log is usable, and returns a Log for it. The dialect d must have been opened already. The error
+// is dialect.ErrNoUndoTable if the table is missing, incomplete or inaccessible.
 func Open(ctx context.Context, pool *sidepool.Pool, d dialect.Dialect, options Options) (_ *Log, err error) {
 	l := &Log{dialect: d, pool: pool, options: options}
 	l.codec = undo.Codec{Zone: options.Zone, Dialect: d.ID(), Package: options.JavaPackage}
@@ -86,10 +91,11 @@ func Open(ctx context.Context, pool *sidepool.Pool, d dialect.Dialect, options O
 // Close stops deleting records, and leaves the pool open. It blocks while the driver ignores cancellation.
 func (l *Log) Close() { l.deleter.close() }
 
-// TableName is the name of undo_log in SQL.
+// TableName returns the name of undo_log for use in SQL.
 func (l *Log) TableName() string { return l.table.Name() }
 
-// CheckPrivileges refuses changes while the user cannot write, read and delete their records.
+// CheckPrivileges returns an error if the database user cannot write, read and delete undo records. AT refuses changes
+// in that case. A successful check is cached.
 func (l *Log) CheckPrivileges(ctx context.Context, q meta.Queryer) error {
 	if l.privileged.Load() {
 		return nil
@@ -105,7 +111,7 @@ func (l *Log) CheckPrivileges(ctx context.Context, q meta.Queryer) error {
 	return nil
 }
 
-// CheckRestorable refuses a before image that a rollback could not send to the database.
+// CheckRestorable returns an error if a before image has a row that a rollback could not send to the database.
 func (l *Log) CheckRestorable(table *schema.Table, before image.Image) error {
 	for i := 0; l.restoration.CheckRow != nil && i < len(before.Rows); i++ {
 		if err := l.restoration.CheckRow(table, before.Rows[i]); err != nil {
@@ -115,8 +121,9 @@ func (l *Log) CheckRestorable(table *schema.Table, before image.Image) error {
 	return nil
 }
 
-// CountsFound reports whether connections count the rows that an UPDATE finds, even if it changes nothing. It tries
-// that on undo_log, because triggers could change a row of any other table. The error may be of class dialect.Denied.
+// CountsFound reports whether an UPDATE on the pool's connections counts all matched rows, including rows that it
+// leaves unchanged. It tests this on undo_log, because in any other table a trigger could change the row. The error may
+// be of class dialect.Denied.
 func (l *Log) CountsFound(ctx context.Context, pool *sidepool.Pool) (bool, error) {
 	keys, found := []Key{{XID: "how rows are counted", BranchID: rand.Int64()}}, int64(0)
 	err := pool.Try(ctx, func(s dialect.Session) (err error) {

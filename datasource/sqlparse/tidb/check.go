@@ -8,22 +8,24 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// The functions that may give another result when the image query and then the
-// statement call them: those that always may, and the clock, which is constant within
-// a statement only.
+// Lists of built-in functions, with a space before and after each name. The functions in mysqlRandom and mysqlClock may
+// return one value in AT's image query and a different value in the statement. mysqlRandom may differ on every call,
+// and mysqlClock is constant only within one statement.
 const (
 	mysqlRandom = " rand uuid uuid_short uuid_v4 uuid_v7 sys_guid random_bytes sleep benchmark " +
 		"nextval setval lastval get_lock release_lock release_all_locks "
 	mysqlClock = " now current_timestamp localtime localtimestamp sysdate curdate current_date curtime current_time " +
 		"utc_date utc_time utc_timestamp "
-	// mysqlSteady are frequent ones that never do, and are not stored in the database.
+	// mysqlSteady lists common built-in functions whose result depends only on their arguments.
 	mysqlSteady = " date_add date_sub adddate subdate date_format datediff timestampdiff unix_timestamp from_unixtime str_to_date " +
 		"year month day hour minute if isnull find_in_set json_unquote json_contains substring_index locate instr "
 )
 
-// repeatable tells that a WHERE means the same rows when it runs again. It refuses
-// what changes something, or what an image query cannot ask. For an UPDATE or DELETE, a function that may be stored in the
-// database may give another result, too: the statement then runs for the imaged rows, which harms none.
+// repeatable reports whether a WHERE clause selects the same rows when it runs again. It refuses a clause that has side
+// effects, or that cannot be used in an image query.
+//
+// changes is true for an UPDATE or DELETE. Any function that might be a stored function then counts as not repeatable.
+// That caution does no harm: AT just runs the statement for the keys that the image query has found.
 func repeatable(where ast.ExprNode, changes bool) (bool, error) {
 	if where == nil {
 		return true, nil
@@ -36,19 +38,23 @@ func repeatable(where ast.ExprNode, changes bool) (bool, error) {
 	return v.again && !(changes && v.stored), nil
 }
 
+// whereVisitor searches an expression for constructs whose result may differ when it is evaluated again.
 type whereVisitor struct {
 	refused *sqlparse.Unsupported
+	// again is cleared if the expression may select different rows when it runs again.
 	again   bool
-	stored  bool   // a function may be one of the user's
-	varies  bool   // a function may give another result when it is called again
-	random  string // such a function, but for the clock, as in "RAND()"
-	assigns bool   // a user variable gets a value
+	stored  bool   // a function may be a stored function
+	varies  bool   // a function may return a different result on the next call
+	random  string // a varying function other than the clock, as in "RAND()"
+	assigns bool   // a user variable is assigned
 }
 
 func (v *whereVisitor) Enter(n ast.Node) (ast.Node, bool) {
 	switch e := n.(type) {
 	case *ast.SubqueryExpr:
-		v.again = false // below READ COMMITTED's snapshots, others may write its tables meanwhile
+		// At low isolation levels such as READ COMMITTED, other transactions may change the subquery's tables in
+		// between.
+		v.again = false
 	case *ast.VariableExpr:
 		if v.assigns = v.assigns || e.Value != nil; e.Value != nil {
 			v.refused = sqlparse.Refuse("an assignment to a user variable in WHERE", sqlparse.RemedyArgument)
@@ -72,7 +78,7 @@ func (v *whereVisitor) Enter(n ast.Node) (ast.Node, bool) {
 
 func (v *whereVisitor) Leave(n ast.Node) (ast.Node, bool) { return n, v.refused == nil }
 
-// nestedLock reports whether a query within the query locks rows.
+// nestedLock reports whether a subquery of n has FOR UPDATE.
 func nestedLock(n *ast.SelectStmt) bool {
 	v := &lockVisitor{outer: n}
 	n.Accept(v)
@@ -93,7 +99,7 @@ func (v *lockVisitor) Enter(n ast.Node) (ast.Node, bool) {
 
 func (v *lockVisitor) Leave(n ast.Node) (ast.Node, bool) { return n, !v.found }
 
-// aggregates reports whether the select list folds rows together.
+// aggregates reports whether the select list uses an aggregate or window function.
 func aggregates(fields *ast.FieldList) bool {
 	v := &aggregateVisitor{}
 	if fields != nil {
@@ -116,7 +122,7 @@ func (v *aggregateVisitor) Leave(n ast.Node) (ast.Node, bool) { return n, !v.fou
 
 const reasonDDL = "DDL commits the local transaction implicitly"
 
-// mysqlOther judges the statements that are neither DML nor a plain SELECT.
+// mysqlOther classifies or refuses a statement that is neither INSERT, UPDATE, DELETE nor a plain SELECT.
 func mysqlOther(node ast.StmtNode) (sqlparse.Kind, error) {
 	switch n := node.(type) {
 	case *ast.SetOprStmt:
@@ -126,7 +132,7 @@ func mysqlOther(node ast.StmtNode) (sqlparse.Kind, error) {
 			return 0, sqlparse.Refuse("FOR UPDATE in a UNION", "lock each table's rows with a SELECT of its own")
 		}
 		return sqlparse.Read, nil
-	case *ast.ShowStmt, *ast.SavepointStmt, *ast.ReleaseSavepointStmt, *ast.DoStmt: // DO is a SELECT without an answer
+	case *ast.ShowStmt, *ast.SavepointStmt, *ast.ReleaseSavepointStmt, *ast.DoStmt: // DO is a SELECT that returns no result
 		return sqlparse.Local, nil
 	case *ast.ExplainStmt:
 		if n.Analyze {

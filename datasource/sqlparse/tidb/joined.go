@@ -9,7 +9,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// joins tells a statement that the clauses of one table cannot describe.
+// joins reports whether a statement has a WITH clause, a join or a derived table, so that it needs a sqlparse.Joined.
 func joins(refs *ast.TableRefsClause, with *ast.WithClause) bool {
 	if with != nil {
 		return true
@@ -25,8 +25,8 @@ func joins(refs *ast.TableRefsClause, with *ast.WithClause) bool {
 	return !named
 }
 
-// joined takes the tables of a statement through several tables. The statement's own name
-// is that of the first, for messages.
+// joined fills in st.Joined for a statement on several tables. It sets st.Schema and st.Table to the first table, for
+// use in messages. See sqlparse.Source.Join for verb and keyword.
 func joined(src *sqlparse.Source, st *sqlparse.Statement, refs *ast.TableRefsClause, with *ast.WithClause, verb, keyword string) error {
 	st.Joined = &sqlparse.Joined{}
 	if !src.Join(st, verb, keyword) {
@@ -51,10 +51,10 @@ func joined(src *sqlparse.Source, st *sqlparse.Statement, refs *ast.TableRefsCla
 	return nil
 }
 
-// tableVisitor finds the tables that a statement names itself, not those in its subqueries.
+// tableVisitor collects the tables that a statement names directly. It skips subqueries.
 type tableVisitor struct {
 	kind    sqlparse.Kind
-	made    []string // the names of the WITH clause
+	made    []string // the names that the WITH clause defines
 	tables  []*sqlparse.Statement
 	refused *sqlparse.Unsupported
 }
@@ -79,7 +79,7 @@ func (v *tableVisitor) Enter(n ast.Node) (ast.Node, bool) {
 
 func (v *tableVisitor) Leave(n ast.Node) (ast.Node, bool) { return n, v.refused == nil }
 
-// named finds the table that a qualifier means.
+// named returns the joined table that a qualifier refers to, or nil if there is none.
 func named(st *sqlparse.Statement, schemaName, qualifier string) *sqlparse.Statement {
 	for _, table := range st.Joined.Tables {
 		if strings.EqualFold(table.Qualifier(), qualifier) && (schemaName == "" || table.Schema == "" || strings.EqualFold(table.Schema, schemaName)) {
@@ -89,7 +89,7 @@ func named(st *sqlparse.Statement, schemaName, qualifier string) *sqlparse.State
 	return nil
 }
 
-// mysqlJoinedUpdate is mysqlUpdate through several tables.
+// mysqlJoinedUpdate fills in st for an UPDATE with several tables or a WITH clause.
 func mysqlJoinedUpdate(src *sqlparse.Source, st *sqlparse.Statement, n *ast.UpdateStmt) error {
 	if n.Order != nil || n.Limit != nil {
 		return sqlparse.Refuse("ORDER BY or LIMIT beside a WITH clause", sqlparse.RemedyReadFirst)
@@ -111,7 +111,7 @@ func mysqlJoinedUpdate(src *sqlparse.Source, st *sqlparse.Statement, n *ast.Upda
 	return steady(n.TableRefs, n.With, n.Where)
 }
 
-// mysqlJoinedDelete is mysqlDelete through several tables.
+// mysqlJoinedDelete fills in st for a DELETE with several tables or a WITH clause.
 func mysqlJoinedDelete(src *sqlparse.Source, st *sqlparse.Statement, n *ast.DeleteStmt) error {
 	if n.Order != nil || n.Limit != nil {
 		return sqlparse.Refuse("ORDER BY or LIMIT beside a WITH clause", sqlparse.RemedyReadFirst)
@@ -137,7 +137,7 @@ func mysqlJoinedDelete(src *sqlparse.Source, st *sqlparse.Statement, n *ast.Dele
 	return steady(n.TableRefs, n.With, n.Where)
 }
 
-// mysqlJoinedSelect is mysqlSelect … FOR UPDATE through several tables.
+// mysqlJoinedSelect fills in st for a SELECT … FOR UPDATE with several tables or a WITH clause.
 func mysqlJoinedSelect(src *sqlparse.Source, st *sqlparse.Statement, n *ast.SelectStmt) error {
 	if err := joined(src, st, n.From, n.With, "SELECT", "FROM"); err != nil {
 		return err
@@ -168,13 +168,14 @@ func mysqlJoinedSelect(src *sqlparse.Source, st *sqlparse.Statement, n *ast.Sele
 	return steady(n.From, n.With, n.Where)
 }
 
-// groups tells that the rows of the result are not those of the tables.
+// groups reports whether a SELECT may combine rows, so that its result rows do not correspond to the rows of its
+// tables.
 func groups(n *ast.SelectStmt) bool {
 	return n.Distinct || n.GroupBy != nil || n.Having != nil || aggregates(n.Fields)
 }
 
-// steady refuses what may join other rows when it runs again. The clock may: the statement
-// changes none but the imaged rows.
+// steady refuses clauses that may join different rows when they run again, such as a condition with RAND(). It allows
+// the clock, because AT restricts the statement to the rows that the image query has found.
 func steady(refs *ast.TableRefsClause, with *ast.WithClause, where ast.ExprNode) error {
 	v := &whereVisitor{again: true}
 	refs.Accept(v)

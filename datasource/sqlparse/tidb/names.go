@@ -6,9 +6,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Names lists the tables that a statement names, and the functions and procedures that it
-// calls, those of the server included. What stands behind a schema keeps it, with a dot. It
-// fails when the text does not parse, or names what it executes only at the server.
+// Names lists the tables that a statement names, and the functions and procedures that it calls, including built-in
+// functions. A qualified name is returned as "schema.name". Names fails if the text does not parse. It also fails for
+// PREPARE and EXECUTE, which hide the statement that the server will run.
 func (Parser) Names(sql string, mode sqlparse.Mode) (tables, functions []string, err error) {
 	sql, err = sqlparse.Bytewise(mode, sql)
 	if err != nil {

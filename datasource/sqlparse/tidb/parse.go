@@ -14,24 +14,27 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Parser is the sqlparse.Parser of MySQL and MariaDB.
+// Parser implements sqlparse.Parser for MySQL and MariaDB.
 type Parser struct{}
 
 //tidy:init a program opens MySQL without naming this large package, as with drivers of database/sql
 func init() { sqlparse.MySQL = Parser{} }
 
-// Parse is sqlparse.Parse for a statement of MySQL or MariaDB, in a session that is in a mode.
+// Parse parses one statement of MySQL or MariaDB for a session in the given mode. It returns the same kinds of error as
+// sqlparse.Parse.
 func (Parser) Parse(sql string, mode sqlparse.Mode) (*sqlparse.Statement, error) {
 	return sqlparse.ParseBy(reduce, mode, sql)
 }
 
-// reduce lets TiDB's parser judge the statement.
+// reduce is the sqlparse.Grammar for MySQL. It parses the statement with TiDB's parser, and fills in st from the syntax
+// tree.
 func reduce(src *sqlparse.Source, st *sqlparse.Statement) error {
 	node, err := judge(src)
-	if err != nil && src.OnlyReads() { // the server knows more than the parser
+	if err != nil && src.OnlyReads() { // The server supports more syntax than the parser, so let it check a plain read.
 		st.Kind = sqlparse.Read
 		return nil
 	}
+	// The statement may use a name that the parser treats as a keyword. Try again with such names quoted.
 	if err != nil {
 		src.Quote(namesSomewhere)
 		if again, failed := judge(src); failed == nil {
@@ -60,8 +63,8 @@ func reduce(src *sqlparse.Source, st *sqlparse.Statement) error {
 	}
 }
 
-// judge parses a statement, if need be without the clause of MariaDB that the parser does not
-// know.
+// judge parses a statement into a syntax tree. If that fails, it tries again without MariaDB's RETURNING clause, which
+// the parser does not support.
 func judge(src *sqlparse.Source) (ast.StmtNode, error) {
 	node, err := parseText(src.Text(), src.Mode())
 	if err != nil && src.Has(sqlparse.Returning) && !src.IsSelect() {
@@ -70,14 +73,14 @@ func judge(src *sqlparse.Source) (ast.StmtNode, error) {
 	return node, err
 }
 
-// namesSomewhere are words that the parser takes for keywords, and MariaDB or a version of
-// MySQL for names. The server itself judges whether it does.
+// namesSomewhere lists words that the parser treats as keywords, but that MariaDB or some version of MySQL accepts as
+// names. The server decides whether the statement is valid.
 const namesSomewhere = " ARRAY CUME_DIST DATABASE DENSE_RANK FIRST_VALUE GENERATED GROUPS ILIKE INTERSECT LAG LAST_VALUE LATERAL LEAD " +
 	"NTH_VALUE NTILE OF OPTION PERCENT_RANK RANK ROW ROW_NUMBER STORED TABLESAMPLE TIDB_CURRENT_TSO UNTIL VIRTUAL WINDOW "
 
-// parseText parses one statement. The parser is made by a generator and does
-// arithmetic on literals; a panic in it over a foreign text must not end the
-// caller's process, so it counts as a failure to parse.
+// parseText parses one statement with TiDB's parser. That parser is generated code which does arithmetic on literals,
+// and it could panic on unexpected input. parseText converts a panic into ErrSyntax, so that it does not crash the
+// application.
 func parseText(sql string, mode sqlparse.Mode) (node ast.StmtNode, err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -150,7 +153,7 @@ func mysqlInsert(src *sqlparse.Source, st *sqlparse.Statement, n *ast.InsertStmt
 	return nil
 }
 
-// mysqlValue is one value of VALUES.
+// mysqlValue classifies an inserted or assigned expression.
 func mysqlValue(src *sqlparse.Source, n ast.ExprNode) (sqlparse.Value, error) {
 	switch v := n.(type) {
 	case *driver.ParamMarkerExpr:
@@ -175,8 +178,8 @@ func mysqlValue(src *sqlparse.Source, n ast.ExprNode) (sqlparse.Value, error) {
 	return sqlparse.Value{Kind: sqlparse.ValueExpr}, nil
 }
 
-// mysqlLiteral takes the literals whose value does not depend on the column
-// they go to; x'41' is a number or text as the case may be.
+// mysqlLiteral converts a literal to a Value. A literal whose value depends on the target column becomes a ValueExpr.
+// For example, x'41' can be a number or a string.
 func mysqlLiteral(v *driver.ValueExpr) sqlparse.Value {
 	switch literal := v.GetValue().(type) {
 	case nil:
@@ -190,7 +193,7 @@ func mysqlLiteral(v *driver.ValueExpr) sqlparse.Value {
 	}
 }
 
-// negated is the literal behind a minus sign.
+// negated returns the literal v with its sign inverted. It returns a ValueExpr if it cannot compute that.
 func negated(v sqlparse.Value) sqlparse.Value {
 	switch literal := v.Literal.(type) {
 	case int64:
@@ -220,7 +223,7 @@ func mysqlUpdate(src *sqlparse.Source, st *sqlparse.Statement, n *ast.UpdateStmt
 	return mysqlRows(src, st, n.Where, n.Order, n.Limit)
 }
 
-// mysqlSet takes the assignments of an UPDATE or of ON DUPLICATE KEY UPDATE.
+// mysqlSet adds the assignments of an UPDATE or of ON DUPLICATE KEY UPDATE to st.Set and st.SetTo.
 func mysqlSet(src *sqlparse.Source, st *sqlparse.Statement, list []*ast.Assignment) error {
 	for _, assignment := range list {
 		value, err := mysqlValue(src, assignment.Expr)
@@ -229,7 +232,7 @@ func mysqlSet(src *sqlparse.Source, st *sqlparse.Statement, list []*ast.Assignme
 		}
 		expr := assignment.Expr
 		if call, ok := expr.(*ast.FuncCallExpr); ok && call.FnName.L == "last_insert_id" && len(call.Args) == 1 {
-			expr = call.Args[0] // it gives its argument, and tells it to the program
+			expr = call.Args[0] // LAST_INSERT_ID(x) evaluates to x, and also reports x to the client.
 		}
 		if inserted, ok := expr.(*ast.ValuesExpr); ok && inserted.Column.Name.Name.L == assignment.Column.Name.L {
 			value.Kind = sqlparse.ValueInserted
@@ -246,7 +249,7 @@ func mysqlSet(src *sqlparse.Source, st *sqlparse.Statement, list []*ast.Assignme
 	return nil
 }
 
-// ownTable tells that a column's qualifier, if any, is the statement's table.
+// ownTable reports whether a column's qualifier is empty or refers to the statement's table.
 func ownTable(st *sqlparse.Statement, qualifier string) bool {
 	return qualifier == "" || strings.EqualFold(qualifier, st.Table) || strings.EqualFold(qualifier, st.Alias)
 }
@@ -290,7 +293,7 @@ func mysqlSelect(src *sqlparse.Source, st *sqlparse.Statement, n *ast.SelectStmt
 	}
 	switch {
 	case !groups(n):
-		src.Widen(st) // a second query might find other rows
+		src.Widen(st) // Get the keys from the statement itself, because a second query might find different rows.
 	case st.Head != "":
 		return sqlparse.Refuse(sqlparse.ReasonGroups, sqlparse.RemedyLockFirst)
 	}
@@ -314,7 +317,7 @@ func locksForUpdate(lock *ast.SelectLockInfo) bool {
 	}
 }
 
-// mysqlTable takes the one table of a statement.
+// mysqlTable fills in the name and alias of the statement's table. It refuses anything but a single plain table.
 func mysqlTable(st *sqlparse.Statement, refs *ast.TableRefsClause) error {
 	if refs == nil || refs.TableRefs == nil || refs.TableRefs.Right != nil {
 		return sqlparse.Refuse(sqlparse.ReasonJoin, sqlparse.RemedyOneTable)
@@ -338,8 +341,8 @@ func refusedSample() *sqlparse.Unsupported {
 	return sqlparse.Refuse("a PARTITION, TABLESAMPLE or AS OF clause", "choose the rows with WHERE")
 }
 
-// mysqlRows takes the clauses that choose rows, and sees that both readings of
-// the statement, the parser's and ours, agree on what there is.
+// mysqlRows fills in the clauses that select the statement's rows. It first checks that TiDB's parser and the scanner
+// of sqlparse agree on which clauses are present.
 func mysqlRows(src *sqlparse.Source, st *sqlparse.Statement, where ast.ExprNode, order *ast.OrderByClause, limit *ast.Limit) error {
 	switch {
 	case src.Has(sqlparse.Where) == (where == nil):
@@ -360,6 +363,8 @@ func mysqlRows(src *sqlparse.Source, st *sqlparse.Statement, where ast.ExprNode,
 	return nil
 }
 
+// disagree returns the refusal for a part of the statement that TiDB's parser and the scanner of sqlparse read
+// differently.
 func disagree(what string) *sqlparse.Unsupported {
 	return sqlparse.Refuse("its "+what+" cannot be located with certainty", "write the statement more plainly, without comments and outer parentheses")
 }

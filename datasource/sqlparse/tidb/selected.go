@@ -6,7 +6,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// selected takes the query of an INSERT … SELECT.
+// selected fills in st.Selected from the query of an INSERT … SELECT.
 func selected(src *sqlparse.Source, st *sqlparse.Statement, query ast.ResultSetNode) error {
 	n, plain := query.(*ast.SelectStmt)
 	if plain && n.Kind != ast.SelectStmtKindSelect {
@@ -44,7 +44,8 @@ func selected(src *sqlparse.Source, st *sqlparse.Statement, query ast.ResultSetN
 	return nil
 }
 
-// once names what must not run twice in clauses.
+// once returns the name of a construct in the clauses that must not run twice, such as "RAND()". It returns "" if there
+// is none.
 func once(clauses ...ast.Node) string {
 	v := &whereVisitor{}
 	for _, clause := range clauses {
@@ -56,8 +57,8 @@ func once(clauses ...ast.Node) string {
 	return v.random
 }
 
-// computed are the places of the fields with a function that gives another result when it
-// is called again.
+// computed returns the positions of the fields that may have a different value when the query runs again, in the form
+// of sqlparse.Selected.Computed.
 func computed(fields []*ast.SelectField) (places []int) {
 	star := false
 	for i, field := range fields {

@@ -14,7 +14,7 @@ import (
 	"modernc.org/sqlite"
 )
 
-// ErrDown is what a Pool answers after Fail.
+// ErrDown is the error that a Pool's statements return after Fail.
 var ErrDown = errors.New("the database is down")
 
 // NewDatabase returns the DSN of a new SQLite database.
@@ -23,19 +23,21 @@ func NewDatabase(t *testing.T) string {
 		"?_pragma=journal_mode(WAL)&_pragma=busy_timeout(10000)&_pragma=synchronous(OFF)&_txlock=immediate"
 }
 
-// Pool is one process's access to a SQLite database, with faults.
+// Pool is a connection pool to a SQLite database, into which a test can inject faults. Each simulated process opens a
+// separate Pool, so that a fault affects only that process.
 type Pool struct {
 	*sql.DB
 	dsn string
 
 	mu sync.Mutex
-	// fault runs before each statement, and its error is the statement's. It is nil while there is none.
+	// fault runs before each statement. If it returns an error, the statement fails with that error. It is nil while no
+	// fault is injected.
 	fault func(ctx context.Context, statement string) error
 	// healed is closed when the fault ends.
 	healed chan struct{}
 }
 
-// OpenPool opens a database until the test ends.
+// OpenPool opens a Pool, which is closed when the test ends.
 func OpenPool(t *testing.T, dsn string) *Pool {
 	p := &Pool{dsn: dsn, healed: make(chan struct{})}
 	p.DB = sql.OpenDB(connector{p})
@@ -46,10 +48,10 @@ func OpenPool(t *testing.T, dsn string) *Pool {
 	return p
 }
 
-// Fail makes the statements fail that contain a text.
+// Fail makes every statement that contains the given text fail with ErrDown, until Heal is called.
 func (p *Pool) Fail(containing string) { p.FailWith(containing, ErrDown) }
 
-// FailWith is Fail with another error.
+// FailWith is like Fail, but the statements fail with err.
 func (p *Pool) FailWith(containing string, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -76,7 +78,7 @@ func (p *Pool) Hang() {
 	}
 }
 
-// Heal ends the fault.
+// Heal removes the injected fault, and releases the statements that Hang has blocked.
 func (p *Pool) Heal() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -85,6 +87,7 @@ func (p *Pool) Heal() {
 	p.healed = make(chan struct{})
 }
 
+// before applies the injected fault, if any, to a statement that is about to run.
 func (p *Pool) before(ctx context.Context, statement string) error {
 	p.mu.Lock()
 	fault := p.fault
@@ -114,6 +117,7 @@ type sqliteConn interface {
 	driver.QueryerContext
 }
 
+// faultyConn is a SQLite connection that applies the pool's fault before each statement.
 type faultyConn struct {
 	sqliteConn
 	pool *Pool

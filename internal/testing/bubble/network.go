@@ -10,7 +10,8 @@ import (
 
 var errRefused = errors.New("connection refused")
 
-// listener hands out pipes, on which a bubble's clock advances. On a socket it would not.
+// listener is a net.Listener whose connections are in-memory pipes. The fake clock of testing/synctest advances while
+// goroutines are blocked on a pipe, but not while they are blocked on a real socket.
 type listener struct {
 	accepted chan net.Conn
 	closed   chan struct{}
@@ -53,7 +54,7 @@ func (l *listener) dial(ctx context.Context) (net.Conn, error) {
 	}
 }
 
-// conn is a pipe with the addresses by which the coordinator tells its clients apart.
+// conn is a pipe with TCP addresses. The coordinator needs the addresses to distinguish its clients.
 type conn struct {
 	net.Conn
 	local, remote net.Addr

@@ -1,5 +1,6 @@
-// Package bubble runs the production coordinator, its HTTP API and real clients on an in-memory network. Inside a
-// bubble of testing/synctest, a test with default settings then takes no time to wait for minutes.
+// Package bubble runs the production coordinator, its HTTP API and real clients on an in-memory network, so that they
+// can run inside a bubble of testing/synctest. The clock in a bubble is fake, so a test can keep the default timeouts
+// and wait for minutes without taking real time. Start with [NewServer].
 package bubble
 
 import (
@@ -25,19 +26,19 @@ import (
 	"github.com/qiao-tx/qiao/storage/memory"
 )
 
-// Address is the server's. No socket has it.
+// Address is the address of the Server on the in-memory network. No real socket listens on it.
 const Address = "127.0.0.1:8091"
 
-// Server is a coordinator whose store outlasts Stop.
+// Server is a coordinator that a test can stop and restart. Its in-memory store survives a restart.
 type Server struct {
 	t     *testing.T
 	store *memory.Store
-	// listener and stop are nil while it is stopped.
+	// listener and stop are nil while the server is stopped.
 	listener atomic.Pointer[listener]
 	stop     func()
 }
 
-// NewServer runs a Server until the test ends.
+// NewServer starts a Server, which is stopped when the test ends.
 func NewServer(t *testing.T) *Server {
 	s := &Server{t: t, store: memory.New()}
 	t.Cleanup(func() {
@@ -103,15 +104,16 @@ func (s *Server) HTTP() *http.Client {
 	return &http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
 }
 
-// Operator returns a client of the API.
+// Operator returns a client for the Server's operator API.
 func (s *Server) Operator() *operator.Client {
 	return &operator.Client{Server: Address, HTTP: s.HTTP()}
 }
 
-// Client connects an application until the test ends.
+// Client connects an SDK client with the given application ID to the Server. The client is closed when the test ends.
 func (s *Server) Client(application string) *client.Client {
 	cfg := client.Config{Addresses: []string{Address}, ApplicationID: application, Logger: slog.New(slog.DiscardHandler)}
-	// The field is unexported, because only tests need it and the SDK should not have to support it for good.
+	// Set the dial function by reflection. The field is unexported, because only tests need it and the SDK should not
+	// have to support it forever.
 	dial := reflect.ValueOf(&cfg).Elem().FieldByName("dial")
 	reflect.NewAt(dial.Type(), dial.Addr().UnsafePointer()).Elem().Set(reflect.ValueOf(s.dial))
 	c, err := client.Open(s.t.Context(), cfg)
@@ -119,7 +121,7 @@ func (s *Server) Client(application string) *client.Client {
 	s.t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
-		_ = c.Close(ctx) // tests end in the middle of their incidents
+		_ = c.Close(ctx) // may fail, because tests can end with work still unfinished
 	})
 	return c
 }

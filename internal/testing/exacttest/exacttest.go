@@ -1,7 +1,8 @@
-// Package exacttest makes the values that applications hand to Qiao, for tests.
+// Package exacttest generates random application values for property tests, which check that a value passes through
+// Qiao unchanged.
 //
-// It makes random values that lose something wherever a way through the product is not exact: integers of 64 bits,
-// decimals, texts of all scripts, nulls, empty lists and maps, dates.
+// The generators favor values that an inexact conversion would damage: 64-bit integers, long decimals, text in any
+// script, nulls, empty lists and maps, and dates.
 package exacttest
 
 import (
@@ -12,7 +13,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Order is an argument or a result as an application declares one.
+// Order is a typical struct that an application would pass as an argument or return as a result.
 type Order struct {
 	ID       int64             `json:"id"`
 	Total    json.Number       `json:"total"`
@@ -26,7 +27,7 @@ type Order struct {
 	Anything any               `json:"anything"`
 }
 
-// Orders makes orders.
+// Orders generates random Order values.
 func Orders() *rapid.Generator[Order] {
 	return rapid.Custom(func(t *rapid.T) Order {
 		return Order{
@@ -38,32 +39,33 @@ func Orders() *rapid.Generator[Order] {
 	})
 }
 
-// Integers makes integers, many of them with more digits than a float64 has.
+// Integers generates integers, many of which are too large for a float64 to hold exactly.
 func Integers() *rapid.Generator[int64] {
 	return rapid.OneOf(rapid.Int64(), rapid.SampledFrom([]int64{0, 1, -1, 1<<53 + 1, 1694991816469950466, math.MaxInt64, math.MinInt64}))
 }
 
-// Decimals makes numbers that neither an int64 nor a float64 holds.
+// Decimals generates numbers that neither an int64 nor a float64 can hold exactly.
 func Decimals() *rapid.Generator[json.Number] {
 	return rapid.SampledFrom([]json.Number{"12345678901234567.89", "-0.12345678901234567890123", "92233720368547758080", "1e400"})
 }
 
-// Floats makes numbers of floating point, whole ones too.
+// Floats generates floating-point numbers, including whole numbers.
 func Floats() *rapid.Generator[float64] {
 	return rapid.OneOf(rapid.Float64Range(-1e300, 1e300), rapid.SampledFrom([]float64{0, 5, -7, 0.1, 19.9, 100, 1e15, 1e21, 5e-324}))
 }
 
-// Texts makes texts, some of them with something else inside.
+// Texts generates strings, some of which look like a number or like JSON, or need escaping.
 func Texts() *rapid.Generator[string] {
 	return rapid.OneOf(rapid.String(), rapid.SampledFrom([]string{"", "桥 🌉", "2024010117", "007", "1e2", "true", "null", `{"a":1}`, "[]", `"x"`, "<a href='&'>\u2028"}))
 }
 
-// Dates makes times with a zone and nanoseconds.
+// Dates generates times in UTC with nanosecond precision.
 func Dates() *rapid.Generator[time.Time] {
 	return rapid.Map(rapid.Int64Range(-1e18, 4e18), func(ns int64) time.Time { return time.Unix(0, ns).UTC() })
 }
 
-// Values makes values of JSON's own types, as an any holds them.
+// Values generates untyped JSON values: null, booleans, numbers, strings, and lists and maps nested up to the given
+// depth.
 func Values(depth int) *rapid.Generator[any] {
 	of := []*rapid.Generator[any]{rapid.Just[any](nil), rapid.Bool().AsAny(), Integers().AsAny(), Decimals().AsAny(), Floats().AsAny(), Texts().AsAny()}
 	if depth > 0 {

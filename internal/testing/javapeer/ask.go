@@ -9,9 +9,10 @@ import (
 	"time"
 )
 
-// Must is Do for a command that has to succeed.
+// Must is like Do, but fails the test if the command returns an error.
 //
-// A client whose first connection has failed, as can happen on a busy machine, sends nothing until its timer has connected it again.
+// On a busy machine, the Java client's first connection attempt may fail. The client then sends nothing until its
+// reconnect timer fires, so Must retries the commands in repeatable for as long as they fail for that reason.
 func (p *Peer) Must(c Command) Answer {
 	p.t.Helper()
 	a := p.Do(c)
@@ -24,10 +25,11 @@ func (p *Peer) Must(c Command) Answer {
 	return a
 }
 
-// Do gives a command and returns its answer.
+// Do sends a command to the Java client and returns the response.
 //
-// On a busy machine a client may need longer for its first rollback than the coordinator waits for it. The status is then the one that
-// the coordinator's next attempt reaches. A rollback that fails sooner is answered as it is.
+// On a busy machine, a client's first rollback may take longer than the coordinator waits for it (AnswerTimeout). Do
+// then polls the transaction's status, and returns the status that the coordinator's next attempt reaches. If a
+// rollback fails in less time than that, its response is returned unchanged.
 func (p *Peer) Do(c Command) Answer {
 	p.t.Helper()
 	began := time.Now()
@@ -38,9 +40,11 @@ func (p *Peer) Do(c Command) Answer {
 	return a
 }
 
+// RollsBack reports whether the status in a response shows that a rollback is still in progress.
 func RollsBack(a Answer) bool { return a.Status == "Rollbacking" || a.Status == "RollbackRetrying" }
 
-// RepeatWhile gives a command for as long as the last answer is a preliminary one.
+// RepeatWhile repeats a command for as long as preliminary returns true for the latest response, starting with last. It
+// returns the latest response, and gives up after Timeout.
 func (p *Peer) RepeatWhile(c Command, last Answer, preliminary func(Answer) bool) Answer {
 	p.t.Helper()
 	if preliminary(last) {
@@ -59,10 +63,11 @@ func (p *Peer) RepeatWhile(c Command, last Answer, preliminary func(Answer) bool
 	return last
 }
 
-// ask gives a command and reads its answer.
+// ask sends a command and reads the response.
 //
-// Java closes a connection on which it has heard nothing for 15 seconds, as can happen on a busy machine, and so loses the answer that it
-// waits for. A request of the transaction manager is then made again, as Seata's own template does.
+// The Java client closes a connection on which it has received nothing for 15 seconds. That can happen on a busy
+// machine, and the client then loses the reply that it is waiting for. In that case ask repeats a transaction manager
+// request, as Seata's own transaction template does.
 func (p *Peer) ask(c Command) Answer {
 	p.t.Helper()
 	for attempt := 1; ; attempt++ {
@@ -77,13 +82,14 @@ func (p *Peer) ask(c Command) Answer {
 	}
 }
 
-// What Seata's client says.
+// Parts of the log lines and error messages of Seata's Java client.
 const (
 	closedAsIdle = "] read idle."
 	notConnected = "No available service"
 )
 
-// AnswerTimeout is the default of the coordinator's setting answer-timeout.
+// AnswerTimeout is the default value of the coordinator's answer-timeout setting.
 const AnswerTimeout = 15 * time.Second
 
+// repeatable lists the commands that are safe to retry: the requests of the transaction manager.
 var repeatable = []any{"begin", "commit", "rollback", "status"}

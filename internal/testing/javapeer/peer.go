@@ -19,10 +19,11 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// Compile has Maven fetch what the pom.xml in a directory names, and compiles a
-// source, or all below a directory of sources, with it. It returns a class path
-// of jars: the classes with the directory's src/main/resources, and the libraries. Options
-// are Maven's, such as "-Dseata.version=2.5.0".
+// Compile compiles Java code against the dependencies of the pom.xml in the directory where, which Maven downloads. The
+// source is a single file or a directory tree. The options are passed to Maven, for example "-Dseata.version=2.5.0".
+//
+// The returned class path consists of jars. The first jar contains the compiled classes and the directory's
+// src/main/resources, and the rest are the dependencies.
 func Compile(where, source string, options ...string) (classpath string, err error) {
 	pom, err := os.ReadFile(filepath.Join(where, "pom.xml"))
 	if err != nil {
@@ -48,7 +49,7 @@ func Compile(where, source string, options ...string) (classpath string, err err
 
 // Peer is a running Java client.
 type Peer struct {
-	// Ready is what the program said when it was ready.
+	// Ready is the first response of the program, with which it announced that it had started.
 	Ready Answer
 
 	t      testing.TB
@@ -58,10 +59,11 @@ type Peer struct {
 	log    Log
 }
 
-// Command is one command to the client: "op" names it.
+// Command is one command to the Java client. The key "op" names the operation, and the remaining keys are its
+// arguments.
 type Command map[string]any
 
-// Answer is what the client answers.
+// Answer is the Java client's response to a command.
 type Answer struct {
 	XID     string
 	Status  string
@@ -75,22 +77,25 @@ type Answer struct {
 	Ready bool
 }
 
-// Program is a Java program that is driven as Peer.java is.
+// Program describes a Java program that reads commands and writes responses in the same way as Peer.java.
 type Program struct {
 	Classpath, Main string
-	// Options are the JVM's, Args the program's.
+	// Options are passed to the JVM, and Args to the program.
 	Options, Args []string
 }
 
-// Launch runs a program as Start does. The machine must have Java.
+// Launch starts a program and waits until it is ready. The program is stopped when the test ends. Java must be
+// installed.
 func Launch(t testing.TB, program Program) *Peer {
 	t.Helper()
 	p := &Peer{t: t}
 	p.cmd = testenv.Java(program.Classpath, slices.Concat(
 		[]string{"--add-opens=java.base/java.lang=ALL-UNNAMED", // for Seata 1.4
-			// A JVM that starts on a busy machine may be too slow for its first request, and connects again with the next.
+			// On a busy machine, the first request of a starting JVM may time out. With this option, the client
+			// reconnects for the next request instead of failing.
 			"-Dtransport.enableTmClientChannelCheckFailFast=false",
-			// Seata gives its first read of a configuration file 5 seconds, and cannot start without this answer.
+			// Seata allows 5 seconds for its first read of a configuration file, and cannot start without this setting.
+			// Passing it here avoids that time limit.
 			"-Dconfig.type=file",
 			"-Dorg.slf4j.simpleLogger.defaultLogLevel=info"},
 		program.Options, []string{program.Main}, program.Args)...)
@@ -108,7 +113,7 @@ func Launch(t testing.TB, program Program) *Peer {
 		t.Fatalf("start the Java client: %v", err)
 	}
 	t.Cleanup(func() {
-		if !testenv.KeepsClasses(p.cmd) { // it would take long to end by itself
+		if !testenv.KeepsClasses(p.cmd) { // a normal exit is slow, and is needed only to write the class archive
 			p.Kill()
 		}
 		p.stop()
@@ -123,8 +128,8 @@ func Launch(t testing.TB, program Program) *Peer {
 func (p *Peer) Kill() { _ = p.cmd.Process.Kill() }
 
 func (p *Peer) stop() {
-	_ = p.stdin.Close() // it ends at the end of its input
-	// One that takes longer to write its classes down leaves that to another.
+	_ = p.stdin.Close() // the program exits at the end of its input
+	// Kill a JVM that needs more than a minute to write its class archive. A later JVM will write the archive instead.
 	ended := time.AfterFunc(time.Minute, func() { _ = p.cmd.Process.Kill() })
 	_ = p.cmd.Wait()
 	ended.Stop()
@@ -133,7 +138,7 @@ func (p *Peer) stop() {
 	}
 }
 
-// Write gives a command whose answer is read later.
+// Write sends a command without waiting for the response. Call Read to get the response.
 func (p *Peer) Write(c Command) {
 	p.t.Helper()
 	line, err := json.Marshal(c)
@@ -145,10 +150,10 @@ func (p *Peer) Write(c Command) {
 	}
 }
 
-// Timeout ends the wait for something that a running client must do.
+// Timeout is the longest time that a test waits for a running Java client to do something.
 const Timeout = 4 * time.Minute
 
-// Read returns the next answer.
+// Read returns the next response. It fails the test if none arrives within Timeout.
 func (p *Peer) Read() Answer {
 	p.t.Helper()
 	return p.readWithin(Timeout)
@@ -169,7 +174,7 @@ func (p *Peer) readWithin(timeout time.Duration) Answer {
 	return a
 }
 
-// Log keeps the client's log.
+// Log collects the log output of the Java client. It is safe for concurrent use.
 type Log struct {
 	mu sync.Mutex
 	b  bytes.Buffer

@@ -11,16 +11,17 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// Starter compiles the Spring Boot starter in the directory module, and returns its jar. On a service's class path, that
-// is all it takes.
+// Starter compiles Qiao's Spring Boot starter, whose source is in the directory module, and returns the path of its
+// jar. Adding the jar to a service's class path is enough to enable the starter.
 func Starter(module string) (jar string, err error) {
 	classpath, err := Compile(module, filepath.Join(module, "src", "main", "java"))
 	jar, _, _ = strings.Cut(classpath, ":")
 	return jar, err
 }
 
-// IOSeataStarter returns the jar of the starter for Seata's older package, io.seata. Its source is generated from the
-// directory module, so Maven builds it, in a copy of that directory and of the pom.xml above it.
+// IOSeataStarter builds the starter for Seata's older package name, io.seata, and returns the path of its jar. Its
+// source is generated from the starter in the directory module, so it needs a full Maven build. The build runs in a
+// copy of that directory and of the parent pom.xml.
 func IOSeataStarter(module string) (jar string, err error) {
 	root := os.DirFS(filepath.Dir(module))
 	files := map[string][]byte{}

@@ -1,6 +1,7 @@
 package javapeer
 
-// UndoTable creates undo_log on MySQL and MariaDB as Seata's users have it: with a unique key where our script has a primary key.
+// UndoTable creates the undo_log table on MySQL and MariaDB in the form that Seata's users have. It has a unique key
+// where Qiao's script has a primary key.
 const UndoTable = `
 CREATE TABLE undo_log (
   branch_id BIGINT NOT NULL, xid VARCHAR(128) NOT NULL, context VARCHAR(128) NOT NULL,

@@ -1,6 +1,6 @@
-// Package leaks fails the tests of a package that leave goroutines behind.
+// Package leaks fails a package's tests if they leak goroutines.
 //
-// Its job is to wait until the goroutines that tests have started are gone, and name those that stay.
+// After the last test, it waits for the goroutines that the tests have started to end, and lists any that remain.
 package leaks
 
 import (
@@ -12,14 +12,16 @@ import (
 	"go.uber.org/goleak"
 )
 
-// patience is how long goroutines have to end after the last test. The half second that goleak gives them is too
-// short when other processes have the processors.
+// patience is how long goroutines may take to end after the last test. The half second that goleak allows is too short
+// when other processes keep the CPUs busy.
 const patience = time.Minute
 
-// VerifyTestMain runs the tests and ends the process; it is what goleak has under this name, with more patience.
+// VerifyTestMain runs the tests, checks for leaked goroutines, and exits the process. It is like goleak.VerifyTestMain,
+// but waits longer for goroutines to end.
 func VerifyTestMain(m *testing.M, allowed ...goleak.Option) { os.Exit(Run(m, allowed...)) }
 
-// Run is VerifyTestMain for a TestMain that has something to do afterwards: it returns the process's exit code.
+// Run is like VerifyTestMain, but returns the exit code instead of exiting. Use it in a TestMain that has more to do
+// afterwards.
 func Run(m *testing.M, allowed ...goleak.Option) (code int) {
 	if code = m.Run(); code != 0 {
 		return code

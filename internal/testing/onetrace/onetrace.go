@@ -1,7 +1,8 @@
-// Package onetrace tests that a transaction is a part of its caller's trace, whichever framework carries the calls.
+// Package onetrace provides a test, shared by the integrations of RPC frameworks, that a global transaction is part of
+// its caller's trace.
 //
-// Its job is to run a transaction with a branch that is registered behind a call, and look for its spans in the
-// caller's trace.
+// The test runs a transaction in which the handler of a remote call registers a branch. It then checks that all of the
+// transaction's spans are in the caller's trace.
 package onetrace
 
 import (
@@ -24,7 +25,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// recorder has the spans of the process. OpenTelemetry's global tracers keep the first provider that they get.
+// recorder returns the recorder of all spans in this process. It is created only once, because OpenTelemetry's global
+// tracers keep the first provider that is set.
 var recorder = sync.OnceValue(func() *tracetest.SpanRecorder {
 	spans := tracetest.NewSpanRecorder()
 	otel.SetTracerProvider(sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(spans)))
@@ -32,9 +34,12 @@ var recorder = sync.OnceValue(func() *tracetest.SpanRecorder {
 	return spans
 })
 
-// Test makes a call in a global transaction of a caller that has a span. It gives serve what the call's handler has to
-// do with its context, and gets the call. OpenTelemetry's global propagator is set before. Extra names the spans
-// that the transport adds.
+// Test makes a remote call inside a global transaction, and checks that the transaction's spans are in the caller's
+// trace.
+//
+// The function serve sets up the framework under test. It must start a server whose handler calls handle with the
+// request's context, and return a function that calls this server. OpenTelemetry's global propagator is set before
+// serve runs. The argument extra lists the names of the spans that the transport adds.
 func Test(t *testing.T, serve func(handle func(context.Context) error) (call func(context.Context) error), extra ...string) {
 	t.Helper()
 	spans := recorder()
@@ -68,7 +73,8 @@ func Test(t *testing.T, serve func(handle func(context.Context) error) (call fun
 	assert.ElementsMatch(t, append(extra, "global transaction order", "qiao begin", "qiao register branch", "qiao commit", "qiao branch commit"), names)
 }
 
-// stock is where the branch is. Under TCC a commit returns when phase two is done.
+// stock is the resource on which the branch is registered. It is a TCC resource, because with TCC a commit returns only
+// after phase two is done.
 type stock struct{}
 
 func (stock) ID() string                      { return "stock" }

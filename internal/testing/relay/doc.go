@@ -1,5 +1,6 @@
-// Package relay stands between clients and a coordinator and sees every message.
+// Package relay provides a TCP proxy between clients and a coordinator, with which tests observe and disturb single
+// messages of Seata's protocol.
 //
-// Its job is to carry the frames of Seata's protocol both ways, on an address that stays while the coordinator's
-// changes, and act on a chosen message: before it arrives, after it, or instead of it.
+// The address of a [Relay] stays the same when the coordinator's address changes. A test sets a [Trap] to run code
+// before a chosen message is delivered, after it is delivered, or instead of delivering it.
 package relay

@@ -11,7 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/native"
 )
 
-// Relay is a listener whose connections lead to the coordinator.
+// Relay is a TCP proxy that forwards frames between clients and a coordinator. It decodes each message, so that a Trap
+// can act on it.
 type Relay struct {
 	listener net.Listener
 	running  sync.WaitGroup
@@ -25,31 +26,32 @@ type Relay struct {
 	watch    func(protocol.Message)
 }
 
-// Fate is what becomes of a message.
+// Fate selects whether and when a trapped message is delivered.
 type Fate uint8
 
 const (
-	// Lost: it never arrives; its connection is closed behind Act.
+	// Lost drops the message. Its connection is closed after Act has returned.
 	Lost Fate = iota
-	// Delivered: it arrives before Act is called.
+	// Delivered forwards the message before Act is called.
 	Delivered
-	// Held: it arrives after Act has returned.
+	// Held forwards the message after Act has returned.
 	Held
 )
 
-// Trap acts on one message. Message types name their direction.
+// Trap intercepts one message of a given type. It needs no direction, because each message type travels in only one
+// direction.
 type Trap struct {
 	Message protocol.TypeCode
-	// Nth counts the messages of that type from the moment that the trap is set; 1
-	// is the next.
+	// Nth selects the message to intercept, counting the messages of that type from the moment the trap is set. 1 means
+	// the next message.
 	Nth  int
 	Fate Fate
-	// Act may be nil. It is called on the goroutine of the message's connection
-	// and direction, which waits for it.
+	// Act is called when the message is intercepted, and may be nil. While it runs, nothing else is forwarded in the
+	// same direction on the message's connection.
 	Act func()
 }
 
-// New starts a relay that leads nowhere yet. It is closed when the test ends.
+// New starts a relay. Call LeadTo to give it the coordinator's address. The relay is closed when the test ends.
 func New(t testing.TB) *Relay {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -62,46 +64,47 @@ func New(t testing.TB) *Relay {
 	return r
 }
 
-// Address is where clients connect.
+// Address returns the address to which clients should connect.
 func (r *Relay) Address() string { return r.listener.Addr().String() }
 
-// LeadTo makes the connections from now on end at the coordinator's address.
+// LeadTo sets the address of the coordinator. It affects only new connections.
 func (r *Relay) LeadTo(address string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.upstream = address
 }
 
-// From makes the connections to the coordinator come from an address of this machine, so that processes on it can seem
-// to be on others.
+// From sets the local IP address from which the relay connects to the coordinator. This makes processes on one machine
+// appear to run on different machines.
 func (r *Relay) From(ip net.IP) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.dialer.LocalAddr = &net.TCPAddr{IP: ip}
 }
 
-// Watch has see called with every message before it goes on: who notices its effect has seen it.
+// Watch sets a callback that receives every message before the message is forwarded. So by the time a test notices the
+// effect of a message, the callback has seen the message.
 func (r *Relay) Watch(see func(protocol.Message)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.watch = see
 }
 
-// Connections is how many clients are connected.
+// Connections returns the number of connected clients.
 func (r *Relay) Connections() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return len(r.open) / 2 // both ends are in it
+	return len(r.open) / 2 // open holds two sockets for each client
 }
 
-// Set adds a trap. It springs once.
+// Set adds a trap. The trap is removed when it fires.
 func (r *Relay) Set(t Trap) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.traps = append(r.traps, &t)
 }
 
-// Clear removes the traps, and reports whether any was still set.
+// Clear removes all traps, and reports whether any of them had not fired yet.
 func (r *Relay) Clear() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -110,7 +113,7 @@ func (r *Relay) Clear() bool {
 	return armed
 }
 
-// LastBegun is the XID of the transaction that was begun last.
+// LastBegun returns the XID of the most recently begun transaction, or "" if there is none.
 func (r *Relay) LastBegun() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -120,7 +123,7 @@ func (r *Relay) LastBegun() string {
 	return r.begun[len(r.begun)-1]
 }
 
-// HangUp closes the connections that there are.
+// HangUp closes all current connections. New connections are still accepted.
 func (r *Relay) HangUp() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -152,7 +155,7 @@ func (r *Relay) accept() {
 		upstream, dialer := r.upstream, r.dialer
 		r.mu.Unlock()
 		server, err := dialer.Dial("tcp", upstream)
-		if err != nil { // the coordinator is down: so is this way to it
+		if err != nil { // the coordinator is down, so the relay should appear down too
 			_ = client.Close()
 			continue
 		}
@@ -161,7 +164,7 @@ func (r *Relay) accept() {
 	}
 }
 
-// pump carries frames one way until either end closes.
+// pump starts a goroutine that forwards frames in one direction until either end closes.
 func (r *Relay) pump(from, to net.Conn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -181,7 +184,7 @@ func (r *Relay) pump(from, to net.Conn) {
 	})
 }
 
-// carry passes one frame on; false ends the connection.
+// carry forwards one frame. It returns false if the connection should be closed.
 func (r *Relay) carry(from io.Reader, to io.Writer) bool {
 	header := make([]byte, frame.HeaderLen)
 	if _, err := io.ReadFull(from, header); err != nil {
@@ -203,7 +206,8 @@ func (r *Relay) carry(from io.Reader, to io.Writer) bool {
 	return sprung.pass(whole, to)
 }
 
-// pass lets the trap decide the fate of its message.
+// pass runs Act and forwards or drops the trapped frame, according to Fate. It returns false if the connection should
+// be closed.
 func (t *Trap) pass(whole []byte, to io.Writer) bool {
 	act := t.Act
 	if act == nil {
@@ -224,7 +228,8 @@ func (t *Trap) pass(whole []byte, to io.Writer) bool {
 	}
 }
 
-// spring returns the trap that the frame sets off, if any.
+// spring decodes a frame, reports its message to the watcher, and records the XID of a new transaction. If the message
+// triggers a trap, spring removes that trap and returns it.
 func (r *Relay) spring(whole []byte) *Trap {
 	f, err := frame.Decode(whole)
 	if err != nil || len(f.Body) == 0 {

@@ -12,7 +12,8 @@ import (
 	"strings"
 )
 
-// Page is the only list of the supported packages, so that the checks cover exactly what users read.
+// Page is the manual page that lists the supported packages. It is the only such list, so the checks cover exactly the
+// packages that users are promised.
 const Page = "docs/packages.md"
 
 // Packages returns the directories of the packages that users may import, relative to the root of the tree.
@@ -20,7 +21,7 @@ func Packages(root string) ([]string, error) { return Listed(root, "Supported pa
 
 var codeSpan = regexp.MustCompile("`([^`]+)`")
 
-// Listed returns the packages in a section of Page.
+// Listed returns the package directories that Page lists under the given heading.
 func Listed(root, heading string) (dirs []string, err error) {
 	page, err := os.ReadFile(filepath.Join(root, Page))
 	if err != nil {
@@ -37,7 +38,8 @@ func Listed(root, heading string) (dirs []string, err error) {
 	return dirs, nil
 }
 
-// ReleasesDir has a directory for each release, with what it offered.
+// ReleasesDir contains a subdirectory for each release, named after its commit, which records the interfaces that the
+// release offered.
 const ReleasesDir = "test/upgrade/testdata/releases"
 
 // Releases returns the commits of the releases whose programs must keep working.

@@ -1,4 +1,4 @@
-// Package syncbuf keeps a log that a test may read while it is written.
+// Package syncbuf provides a buffer for log output, which a test can read while other goroutines write to it.
 package syncbuf
 
 import (
@@ -19,7 +19,7 @@ func (b *Buffer) Write(p []byte) (int, error) {
 	return b.text.Write(p)
 }
 
-// String returns all that has been written.
+// String returns everything written so far.
 func (b *Buffer) String() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()

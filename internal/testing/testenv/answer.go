@@ -7,11 +7,13 @@ import (
 	"time"
 )
 
-// timedOut matches the errors of a request that got no answer in time. gRPC and the clients of registries pass on only their text.
+// timedOut matches the error message of a request that has timed out. Matching the text is necessary, because gRPC and
+// the registry clients do not wrap the original error.
 var timedOut = regexp.MustCompile(`deadline exceeded|DeadlineExceeded|i/o timeout`)
 
-// Answer repeats a request until its result is something other than a time-out, for at most five minutes. The clients of registries and
-// configuration centres give a request a few seconds, which a busy machine may need for a handshake alone.
+// Answer retries a request for as long as it times out, for at most five minutes, and returns its last result. The
+// clients of registries and configuration centers allow only a few seconds for a request, and a busy machine may need
+// that long just for the handshake.
 func Answer[T any](t testing.TB, request func(context.Context) (T, error)) (T, error) {
 	for end := time.Now().Add(5 * time.Minute); ; {
 		answer, err := request(t.Context())

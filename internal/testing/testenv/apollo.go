@@ -11,18 +11,19 @@ import (
 	"testing"
 )
 
-// ApolloVariable names the environment variable with the path of Apollo's apollo-configservice.jar, from 2.0 on. It is
-// in no package registry, so that only who has one can test on it.
+// ApolloVariable names the environment variable that holds the path of Apollo's apollo-configservice.jar, version 2.0
+// or later. No package registry offers this jar, so the Apollo tests run only if the developer provides it.
 const ApolloVariable = "QIAO_TEST_APOLLO"
 
-// ApolloServer is a config service of Apollo, of one test's own, which the test may kill.
+// ApolloServer is an Apollo config service that belongs to one test, which may kill it.
 type ApolloServer struct {
 	*Server
 	address string
 	db      *sql.DB
 }
 
-// Apollo starts a config service for this test alone, on a database of MariaDB. A machine without one skips the test.
+// Apollo starts a config service for this test alone, backed by a MariaDB database. If ApolloVariable is not set, the
+// test ends as described at Missing.
 func Apollo(t testing.TB) *ApolloServer {
 	t.Helper()
 	Integration(t)
@@ -40,7 +41,8 @@ func Apollo(t testing.TB) *ApolloServer {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = db.Close() })
-	// Apollo makes its tables (ddl-auto), but MariaDB refuses the defaults that it gives to these columns.
+	// Apollo creates its tables itself (ddl-auto), but MariaDB rejects the default values that Apollo declares for
+	// these columns. So create the columns first.
 	for _, table := range []string{"App", "ServerConfig", "AppNamespace", "AccessKey", "GrayReleaseRule", "Release"} {
 		if _, err := db.Exec("CREATE TABLE `" + table + "` (Id BIGINT AUTO_INCREMENT PRIMARY KEY, IsDeleted BIT, IsPublic BIT, IsEnabled BIT, IsAbandoned BIT)"); err != nil {
 			t.Fatal(err)
@@ -68,7 +70,7 @@ func Apollo(t testing.TB) *ApolloServer {
 	return s
 }
 
-// Addr is the host:port of the server. It stays the same after Kill and Restart.
+// Addr returns the host:port of the server. It stays the same after Kill and Restart.
 func (s *ApolloServer) Addr() string { return s.address }
 
 func (s *ApolloServer) write(statement string, values ...any) {
@@ -78,8 +80,8 @@ func (s *ApolloServer) write(statement string, values ...any) {
 	}
 }
 
-// Release publishes the items of a namespace in an application's cluster "default", as Apollo's admin service does: with
-// a release and a message for the config services.
+// Release publishes the items of a namespace in the application's "default" cluster. Like Apollo's admin service, it
+// inserts a release and a message that notifies the config services.
 func (s *ApolloServer) Release(application, namespace string, items map[string]string) {
 	s.t.Helper()
 	text, err := json.Marshal(items)
@@ -91,14 +93,15 @@ func (s *ApolloServer) Release(application, namespace string, items map[string]s
 	s.write("INSERT INTO ReleaseMessage (Message, DataChange_LastTime) VALUES (?, NOW())", application+"+default+"+namespace)
 }
 
-// AccessKey lets only those read the application's settings who know the secret, after a second or two.
+// AccessKey requires clients to know the secret in order to read the application's settings. It takes effect after a
+// second or two.
 func (s *ApolloServer) AccessKey(application, secret string) {
 	s.t.Helper()
 	s.write("INSERT INTO AccessKey (AppId, Secret, Mode, IsEnabled, IsDeleted, DeletedAt, DataChange_CreatedBy, DataChange_CreatedTime, DataChange_LastTime) "+
 		"VALUES (?, ?, 0, 1, 0, 0, 'test', NOW(), NOW())", application, secret)
 }
 
-// Forget removes all releases. The server may run meanwhile.
+// Forget removes all releases. It may be called while the server is running.
 func (s *ApolloServer) Forget() {
 	s.t.Helper()
 	s.write("DELETE FROM `Release`")

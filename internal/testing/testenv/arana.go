@@ -8,13 +8,15 @@ import (
 	"testing"
 )
 
-// AranaProgram compiles Arana, which takes minutes the first time.
+// AranaProgram compiles the Arana sharding proxy and returns the path of the executable. The first call takes several
+// minutes.
 func AranaProgram(t testing.TB) string {
 	t.Helper()
 	return goCommand(t, "github.com/arana-db/arana", "v0.2.0", "cmd/arana")
 }
 
-// Arana starts the program with a configuration, and waits until it answers at dsn. Call it in a namespace.
+// Arana starts the executable from AranaProgram with the given configuration, and waits until it responds at dsn. Call
+// it only inside a network namespace (see RunInNamespace).
 func Arana(t testing.TB, program, config, dsn string) *Server {
 	t.Helper()
 	s := own(t, "Arana", t.TempDir())

@@ -13,13 +13,13 @@ import (
 	"github.com/qiao-tx/qiao/internal/certs"
 )
 
-// Authority issues certificates for one test.
+// Authority is a certificate authority (CA) that issues TLS certificates for one test.
 type Authority struct {
 	t testing.TB
 	*certs.Authority
 }
 
-// NewAuthority returns an authority whose own certificate is in ca.crt.
+// NewAuthority creates a CA in a temporary directory. The CA's certificate is in the file ca.crt.
 func NewAuthority(t testing.TB) *Authority {
 	t.Helper()
 	a, err := certs.OpenAuthority(t.TempDir())
@@ -29,7 +29,7 @@ func NewAuthority(t testing.TB) *Authority {
 	return &Authority{t, a}
 }
 
-// Issue makes NAME.crt and NAME.key for a server on 127.0.0.1 or a client.
+// Issue creates the files NAME.crt and NAME.key, for use by a client or by a server on 127.0.0.1.
 func (a *Authority) Issue(name string) {
 	a.t.Helper()
 	if err := a.Authority.Issue(name, []string{"127.0.0.1"}, 24*time.Hour); err != nil {
@@ -37,7 +37,8 @@ func (a *Authority) Issue(name string) {
 	}
 }
 
-// Source has the certificate NAME.crt, or none without a name, and trusts the authority.
+// Source returns a certificate source that trusts the CA and presents the certificate NAME.crt. If name is empty, it
+// presents no certificate.
 func (a *Authority) Source(name string) *certs.Source {
 	a.t.Helper()
 	files := certs.Files{CA: a.Path("ca.crt")}
@@ -51,7 +52,8 @@ func (a *Authority) Source(name string) *certs.Source {
 	return source
 }
 
-// forJava writes key and certificate into one file, in the forms that Java's programs read.
+// forJava writes a key and its certificate into one PEM file, in the formats that Java programs read, and returns the
+// file's path.
 func (a *Authority) forJava(name string) (path string) {
 	a.t.Helper()
 	pair, err := tls.LoadX509KeyPair(a.Path(name+".crt"), a.Path(name+".key"))

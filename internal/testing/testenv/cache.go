@@ -11,12 +11,14 @@ import (
 	"syscall"
 )
 
-// partial ends the name of a directory while it is being filled.
+// partial is the suffix of a cache directory's name while the directory is being filled.
 const partial = ".partial"
 
-// Cached returns a directory in the user's cache that fill has filled. What fill makes must
-// follow from the content alone: it runs once for each name and content, and a second
-// process that asks meanwhile waits for the first. Nobody may write to the directory later.
+// Cached returns a directory in the user's cache, and calls fill to populate it if it does not exist yet.
+//
+// The name and content together are the cache key, so the output of fill must depend only on content. fill runs once
+// for each key. A second process that needs the same directory in the meantime waits for the first. Callers must not
+// write to the returned directory.
 func Cached(name string, content []byte, fill func(dir string) error) (dir string, err error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -30,14 +32,14 @@ func Cached(name string, content []byte, fill func(dir string) error) (dir strin
 	if err != nil {
 		return "", err
 	}
-	defer lock.Close() // and with it the lock ends
+	defer lock.Close() // also releases the lock
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		return "", fmt.Errorf("lock %s: %w", lock.Name(), err)
 	}
 	if _, err := os.Stat(dir); err == nil {
 		return dir, nil
 	}
-	// What a killed process left half done is done again.
+	// Discard any partial result that a killed process has left behind.
 	half := dir + partial
 	if err := os.RemoveAll(half); err != nil {
 		return "", err

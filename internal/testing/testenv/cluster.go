@@ -12,13 +12,13 @@ import (
 	"time"
 )
 
-// Cluster is three of this project's coordinators that keep one log.
+// Cluster is a group of three Qiao coordinators that replicate one Raft log.
 type Cluster struct {
 	t     testing.TB
 	Nodes []*Coordinator
 }
 
-// QiaoCluster starts a cluster for one test, each node as Qiao starts a coordinator.
+// QiaoCluster starts a cluster for one test. Each node is started in the same way as by the function Qiao.
 func QiaoCluster(t testing.TB, arguments ...string) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t}
@@ -38,7 +38,7 @@ func QiaoCluster(t testing.TB, arguments ...string) *Cluster {
 	return c
 }
 
-// Addresses are where the nodes listen.
+// Addresses returns the addresses on which the nodes listen.
 func (c *Cluster) Addresses() []string {
 	var all []string
 	for _, n := range c.Nodes {
@@ -47,7 +47,7 @@ func (c *Cluster) Addresses() []string {
 	return all
 }
 
-// Leader waits until a node says that it leads, and returns it and the others.
+// Leader waits until a node reports that it is the leader. It returns that node and the remaining nodes.
 func (c *Cluster) Leader() (leads *Coordinator, others []*Coordinator) {
 	c.t.Helper()
 	for deadline := time.Now().Add(StartTimeout); time.Now().Before(deadline); <-time.After(20 * time.Millisecond) {
@@ -63,9 +63,9 @@ func (c *Cluster) Leader() (leads *Coordinator, others []*Coordinator) {
 	return nil, nil
 }
 
-// leads asks a node whether it leads its cluster.
+// leads asks a node whether it is the leader of its cluster.
 func (c *Coordinator) leads() (bool, error) {
-	patient := http.Client{Timeout: time.Second} // it may stand still
+	patient := http.Client{Timeout: time.Second} // the node may be frozen
 	answer, err := patient.Get("http://" + c.address + "/cluster")
 	if err != nil {
 		return false, err

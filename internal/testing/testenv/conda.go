@@ -11,10 +11,11 @@ import (
 	"testing"
 )
 
-// rattler is the library by which conda installs packages, as PyPI has it.
+// rattler is the PyPI package of the library that installs conda packages.
 const rattler = "py-rattler==0.28.0"
 
-// condaProgram is for Python: its arguments are the package and the directory.
+// condaProgram is a Python script that installs a conda package. Its arguments are the package and the target
+// directory.
 const condaProgram = `
 import asyncio, sys
 from rattler import VirtualPackage, install, solve
@@ -26,8 +27,8 @@ async def main(package, directory):
 asyncio.run(main(*sys.argv[1:]))
 `
 
-// installConda installs a package of conda-forge, such as "mysql-server ==8.4.2", and all that
-// it needs beyond the C library, in dir. The machine needs Python with pip, but not conda.
+// installConda installs a conda-forge package, such as "mysql-server ==8.4.2", into dir, with all of its dependencies
+// except the C library. The machine needs Python and pip, but not conda.
 func installConda(dir, pkg string) error {
 	for _, program := range []string{"python3", "pip3"} {
 		if _, err := exec.LookPath(program); err != nil {
@@ -52,7 +53,7 @@ func installConda(dir, pkg string) error {
 	return os.RemoveAll(download)
 }
 
-// CondaPackage returns the directory in which a package of conda-forge is installed.
+// CondaPackage installs a conda-forge package unless it is already cached, and returns the installation directory.
 func CondaPackage(t testing.TB, name, version string) string {
 	t.Helper()
 	Integration(t)
@@ -65,7 +66,7 @@ func CondaPackage(t testing.TB, name, version string) string {
 	return home
 }
 
-// FetchServers installs the servers from conda-forge ahead of the tests that would otherwise wait for them.
+// FetchServers installs the servers from conda-forge in advance, so that tests do not have to wait for the downloads.
 func FetchServers() error {
 	var failures []error
 	note := func(_ string, err error) { failures = append(failures, err) }

@@ -12,18 +12,20 @@ import (
 	"testing"
 )
 
-// ConsulVersion is the version of Consul that tests compile, the last under a free licence.
+// ConsulVersion is the version of Consul that tests compile. It is the last version under an open-source license.
 const ConsulVersion = "v1.16.2"
 
-// ConsulServer is a Consul agent, which is a server of its own, of one test alone, which the test may kill.
+// ConsulServer is a Consul agent in server mode that belongs to one test, which may kill it.
 type ConsulServer struct {
 	*Server
 	address string
 }
 
-// Consul starts a server for this test alone. The first one compiles Consul, which takes some minutes, and keeps it in the
-// user's cache; so only tests that make neighbours runs may ask. Each of settings is a piece of its configuration in HCL.
-// With one that sets ports.https the address is that port's.
+// Consul starts a Consul server for this test alone. Each of the settings is a fragment of Consul's configuration in
+// HCL. If a setting contains cert_file, the server's address serves HTTPS instead of HTTP.
+//
+// The first call compiles Consul and stores it in the user's cache. That takes several minutes, so use Consul only in
+// the tests of "make neighbours".
 func Consul(t testing.TB, settings ...string) *ConsulServer {
 	t.Helper()
 	Integration(t)
@@ -55,10 +57,10 @@ func Consul(t testing.TB, settings ...string) *ConsulServer {
 	return s
 }
 
-// Addr is the host:port of the server's HTTP API. It stays the same after Kill and Restart.
+// Addr returns the host:port of the server's HTTP API. It stays the same after Kill and Restart.
 func (s *ConsulServer) Addr() string { return s.address }
 
-// Forget removes the data of the killed server.
+// Forget removes the server's data. Call it only after Kill.
 func (s *ConsulServer) Forget() {
 	s.t.Helper()
 	if err := os.RemoveAll(filepath.Join(s.dir, "data")); err != nil {
@@ -66,7 +68,8 @@ func (s *ConsulServer) Forget() {
 	}
 }
 
-// Do makes a request of Consul's HTTP API, such as PUT agent/service/deregister/ID, and returns the answer.
+// Do sends a request to Consul's HTTP API, such as PUT agent/service/deregister/ID, and returns the response body. It
+// fails the test unless the status is 200.
 func (s *ConsulServer) Do(t testing.TB, method, path, token, body string) string {
 	t.Helper()
 	request, err := http.NewRequestWithContext(t.Context(), method, "http://"+s.address+"/v1/"+path, strings.NewReader(body))
@@ -86,7 +89,8 @@ func (s *ConsulServer) Do(t testing.TB, method, path, token, body string) string
 	return string(text)
 }
 
-// ready returns when the server leads itself, before which it refuses everything. One with TLS is only known to listen.
+// ready waits until the server has elected itself as the leader, because it rejects all requests until then. For a
+// server with TLS, ready can only check that it is listening.
 func (s *ConsulServer) ready(p *process) error {
 	return p.awaitReady(func() (bool, error) {
 		response, err := http.Get("http://" + s.address + "/v1/status/leader")
@@ -95,6 +99,6 @@ func (s *ConsulServer) ready(p *process) error {
 		}
 		text, err := io.ReadAll(response.Body)
 		err = errors.Join(err, response.Body.Close())
-		return err == nil && len(text) > len(`""`), err // also when it wants TLS, and says so
+		return err == nil && len(text) > len(`""`), err // also true for the error text of a server that requires TLS
 	})
 }

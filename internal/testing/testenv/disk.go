@@ -12,16 +12,16 @@ import (
 	"testing"
 )
 
-// Disk is a small file system of a test's own, in memory.
+// Disk is a small in-memory file system that a test can fill up, to simulate a full disk.
 type Disk struct {
 	t testing.TB
-	// Dir is where it is mounted.
+	// Dir is the mount point.
 	Dir string
 }
 
-// SmallDisk mounts a file system with so many MiB. It is gone when the test ends,
-// and what is started on it before. Where the machine does not allow this the test
-// ends as with Missing: it takes root.
+// SmallDisk mounts a file system of the given size in MiB. It is unmounted when the test ends, after any servers that
+// were started on it have stopped. Mounting requires root; without that permission, the test ends as described at
+// Missing.
 func SmallDisk(t testing.TB, mib int) *Disk {
 	t.Helper()
 	Integration(t)
@@ -49,9 +49,10 @@ func SmallDisk(t testing.TB, mib int) *Disk {
 	return &Disk{t: t, Dir: dir}
 }
 
+// ballast returns the path of the file with which Fill takes up the free space.
 func (d *Disk) ballast() string { return filepath.Join(d.Dir, "ballast") }
 
-// Fill leaves no byte free.
+// Fill uses up all free space on the disk.
 func (d *Disk) Fill() {
 	d.t.Helper()
 	f, err := os.Create(d.ballast())
@@ -62,10 +63,10 @@ func (d *Disk) Fill() {
 	if !errors.Is(err, syscall.ENOSPC) {
 		d.t.Fatalf("fill the disk: %v", err)
 	}
-	_ = f.Close() // all that it had to say is said
+	_ = f.Close() // the write has already returned the expected error
 }
 
-// Free makes room again.
+// Free releases the space that Fill has used.
 func (d *Disk) Free() {
 	d.t.Helper()
 	if err := os.Remove(d.ballast()); err != nil {
@@ -73,7 +74,7 @@ func (d *Disk) Free() {
 	}
 }
 
-// zeros never ends.
+// zeros is a reader that returns an endless stream of zero bytes.
 type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) {

@@ -1,5 +1,7 @@
-// Package testenv gives tests real servers, and decides which tier a test belongs to (see Integration).
+// Package testenv starts real servers for tests: databases, proxies, service registries, message brokers, and the
+// coordinators of Qiao and Seata. It also decides whether a test runs in the current test tier; start reading at
+// [Integration].
 //
-// A database server starts once for each test process, or is shared by make integration. Each test gets a fresh database
-// on it, and nothing outlives the process.
+// A database server is started once for each test process, or is shared by all test processes under "make integration".
+// Each test gets a fresh database on that server. Nothing that a test process starts outlives the process.
 package testenv

@@ -13,9 +13,10 @@ import (
 	"time"
 )
 
-// Envoy starts an Envoy for this test alone and returns its address. The configuration is one as docs/gateways.md shows it: it
-// listens at 0.0.0.0:8080 and passes calls to stock:8080, for which the address of a service is put.
-// The program comes from the PATH.
+// Envoy starts the envoy executable from the PATH for this test alone, and returns its address.
+//
+// The text is a configuration like the example in docs/gateways.md, which listens on 0.0.0.0:8080 and forwards calls to
+// stock:8080. The first address is replaced with a free local port, and the second with the address in service.
 func Envoy(t testing.TB, text, service string) (address string) {
 	t.Helper()
 	if !isSet("QIAO_TEST_ENVOY") {
@@ -32,7 +33,7 @@ func Envoy(t testing.TB, text, service string) (address string) {
 	address = FreeAddress(t)
 	for _, change := range [][2]string{
 		{socketAddress("0.0.0.0:8080"), socketAddress(address)}, {socketAddress("stock:8080"), socketAddress(service)},
-		{"type: STRICT_DNS", "type: STATIC"}, // for an address; otherwise Envoy would ask the machine's name server for it
+		{"type: STRICT_DNS", "type: STATIC"}, // otherwise Envoy would look up the IP address in the DNS
 	} {
 		if strings.Count(text, change[0]) != 1 {
 			t.Fatalf("the configuration has not one %q:\n%s", change[0], text)
@@ -43,20 +44,20 @@ func Envoy(t testing.TB, text, service string) (address string) {
 		t.Fatal(err)
 	}
 	s := own(t, "Envoy", dir)
-	// Without the memory that it shares with a successor, several run at a time.
+	// Disabling hot restart, which uses shared memory, lets several Envoy processes run at the same time.
 	s.command = []string{program, "-c", "envoy.yaml", "--disable-hot-restart", "--concurrency", "1", "--log-level", "warning"}
 	s.await = func(p *process) error { return listens(p, address) }
 	s.start()
 	return address
 }
 
-// socketAddress is host:port as Envoy's configuration has it.
+// socketAddress converts host:port to the syntax of Envoy's configuration.
 func socketAddress(address string) string {
 	host, port, _ := strings.Cut(address, ":")
 	return fmt.Sprintf("{address: %s, port_value: %s}", host, port)
 }
 
-// listens returns when something takes connections at address, or the process has ended.
+// listens waits until address accepts connections. It returns an error if the process ends first.
 func listens(p *process, address string) error {
 	for {
 		conn, err := net.DialTimeout("tcp", address, time.Second)

@@ -19,22 +19,22 @@ import (
 	"time"
 )
 
-// EtcdServer is an etcd server of one test's own, which the test may kill.
+// EtcdServer is an etcd server that belongs to one test, which may kill it.
 type EtcdServer struct {
 	t       testing.TB
 	program string
 	dir     string
 	options []string
 	port    int
-	peer    int // where other servers would talk to it
+	peer    int // the port for connections from other etcd members
 	cmd     *exec.Cmd
 	ended   chan struct{} // closed when cmd has ended
 }
 
-// Etcd starts an etcd server of one node for this test alone, with further
-// options of etcd's command line. Server and data are gone when the test ends; the
-// server also dies with the test process. Its log is shown when the test has
-// failed. Where there is no server program the test ends as with Missing.
+// Etcd starts a single-node etcd server for this test alone. The options are added to etcd's command line.
+//
+// The server and its data are removed when the test ends, and the server also dies with the test process. Its log is
+// shown if the test fails. If etcd is not installed, the test ends as described at Missing.
 func Etcd(t testing.TB, options ...string) *EtcdServer {
 	t.Helper()
 	s := ReserveEtcd(t, options...)
@@ -42,7 +42,7 @@ func Etcd(t testing.TB, options ...string) *EtcdServer {
 	return s
 }
 
-// ReserveEtcd is Etcd, but Start starts the server.
+// ReserveEtcd is like Etcd, but only allocates the ports and the directory. Call Start to start the server.
 func ReserveEtcd(t testing.TB, options ...string) *EtcdServer {
 	t.Helper()
 	Integration(t)
@@ -65,7 +65,7 @@ func ReserveEtcd(t testing.TB, options ...string) *EtcdServer {
 	return s
 }
 
-// Endpoint is the server's URL. It stays the same after Kill and Start.
+// Endpoint returns the server's URL. It stays the same after Kill and Start.
 func (s *EtcdServer) Endpoint() string { return s.scheme() + "://" + s.address() }
 
 func (s *EtcdServer) address() string { return net.JoinHostPort("127.0.0.1", fmt.Sprint(s.port)) }
@@ -79,12 +79,12 @@ func (s *EtcdServer) scheme() string {
 	return "http"
 }
 
-// Kill ends the server with kill -9. It must not be called together with Start.
+// Kill ends the server with kill -9. It must not be called concurrently with Start.
 func (s *EtcdServer) Kill() {
 	if s.cmd == nil {
 		return
 	}
-	_ = s.cmd.Process.Kill() // fails only when it has ended
+	_ = s.cmd.Process.Kill() // fails only if the process has already ended
 	<-s.ended
 	s.cmd = nil
 }
@@ -97,8 +97,8 @@ func (s *EtcdServer) Forget() {
 	}
 }
 
-// Freeze stops the server as a machine stops whose power is gone: connections stay
-// and nothing answers. Thaw lets it go on.
+// Freeze suspends the server's process. To clients this looks like a machine that has lost power: their connections
+// stay open, but nothing responds. Thaw resumes the process.
 func (s *EtcdServer) Freeze() {
 	s.t.Helper()
 	if err := StopProcess(s.cmd.Process.Pid); err != nil {
@@ -116,7 +116,7 @@ func (s *EtcdServer) signal(signal os.Signal) {
 	}
 }
 
-// Start starts the server, on its port and data, and returns when it answers.
+// Start starts the server with its existing port and data, and waits until it is ready.
 func (s *EtcdServer) Start() {
 	s.t.Helper()
 	peers := fmt.Sprintf("http://127.0.0.1:%d", s.peer)
@@ -134,10 +134,10 @@ func (s *EtcdServer) Start() {
 		"--listen-client-urls=" + s.Endpoint(), "--advertise-client-urls=" + s.Endpoint(),
 		"--listen-peer-urls=" + peers, "--initial-advertise-peer-urls=" + peers, "--initial-cluster=qiao=" + peers,
 		"--heartbeat-interval=20", "--election-timeout=200",
-		"--bcrypt-cost=4", // etcd gives a request five seconds, and a busy machine needs more for a password at the usual cost
+		"--bcrypt-cost=4", // etcd allows a request 5 s, too little to hash a password at the default cost on a busy machine
 	}, s.options...)...)
 	if runtime.GOARCH != "amd64" {
-		cmd.Env = append(os.Environ(), "ETCD_UNSUPPORTED_ARCH="+runtime.GOARCH) // 3.4 wants to be told
+		cmd.Env = append(os.Environ(), "ETCD_UNSUPPORTED_ARCH="+runtime.GOARCH) // etcd 3.4 requires this
 	}
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = diesWithParent()
@@ -146,7 +146,7 @@ func (s *EtcdServer) Start() {
 	}
 	ended := make(chan struct{})
 	go func() {
-		_ = cmd.Wait() // how it ended is in its log
+		_ = cmd.Wait() // the log shows why it ended
 		close(ended)
 	}()
 	s.cmd, s.ended = cmd, ended
@@ -156,8 +156,8 @@ func (s *EtcdServer) Start() {
 	}
 }
 
-// await returns when the server has written, behind what the log held before, that it serves clients, which it does
-// only when the port is its own and it has elected itself.
+// await waits until the server logs that it is ready to serve clients. It ignores the log up to the offset before,
+// which is from earlier runs. etcd logs that line only after it has bound the port and elected itself.
 func (s *EtcdServer) await(before int64) error {
 	ctx, cancel := context.WithTimeout(s.t.Context(), StartTimeout)
 	defer cancel()

@@ -16,14 +16,14 @@ var (
 	eurekaMain []byte
 )
 
-// EurekaServer is a Eureka of one test's own, which the test may kill.
+// EurekaServer is a Eureka server that belongs to one test, which may kill it.
 type EurekaServer struct {
 	*Server
 	address string
 }
 
-// Eureka starts Spring Cloud's Eureka server, which here evicts dead nodes and shows changes at once. It starts
-// slowly, so only tests that make neighbours runs may ask.
+// Eureka starts Spring Cloud's Eureka server, configured to evict dead nodes and to show changes immediately. It starts
+// slowly, so use it only in the tests of "make neighbours".
 func Eureka(t testing.TB) *EurekaServer {
 	t.Helper()
 	NeedJava(t)
@@ -42,7 +42,7 @@ func Eureka(t testing.TB) *EurekaServer {
 	}
 	s.command = slices.Concat([]string{"java"}, quickStart, []string{
 		"-Djava.io.tmpdir=" + s.dir, "-cp", jar + ":" + libraries, "qiao.Eureka", "--server.address=" + host, "--server.port=" + port,
-		// It is its own only peer, so it replicates to nobody.
+		// The server lists only itself as a peer, so it does not replicate.
 		"--eureka.instance.hostname=" + host, "--eureka.client.service-url.defaultZone=" + s.URL(),
 		"--eureka.client.register-with-eureka=false", "--eureka.client.fetch-registry=false",
 		"--eureka.server.enable-self-preservation=false", "--eureka.server.eviction-interval-timer-in-ms=500",
@@ -53,11 +53,11 @@ func Eureka(t testing.TB) *EurekaServer {
 	return s
 }
 
-// Address is the server's host:port. It stays the same after Kill and Restart.
+// Address returns the server's host:port. It stays the same after Kill and Restart.
 func (s *EurekaServer) Address() string { return s.address }
 
-// URL is the server's service URL.
+// URL returns the server's service URL.
 func (s *EurekaServer) URL() string { return "http://" + s.address + "/eureka" }
 
-// Forget does nothing: Eureka keeps nothing when it ends.
+// Forget does nothing, because Eureka has no persistent data.
 func (s *EurekaServer) Forget() {}

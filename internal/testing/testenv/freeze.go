@@ -10,8 +10,8 @@ import (
 	"syscall"
 )
 
-// Freeze has the server stand still, with its connections open, as one whose disk hangs
-// or whose machine is paused. Thaw lets it go on; the end of the test does, too.
+// Freeze suspends the server's processes and leaves its connections open. This simulates a hanging disk or a paused
+// machine. The server resumes when Thaw is called or the test ends.
 func (s *Server) Freeze() {
 	s.t.Helper()
 	s.t.Cleanup(func() {
@@ -25,7 +25,7 @@ func (s *Server) Freeze() {
 	awaitStandstill(s.cmd.Process.Pid)
 }
 
-// Thaw ends what Freeze began.
+// Thaw resumes a server that Freeze has suspended.
 func (s *Server) Thaw() {
 	s.t.Helper()
 	if err := signalTree(s.cmd.Process.Pid, syscall.SIGCONT); err != nil {
@@ -33,8 +33,8 @@ func (s *Server) Thaw() {
 	}
 }
 
-// signalTree signals a process and then its children: PostgreSQL has one for each
-// connection.
+// signalTree sends a signal to a process and then to all of its descendants. PostgreSQL, for example, has a child
+// process for each connection.
 func signalTree(pid int, signal syscall.Signal) error {
 	if err := syscall.Kill(pid, signal); err != nil {
 		return fmt.Errorf("signal process %d: %w", pid, err)

@@ -12,10 +12,12 @@ import (
 	"testing"
 )
 
-// goProgram compiles the program in the root of a Go module the first time, which takes some minutes, and keeps it in the
-// user's cache. If the module's go.mod replaces others, the same must be said here, as Go heeds that of the main module
-// alone: each as OLD=NEW@VERSION. It returns the directory with the program, name, and with the module's other files in
-// source.
+// goProgram compiles the main package in the root of a Go module, and caches the result. The first call takes several
+// minutes. The returned directory contains the executable, called name, and a symbolic link "source" to the module's
+// files.
+//
+// If the module's go.mod has replace directives, the caller must repeat them in replace, each as OLD=NEW@VERSION. This
+// is needed because Go applies only the directives of the main module.
 func goProgram(name, module, version string, replace ...string) (dir string, err error) {
 	return Cached(name, []byte(module+version+strings.Join(replace, " ")), func(dir string) error {
 		steps := [][]string{{"mod", "init", "tests"}}
@@ -36,8 +38,7 @@ func goProgram(name, module, version string, replace ...string) (dir string, err
 	})
 }
 
-// goCommand compiles a program in a directory of a Go module the first time, keeps it in the user's cache, and returns
-// its path.
+// goCommand compiles the main package in a subdirectory of a Go module, caches the executable, and returns its path.
 func goCommand(t testing.TB, module, version, directory string) string {
 	t.Helper()
 	name := path.Base(directory)
@@ -60,7 +61,7 @@ func goCommand(t testing.TB, module, version, directory string) string {
 func runGo(dir string, arguments ...string) (output string, err error) {
 	cmd := exec.Command("go", arguments...)
 	cmd.Dir = dir
-	cmd.Stderr = os.Stderr // for minutes it is all that is seen
+	cmd.Stderr = os.Stderr // the only sign of progress during a build that takes minutes
 	text, err := cmd.Output()
 	if err != nil {
 		err = fmt.Errorf("go %s: %w", strings.Join(arguments, " "), err)

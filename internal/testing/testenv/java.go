@@ -20,18 +20,18 @@ import (
 	"time"
 )
 
-// quickStart are options of a virtual machine that is to be ready soon and to leave
-// the processors to others; what it computes later takes longer. What it has to say goes
-// where it does not mix with the program's answers.
+// quickStart holds JVM options that favor a fast start and low CPU use over peak performance. They also send the JVM's
+// log to standard error, where it does not mix with the program's responses.
 var quickStart = []string{
 	"-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xlog:disable", "-Xlog:all=error:stderr",
-	// Verifying classes, and collecting garbage whenever their space grows, take a sixth of a start.
+	// Bytecode verification, and a garbage collection each time the metaspace grows, would take a sixth of the startup
+	// time.
 	"-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote", "-XX:MetaspaceSize=256m",
 }
 
-// Java is the command that runs a Java program for a test; the arguments are options of
-// the virtual machine, which come after quickStart, the main class and the program's
-// own arguments. It dies with the test process.
+// Java returns a command that runs a Java program for a test. The arguments are the JVM options, then the main class,
+// then the program's arguments. The JVM options come after quickStart and so override it. The program dies with the
+// test process.
 func Java(classpath string, arguments ...string) *exec.Cmd {
 	main := slices.IndexFunc(arguments, func(a string) bool { return !strings.HasPrefix(a, "-") })
 	cmd := exec.Command("java", slices.Concat(quickStart, sharedClasses(classpath, arguments[main]), []string{"-cp", classpath}, arguments)...)
@@ -39,7 +39,7 @@ func Java(classpath string, arguments ...string) *exec.Cmd {
 	return cmd
 }
 
-// InstallJava8 returns the java program of conda-forge's OpenJDK 8.
+// InstallJava8 installs OpenJDK 8 from conda-forge, and returns the path of its java executable.
 func InstallJava8(t testing.TB) (program string) {
 	t.Helper()
 	return filepath.Join(CondaPackage(t, "openjdk", "8.0.472"), "bin", "java")
@@ -54,16 +54,16 @@ func Java8(t testing.TB, classpath string, arguments ...string) *exec.Cmd {
 	return cmd
 }
 
-// StartJava returns when a program has written that it is ready. It
-// ends with the test, or when kill is called.
+// StartJava starts a Java program and waits until its output contains the text ready. The program runs until the test
+// ends or kill is called.
 func StartJava(t testing.TB, classpath, ready string, options []string, class string, arguments ...string) (kill func()) {
 	t.Helper()
 	_, kill = StartJavaCommand(t, class, Java(classpath, slices.Concat(options, []string{class}, arguments)...), ready)
 	return kill
 }
 
-// StartJavaCommand is StartJava for a command of Java or Java8. The function output returns all that the program has
-// written so far. The name introduces that output if the test fails.
+// StartJavaCommand is like StartJava, but runs a command that Java or Java8 has returned. The returned output function
+// gives everything that the program has written so far. If the test fails, this output is logged under the given name.
 func StartJavaCommand(t testing.TB, name string, cmd *exec.Cmd, ready string) (output func() string, kill func()) {
 	t.Helper()
 	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
@@ -76,15 +76,15 @@ func StartJavaCommand(t testing.TB, name string, cmd *exec.Cmd, ready string) (o
 		t.Fatal(err)
 	}
 	ended := make(chan struct{})
-	go func() { _ = cmd.Wait(); close(ended) }() // how it ended is in its log
+	go func() { _ = cmd.Wait(); close(ended) }() // the log shows why it ended
 	output = func() string { text, _ := os.ReadFile(log.Name()); return string(text) }
 	kill = func() {
-		_ = cmd.Process.Kill() // fails only when it has ended
+		_ = cmd.Process.Kill() // fails only if the process has already ended
 		<-ended
 	}
 	t.Cleanup(func() {
 		if KeepsClasses(cmd) {
-			_ = cmd.Process.Signal(syscall.SIGTERM) // fails only when it has ended
+			_ = cmd.Process.Signal(syscall.SIGTERM) // fails only if the process has already ended
 			select {
 			case <-ended:
 			case <-time.After(StartTimeout):
@@ -108,18 +108,20 @@ func StartJavaCommand(t testing.TB, name string, cmd *exec.Cmd, ready string) (o
 	return output, kill
 }
 
-// keepClasses has a virtual machine write an archive when it ends by itself.
+// keepClasses is the JVM option that writes a class archive when the JVM exits normally. See sharedClasses.
 const keepClasses = "-XX:ArchiveClassesAtExit="
 
-// KeepsClasses reports whether a command of Java's is to leave such an archive for those after
-// it: it should end by itself.
+// KeepsClasses reports whether a command returned by Java will write a class archive, which speeds up the start of
+// later JVMs. Let this JVM exit normally, because it writes no archive if it is killed.
 func KeepsClasses(cmd *exec.Cmd) bool {
 	return slices.ContainsFunc(cmd.Args, func(a string) bool { return strings.HasPrefix(a, keepClasses) })
 }
 
-// sharedClasses are the options by which a virtual machine takes the classes of a program on
-// a class path of jars as one before it had them loaded, which saves a third of its start, or
-// keeps them for the next when it ends by itself. It checks by itself that the archive fits.
+// sharedClasses returns the JVM options for class data sharing, which saves a third of a program's startup time.
+//
+// If an earlier JVM has written an archive of the loaded classes for this main class and these jars, the options make
+// the JVM use that archive. The JVM checks by itself that the archive matches. Otherwise the options may make the JVM
+// write the archive when it exits normally.
 func sharedClasses(classpath, main string) []string {
 	content := []byte(main)
 	for _, entry := range filepath.SplitList(classpath) {
@@ -127,7 +129,7 @@ func sharedClasses(classpath, main string) []string {
 		if err != nil {
 			return nil
 		}
-		if !info.IsDir() { // one with configuration may stand at the end
+		if !info.IsDir() { // the last entry may be a directory with configuration files
 			content = fmt.Append(content, entry, info.Size(), info.ModTime())
 		}
 	}
@@ -136,7 +138,7 @@ func sharedClasses(classpath, main string) []string {
 		return nil
 	}
 	archive := filepath.Join(cache, "qiao", fmt.Sprintf("jvm-%.8x.jsa", sha256.Sum256(content)))
-	// The first bytes are written last.
+	// The JVM writes the first bytes last, so an archive is complete if they are not zero.
 	var magic [4]byte
 	file, err := os.Open(archive)
 	if err == nil {
@@ -146,10 +148,10 @@ func sharedClasses(classpath, main string) []string {
 	if err == nil && magic != [4]byte{} {
 		return []string{"-XX:SharedArchiveFile=" + archive}
 	}
-	if isSet("CI") { // an archive costs more than it saves within one run
+	if isSet("CI") { // within a single CI run, an archive costs more time than it saves
 		return nil
 	}
-	// Writing it takes seconds, so of several that start now only one does.
+	// Writing an archive takes seconds. A marker file lets only one of several concurrent JVMs do it.
 	turn := archive + ".turn"
 	taken, err := os.Stat(turn)
 	if err == nil && time.Since(taken.ModTime()) < turnToKeep || os.WriteFile(turn, []byte{'\n'}, 0o600) != nil {
@@ -158,18 +160,18 @@ func sharedClasses(classpath, main string) []string {
 	return []string{keepClasses + archive}
 }
 
-// turnToKeep is how long others leave the archive to the virtual machine that is to write it.
-// A test may kill that one, and then it is another's turn.
+// turnToKeep is how long other JVMs wait for the chosen JVM to write the class archive. A test may kill the chosen JVM,
+// so after this time another JVM takes over.
 const turnToKeep = 5 * time.Minute
 
-// CompileJava compiles sources, given by the names of their files, and returns a jar
-// of their classes and of the files in a directory of resources. What has been compiled
-// on this machine is not compiled again.
+// CompileJava compiles Java sources, which are keyed by file name, against the class path libraries. It returns the
+// path of a jar that contains the classes and the files of the directory resources. The jar is cached, so the same
+// input is compiled only once on a machine.
 func CompileJava(libraries string, sources map[string][]byte, resources string) (jar string, err error) {
 	return CompileJavaFor("17", libraries, sources, resources)
 }
 
-// CompileJavaFor is CompileJava for a release of Java, such as "8".
+// CompileJavaFor is like CompileJava, but targets the given Java release, such as "8".
 func CompileJavaFor(release, libraries string, sources map[string][]byte, resources string) (jar string, err error) {
 	all := map[string][]byte{}
 	err = filepath.WalkDir(resources, func(path string, entry fs.DirEntry, err error) error {
@@ -182,7 +184,7 @@ func CompileJavaFor(release, libraries string, sources map[string][]byte, resour
 		}
 		return err
 	})
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // not every program has some
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // the resource directory is optional
 		return "", err
 	}
 	content := []byte(release + libraries)
@@ -206,7 +208,7 @@ func CompileJavaFor(release, libraries string, sources map[string][]byte, resour
 	return filepath.Join(dir, "classes.jar"), err
 }
 
-// compile writes the sources below a directory and their classes below another.
+// compile writes the sources into dir, and compiles them into the directory classes.
 func compile(release, libraries string, sources map[string][]byte, dir, classes string) error {
 	args := []string{"-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC", "-nowarn", "-parameters", "--release", release, "-cp", libraries, "-d", classes}
 	for name, source := range sources {

@@ -21,35 +21,37 @@ import (
 // JavaTCVersion is the version of the Java coordinator that JavaTC starts.
 const JavaTCVersion = "1.8.0"
 
-// JavaTCVariable names the environment variable that has the tests start a coordinator
-// of Seata 2.x instead, which no registry offers: the class path of one that you built.
+// JavaTCVariable names the environment variable that makes the tests use a Seata 2.x coordinator instead of
+// JavaTCVersion. No package registry offers that server, so the variable holds the class path of a server that you have
+// built yourself.
 const JavaTCVariable = "QIAO_TEST_JAVA_TC"
 
-// JavaTCHost is the host in the XIDs of a Java coordinator. It refuses to name
-// itself 127.0.0.1, so it names itself an address of nobody (RFC 5737); a client
-// that has a list of coordinators connects to those all the same.
+// JavaTCHost is the default host in the XIDs of a Java coordinator. The coordinator refuses to advertise 127.0.0.1, so
+// it advertises an address that RFC 5737 reserves for documentation. This does no harm, because a client with a
+// configured list of coordinators connects to the addresses in that list.
 const JavaTCHost = "198.51.100.1"
 
 //go:embed javatc
 var javaTCFiles embed.FS
 
-// JavaTCOptions are what a test may set on a Java coordinator.
+// JavaTCOptions holds the settings that a test can choose for a Java coordinator.
 type JavaTCOptions struct {
 	// Properties are configuration keys of Seata's server and their values, such as
 	// "transport.enableTcServerBatchSendResponse": "true".
 	Properties map[string]string
-	// Host is the IPv4 address in its XIDs and registrations; default JavaTCHost.
-	// With one like 127.0.0.2, which it does not refuse, clients can reach it there.
+	// Host is the IPv4 address that the coordinator advertises in XIDs and registries. The default is JavaTCHost. If
+	// clients must reach the coordinator at its advertised address, use a loopback address that it accepts, such as
+	// 127.0.0.2.
 	Host string
-	// Database is the DSN of a database with Seata's tables, in which it keeps its
-	// transactions instead of in files: as MariaDB, MySQL or PostgreSQL return it.
+	// Database is the DSN of a database with Seata's tables, as returned by MariaDB, MySQL or PostgreSQL. If it is set,
+	// the coordinator stores its transactions there instead of in files.
 	Database string
-	// JVM are options of the virtual machine, for measuring; default are those of Java,
-	// with which it is ready soon.
+	// JVM holds JVM options, for benchmarks. If it is empty, the coordinator runs with the options of the function
+	// Java, which favor a fast start.
 	JVM []string
 }
 
-// database are the properties of a coordinator with a database.
+// database returns the Seata properties that make the coordinator use o.Database, or nil if no database is set.
 func (o *JavaTCOptions) database() (map[string]string, error) {
 	if o.Database == "" {
 		return nil, nil
@@ -69,7 +71,7 @@ func (o *JavaTCOptions) database() (map[string]string, error) {
 	}, nil
 }
 
-// JavaCoordinator is a coordinator of Seata's own, unmodified.
+// JavaCoordinator is an unmodified Seata server, the Java transaction coordinator (TC), that belongs to one test.
 type JavaCoordinator struct {
 	t         testing.TB
 	dir       string
@@ -80,9 +82,10 @@ type JavaCoordinator struct {
 	ended     chan struct{} // closed when cmd has ended
 }
 
-// JavaTC starts a Java coordinator for this test alone. It and its data are gone
-// when the test ends; it also dies with the test process. Its log is shown when
-// the test has failed. Where Java or Maven is missing the test ends as with Missing.
+// JavaTC starts a Java coordinator for this test alone.
+//
+// The coordinator and its data are removed when the test ends, and it also dies with the test process. Its log is shown
+// if the test fails. If Java or Maven is not installed, the test ends as described at Missing.
 func JavaTC(t testing.TB, options JavaTCOptions) *JavaCoordinator {
 	t.Helper()
 	c := ReserveJavaTC(t, options)
@@ -90,7 +93,7 @@ func JavaTC(t testing.TB, options JavaTCOptions) *JavaCoordinator {
 	return c
 }
 
-// ReserveJavaTC is JavaTC, but Restart starts the coordinator.
+// ReserveJavaTC is like JavaTC, but only allocates the ports and the directory. Call Restart to start the coordinator.
 func ReserveJavaTC(t testing.TB, options JavaTCOptions) *JavaCoordinator {
 	t.Helper()
 	NeedJava(t)
@@ -115,12 +118,12 @@ func ReserveJavaTC(t testing.TB, options JavaTCOptions) *JavaCoordinator {
 	return c
 }
 
-// Address is the coordinator's host and port. It stays the same after Restart.
+// Address returns the host:port on which the coordinator listens. It stays the same after Restart.
 func (c *JavaCoordinator) Address() string {
 	return net.JoinHostPort("127.0.0.1", fmt.Sprint(c.port))
 }
 
-// Advertised is the host and port in its XIDs and registrations.
+// Advertised returns the host:port that the coordinator puts into XIDs and registries.
 func (c *JavaCoordinator) Advertised() string {
 	return net.JoinHostPort(c.host(), fmt.Sprint(c.port))
 }
@@ -132,26 +135,26 @@ func (c *JavaCoordinator) host() string {
 	return JavaTCHost
 }
 
-// Process is its process now.
+// Process returns the coordinator's current process.
 func (c *JavaCoordinator) Process() *os.Process { return c.cmd.Process }
 
-// StoreDir is the directory of its file store.
+// StoreDir returns the directory of the coordinator's file store.
 func (c *JavaCoordinator) StoreDir() string { return filepath.Join(c.dir, "store") }
 
-// Kill ends the coordinator with kill -9. It must not be called together with Restart.
+// Kill ends the coordinator with kill -9. It must not be called concurrently with Restart.
 func (c *JavaCoordinator) Kill() {
 	if c.cmd == nil {
 		return
 	}
-	_ = c.cmd.Process.Kill() // fails only when it has ended
+	_ = c.cmd.Process.Kill() // fails only if the process has already ended
 	<-c.ended
 	c.cmd = nil
 }
 
-// Stop ends the coordinator as SIGTERM does. It must not be called together with
-// Restart.
+// Stop shuts the coordinator down with SIGTERM, and kills it if that takes too long. It must not be called concurrently
+// with Restart.
 func (c *JavaCoordinator) Stop() {
-	_ = c.cmd.Process.Signal(syscall.SIGTERM) // fails only when it has ended
+	_ = c.cmd.Process.Signal(syscall.SIGTERM) // fails only if the process has already ended
 	select {
 	case <-c.ended:
 	case <-time.After(StartTimeout):
@@ -159,8 +162,7 @@ func (c *JavaCoordinator) Stop() {
 	c.Kill()
 }
 
-// Restart starts the killed coordinator again, on its port and data, and returns
-// when it is ready.
+// Restart starts a stopped coordinator with its existing port and data, and waits until it is ready.
 func (c *JavaCoordinator) Restart() {
 	c.t.Helper()
 	c.start()
@@ -169,7 +171,7 @@ func (c *JavaCoordinator) Restart() {
 func (c *JavaCoordinator) start() {
 	c.t.Helper()
 	err := c.launch()
-	for again := 0; errors.Is(err, errStandsStill) && again < 3; again++ { // seen once in some hundred starts
+	for again := 0; errors.Is(err, errStandsStill) && again < 3; again++ { // about one start in several hundred hangs
 		c.t.Logf("start the Java coordinator again: %v", err)
 		err = c.launch()
 	}
@@ -178,12 +180,12 @@ func (c *JavaCoordinator) start() {
 	}
 }
 
-// errStandsStill: the virtual machine has done nothing for a minute, and is not ready.
+// errStandsStill means that a starting JVM hangs: it is not ready, and has done no work for a minute.
 var errStandsStill = errors.New("it stands still; its threads are in the log")
 
 func (c *JavaCoordinator) launch() error {
 	args := []string{"-Xmx384m"}
-	if len(c.options.JVM) > 0 { // it is to be fast, not ready soon
+	if len(c.options.JVM) > 0 { // for a benchmark, favor throughput over a fast start
 		args = append([]string{"-XX:TieredStopAtLevel=4", "-XX:-UseSerialGC", "-XX:+UseG1GC"}, c.options.JVM...)
 	}
 	args = append(args,
@@ -219,14 +221,14 @@ func (c *JavaCoordinator) launch() error {
 	}
 	ended := make(chan struct{})
 	go func() {
-		_ = cmd.Wait() // how it ended is in its log
+		_ = cmd.Wait() // the log shows why it ended
 		close(ended)
 	}()
 	c.cmd, c.ended = cmd, ended
 	if err := c.await(); err != nil {
 		length := 4000
 		if errors.Is(err, errStandsStill) {
-			_ = c.cmd.Process.Signal(syscall.SIGQUIT) // has it write what each thread does
+			_ = c.cmd.Process.Signal(syscall.SIGQUIT) // makes the JVM write a thread dump to the log
 			<-time.After(5 * time.Second)
 			length = 100_000
 		}
@@ -237,14 +239,15 @@ func (c *JavaCoordinator) launch() error {
 	return nil
 }
 
-// await returns when the coordinator has written that it listens, which it does
-// only when the port is its own.
+// await waits until the coordinator logs that it is listening, which it does only after it has bound the port. It
+// returns errStandsStill if the JVM hangs.
 func (c *JavaCoordinator) await() error {
 	ctx, cancel := context.WithTimeout(c.t.Context(), StartTimeout)
 	defer cancel()
 	worked, since := time.Duration(0), time.Now()
 	for {
-		if now := wantedTime(c.cmd.Process.Pid); now > worked+time.Second || now < worked { // a thread has ended
+		if now := wantedTime(c.cmd.Process.Pid); now > worked+time.Second || now < worked {
+			// the sum drops when a thread ends
 			worked, since = now, time.Now()
 		} else if time.Since(since) > time.Minute {
 			return errStandsStill
@@ -266,10 +269,10 @@ func (c *JavaCoordinator) await() error {
 	}
 }
 
-// wantedTime is for how long the threads of a process had something to do since they began. A busy machine may have given them next to
-// nothing of its processors meanwhile.
+// wantedTime returns the total time that the threads of a process have spent running or waiting for a CPU. CPU time
+// alone would not show that a process is active, because a busy machine may give it almost none.
 func wantedTime(pid int) (all time.Duration) {
-	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid)) // none when it has ended
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid)) // empty if the process has ended
 	for _, thread := range threads {
 		text, _ := os.ReadFile(thread)
 		var ran, waited time.Duration
@@ -295,7 +298,7 @@ func copyFiles(dir string) error {
 	return nil
 }
 
-// javaTCClasspath is asked of Maven once per process.
+// javaTCClasspath returns the class path of the Java coordinator. It is resolved only once in each process.
 var javaTCClasspath = sync.OnceValues(func() (string, error) {
 	if own := os.Getenv(JavaTCVariable); own != "" {
 		return own, nil

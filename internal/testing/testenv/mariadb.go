@@ -24,19 +24,19 @@ var mariaDB = share(product{
 
 var ownMariaDB = mariaDB.own()
 
-// MariaDB returns the DSN (go-sql-driver/mysql form, over TCP) of a new empty
-// database on a MariaDB server that all tests of this process share, or on the
-// server that QIAO_TEST_MARIADB_DSN names. The database is dropped when the test
-// ends; the server ends with the process, however that ends. Where there is no
-// server the test is skipped, or fails if every suite is required.
+// MariaDB creates an empty database and returns its DSN, in the format of go-sql-driver/mysql and over TCP. The
+// database is on the server that QIAO_TEST_MARIADB_DSN names, or else on a server that all tests of this process share.
+//
+// The database is dropped when the test ends. A server that this process has started ends with the process, even after
+// a crash. If no server is available, the test ends as described at Missing.
 func MariaDB(t testing.TB) (dsn string) {
 	t.Helper()
 	return mariaDB.database(t)
 }
 
-// FoldingMariaDB is MariaDB on a server of this process's own to which names that differ in
-// letter case alone are one, as they are on Windows, on macOS, and where an administrator
-// has set it.
+// FoldingMariaDB is like MariaDB, but the server treats table names as case-insensitive (lower_case_table_names=1).
+// That is the behavior on Windows and macOS, and an administrator can enable it elsewhere. This server is never shared
+// with other processes.
 func FoldingMariaDB(t testing.TB) (dsn string) {
 	t.Helper()
 	return foldingMariaDB.database(t)
@@ -51,6 +51,7 @@ var foldingMariaDB = share(product{
 	},
 })
 
+// prepareMariaDB creates a data directory under dir, and returns the command line that starts a server on it.
 func prepareMariaDB(dir string) (command []string, err error) {
 	server, err := find("mariadbd")
 	if err != nil {
@@ -82,13 +83,14 @@ func mariaDBOptions(dir string) []string {
 	return append(dataOptions(dir), "--innodb-log-file-size=16M")
 }
 
-// copyData copies the data directory of a server that has never run, which takes a tenth
-// of the time of making one.
+// copyData copies a freshly initialized data directory from home to dir. Copying is ten times faster than initializing
+// a new directory.
 func copyData(dir, home string) error {
 	return os.CopyFS(filepath.Join(dir, "data"), os.DirFS(filepath.Join(home, "data")))
 }
 
-// find also looks where Debian keeps servers, which a plain user's PATH lacks.
+// find returns the path of a program. Besides the PATH it searches /usr/sbin, where Debian installs servers, and which
+// is not on an ordinary user's PATH.
 func find(program string) (string, error) {
 	if path, err := exec.LookPath(program); err == nil {
 		return path, nil

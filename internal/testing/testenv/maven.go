@@ -14,8 +14,7 @@ import (
 	"testing"
 )
 
-// NeedJava ends the test as Missing does where the machine lacks Java, its
-// compiler or Maven.
+// NeedJava checks that java, javac and Maven are installed. Otherwise the test ends as described at Missing.
 func NeedJava(t testing.TB) {
 	t.Helper()
 	Integration(t)
@@ -26,20 +25,20 @@ func NeedJava(t testing.TB) {
 	}
 }
 
-// MavenOptions are for the environment variable MAVEN_OPTS: Maven ends before its code is worth
-// compiling well.
+// MavenOptions holds JVM options for the environment variable MAVEN_OPTS. They favor a fast start, because Maven exits
+// before JIT optimization would pay off.
 const MavenOptions = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote"
 
-// maven is the command that runs Maven.
+// maven returns a command that runs Maven quietly in batch mode.
 func maven(arguments ...string) *exec.Cmd {
 	cmd := exec.Command("mvn", append([]string{"-q", "-B"}, arguments...)...)
 	cmd.Env = append(os.Environ(), "MAVEN_OPTS="+MavenOptions+" "+os.Getenv("MAVEN_OPTS"))
 	return cmd
 }
 
-// MavenClasspath has Maven fetch the dependencies that a pom.xml names, and returns the
-// class path of them all. Options are Maven's. Maven is asked once for each pom.xml, and
-// again when a library has gone from its repository.
+// MavenClasspath downloads the dependencies of a pom.xml with Maven, and returns their class path. The options are
+// passed to Maven. The result is cached, and Maven runs again only if a library has disappeared from the local
+// repository.
 func MavenClasspath(pom []byte, options ...string) (classpath string, err error) {
 	ask := func(dir string) error { return askMaven(dir, pom, options) }
 	dir, err := Cached("classpath", slices.Concat(pom, []byte(strings.Join(options, "\x00"))), ask)
@@ -62,8 +61,9 @@ func MavenClasspath(pom []byte, options ...string) (classpath string, err error)
 	return string(text), nil
 }
 
-// MavenPackage has Maven package a project, given by the contents of its files, and returns the directory with the project
-// and its results. Maven runs once on this machine for each set of files.
+// MavenPackage runs "mvn package" on a project, which is given as a map from file names to contents. It returns the
+// directory that contains the project and its build output. The result is cached, so Maven runs once on a machine for
+// each set of files.
 func MavenPackage(files map[string][]byte) (dir string, err error) {
 	var content []byte
 	for _, name := range slices.Sorted(maps.Keys(files)) {

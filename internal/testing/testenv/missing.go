@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// Missing ends the test because the machine lacks something. Where everything
-// is required (CI, or QIAO_REQUIRE_ALL) that is a failure, so that a suite can
-// never be left out unseen; elsewhere the test is skipped and says what to do.
+// Missing ends a test because the machine lacks a program or permission that the test needs. Normally the test is
+// skipped, with a message that includes the remedy. If the environment variable CI or QIAO_REQUIRE_ALL is set, the test
+// fails instead, so that no suite is left out unnoticed.
 func Missing(t testing.TB, what, remedy string) {
 	t.Helper()
 	if required() {
@@ -22,16 +22,16 @@ func Missing(t testing.TB, what, remedy string) {
 	t.Skip(reason)
 }
 
-// LeftTo ends a test that another command runs, because it takes long or needs what takes long to get. The summary of
-// make integration names it.
+// LeftTo skips a test that belongs to another command, such as "make neighbours", because the test is slow or needs
+// software that is slow to install. The summary of "make integration" lists the skipped test.
 func LeftTo(t testing.TB, command string) {
 	t.Helper()
 	Integration(t)
 	t.Skip(command + " runs it")
 }
 
-// ReportVariable names the environment variable that names a file: what is missing is
-// written there, and make integration prints it in its closing summary.
+// ReportVariable names the environment variable that holds the path of a report file. Missing appends a line to this
+// file for each skipped test, and "make integration" prints the lines in its final summary.
 const ReportVariable = "QIAO_SKIP_REPORT"
 
 func report(line string) error {

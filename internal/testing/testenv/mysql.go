@@ -11,10 +11,11 @@ import (
 	"testing"
 )
 
-// MySQLVariable is to MySQL what MariaDBVariable is to MariaDB.
+// MySQLVariable names the environment variable that points the tests at a running MySQL server. Its value has the same
+// form as for MariaDBVariable.
 const MySQLVariable = "QIAO_TEST_MYSQL_DSN"
 
-// Versions that conda-forge has.
+// The MySQL versions that tests install from conda-forge.
 const (
 	mysqlVersion       = "8.4.2"
 	oldestMySQLVersion = "5.7.20"
@@ -22,6 +23,8 @@ const (
 
 var mySQL = share(mySQLOf(mysqlVersion))
 
+// mySQLOf describes how to start the given version of MySQL. If NewestVariable is set, the newest version replaces the
+// default version.
 func mySQLOf(version string) product {
 	if newest() && version == mysqlVersion {
 		version = newestMySQLVersion
@@ -36,8 +39,8 @@ func mySQLOf(version string) product {
 
 var ownMySQL = mySQL.own()
 
-// MySQL is MariaDB for a server of MySQL 8.4, or the server that
-// QIAO_TEST_MYSQL_DSN names.
+// MySQL creates an empty database and returns its DSN, like the function MariaDB. The database is on a MySQL 8.4
+// server, or on the server that QIAO_TEST_MYSQL_DSN names.
 func MySQL(t testing.TB) (dsn string) {
 	t.Helper()
 	return mySQL.database(t)
@@ -63,23 +66,23 @@ func installedMySQL(version string) (home string, err error) {
 	return Cached("mysql", []byte(version), func(home string) error { return fillMySQL(version, home) })
 }
 
-// mysqld is the command of the server in home for the data directory in dir.
+// mysqld returns the command line that runs the server installed in home on the data directory under dir.
 func mysqld(version, home, dir string) (command []string) {
 	command = slices.Concat([]string{filepath.Join(home, "bin", "mysqld")}, dataOptions(dir), []string{
 		"--basedir=" + home,
-		// What the tests do not use costs start-up time, memory and disk.
+		// Turn off or shrink features that the tests do not use, to save startup time, memory and disk space.
 		"--skip-log-bin", "--performance-schema=OFF", "--innodb-log-buffer-size=16M",
 	})
 	if version == oldestMySQLVersion {
 		return append(command, "--innodb-log-file-size=32M")
 	}
 	if !syncsCommits() {
-		command = append(command, "--innodb-log-writer-threads=OFF") // they spin
+		command = append(command, "--innodb-log-writer-threads=OFF") // these threads busy-wait
 	}
 	return append(command, "--mysqlx=0", "--innodb-redo-log-capacity=32M", "--innodb-doublewrite-pages=4")
 }
 
-// fillMySQL installs the server, and makes an empty data directory beside it.
+// fillMySQL installs the server into home, and initializes an empty data directory there.
 func fillMySQL(version, home string) error {
 	name := "mysql-server"
 	if version == oldestMySQLVersion {
@@ -92,6 +95,6 @@ func fillMySQL(version, home string) error {
 	if out, err := exec.Command(command[0], command[1:]...).CombinedOutput(); err != nil {
 		return fmt.Errorf("mysqld --initialize-insecure: %w\n%s", err, out)
 	}
-	// Each server makes an identity of its own.
+	// Remove the server UUID, so that each copy of this directory generates a new UUID.
 	return os.Remove(filepath.Join(home, "data", "auto.cnf"))
 }

@@ -17,26 +17,28 @@ import (
 	"testing"
 )
 
-// NacosVariable names the environment variable that has the tests start Alibaba's own Nacos, 2.x or 3.x, instead of
-// rnacos: the path of the nacos-server.jar of one that you have.
+// NacosVariable names the environment variable that makes the tests use Alibaba's Nacos, 2.x or 3.x, instead of rnacos.
+// It holds the path of a nacos-server.jar that you provide.
 const NacosVariable = "QIAO_TEST_NACOS"
 
 // RnacosVersion is the version of rnacos, a server on crates.io that is compatible with Nacos.
 const RnacosVersion = "0.8.8"
 
-// nacosRPC is how far Nacos's gRPC port is above that of its HTTP API.
+// nacosRPC is the offset of Nacos's gRPC port from its HTTP port.
 const nacosRPC = 1000
 
-// NacosServer is a Nacos, or a compatible server, of one test's own, which the test may kill.
+// NacosServer is a Nacos server, or a compatible server, that belongs to one test, which may kill it.
 type NacosServer struct {
 	*Server
 	address string
 }
 
-// Nacos starts a server for this test alone. The first one compiles rnacos, which takes up to half an hour, and
-// keeps it in the user's cache; so tests that CI runs may not ask. With a password it requires
-// authentication, and has the user "nacos". Server and data are gone when the test ends; the server also dies with
-// the test process.
+// Nacos starts a Nacos-compatible server for this test alone. If password is not empty, the server requires
+// authentication as the user "nacos". The server and its data are removed when the test ends, and the server also dies
+// with the test process.
+//
+// The first call compiles rnacos and stores it in the user's cache. That takes up to half an hour, so tests that run in
+// CI must not call Nacos.
 func Nacos(t testing.TB, password string) *NacosServer {
 	t.Helper()
 	Integration(t)
@@ -66,8 +68,8 @@ func Nacos(t testing.TB, password string) *NacosServer {
 	return s
 }
 
-// InstallNacos compiles the server that Nacos starts, if that is needed. A test calls it before it enters a namespace,
-// where nothing can be downloaded.
+// InstallNacos compiles the server for the function Nacos in advance, if necessary. Call it before entering a network
+// namespace, in which nothing can be downloaded.
 func InstallNacos(t testing.TB) {
 	t.Helper()
 	if os.Getenv(NacosVariable) != "" {
@@ -100,7 +102,7 @@ func rnacosCommand(dir, port, password string) ([]string, error) {
 	command := []string{
 		"env", "RNACOS_HTTP_PORT=" + port, "RNACOS_HTTP_CONSOLE_PORT=0", "RNACOS_SDK_HOST=127.0.0.1", "RNACOS_HTTP_WORKERS=1",
 		"RNACOS_DATA_DIR=" + filepath.Join(dir, "data"), "RUST_LOG=warn",
-		// Otherwise an instance has the metadata of the first one that had its address.
+		// Otherwise a new instance inherits the metadata of the first instance that had the same address.
 		"RNACOS_NAMING_INSTANCE_METADATA_PERSISTENCE_ENABLE=false",
 	}
 	if password != "" {
@@ -109,7 +111,8 @@ func rnacosCommand(dir, port, password string) ([]string, error) {
 	return append(command, program), nil
 }
 
-// rnacos returns the program, which is compiled the first time: quickly, as it need not be fast.
+// rnacos returns the path of the rnacos executable, and compiles it on first use. Optimization is turned off, because
+// compile time matters more here than the server's speed.
 func rnacos() (program string, err error) {
 	build := []string{
 		"CARGO_PROFILE_RELEASE_OPT_LEVEL=0", "CARGO_PROFILE_RELEASE_LTO=off", "CARGO_PROFILE_RELEASE_DEBUG=false",
@@ -121,16 +124,16 @@ func rnacos() (program string, err error) {
 		}
 		cmd := exec.Command("cargo", "install", "rnacos", "--version", RnacosVersion, "--locked", "--root", dir)
 		cmd.Env = append(slices.Concat(os.Environ(), build), "CARGO_TARGET_DIR="+filepath.Join(dir, "target"))
-		cmd.Stderr = os.Stderr // for minutes it is all that is seen
+		cmd.Stderr = os.Stderr // the only sign of progress during a build that takes minutes
 		return errors.Join(cmd.Run(), os.RemoveAll(filepath.Join(dir, "target")))
 	})
 	return filepath.Join(dir, "bin", "rnacos"), err
 }
 
-// Addr is the host:port of the server's HTTP API. It stays the same after Kill and Restart.
+// Addr returns the host:port of the server's HTTP API. It stays the same after Kill and Restart.
 func (s *NacosServer) Addr() string { return s.address }
 
-// Forget removes the data of the killed server.
+// Forget removes the server's data. Call it only after Kill.
 func (s *NacosServer) Forget() {
 	s.t.Helper()
 	if err := os.RemoveAll(filepath.Join(s.dir, "data")); err != nil {
@@ -138,7 +141,8 @@ func (s *NacosServer) Forget() {
 	}
 }
 
-// Do makes a request of Nacos's HTTP API, such as DELETE v1/ns/instance, and returns the answer.
+// Do sends a request to Nacos's HTTP API, such as DELETE v1/ns/instance, and returns the response body. It fails the
+// test unless the status is 200.
 func (s *NacosServer) Do(t testing.TB, method, path string, values url.Values) string {
 	t.Helper()
 	code, text, err := s.request(t, method, path, values)
@@ -162,14 +166,15 @@ func (s *NacosServer) request(t testing.TB, method, path string, values url.Valu
 	return response.StatusCode, strings.TrimSpace(string(body)), err
 }
 
-// ready returns when the server takes clients.
+// ready waits until the server accepts clients.
 func (s *NacosServer) ready(p *process) error {
 	return p.awaitReady(func() (bool, error) {
 		code, _, err := s.request(s.t, http.MethodGet, "v1/console/health/readiness", nil)
 		if code == http.StatusNotFound || code == http.StatusGone { // Nacos 3.x
 			code, _, err = s.request(s.t, http.MethodGet, "v3/admin/core/state/readiness", nil)
 		}
-		if code == http.StatusOK || code == http.StatusForbidden { // rnacos with authentication tells only its users
+		if code == http.StatusOK || code == http.StatusForbidden {
+			// with authentication, rnacos rejects this anonymous request
 			return true, nil
 		}
 		return false, errors.Join(fmt.Errorf("HTTP status %d", code), err)

@@ -18,34 +18,35 @@ import (
 )
 
 const (
-	// NamespaceAddress is the address, of nobody elsewhere (RFC 5737), that a
-	// process in a namespace has beside its loopback.
+	// NamespaceAddress is the non-loopback address of a process in a network namespace. RFC 5737 reserves it for
+	// documentation, so no real host uses it.
 	NamespaceAddress = "192.0.2.1"
-	// namespaceVariable is set in a namespace.
+	// namespaceVariable is the environment variable that is set for the process inside the namespace.
 	namespaceVariable = "QIAO_TEST_IN_NAMESPACE"
-	// noNamespace is what namespaceScript ends with when it may not make one.
+	// noNamespace is the exit code of namespaceScript if it cannot set up the network.
 	noNamespace = 125
 )
 
-// namespaceScript makes the network of a new namespace, and runs a command in it.
-// Of a veth pair one end has the address; the other keeps it up.
+// namespaceScript sets up the network of a new namespace, and then runs a command. It creates a veth pair: one end gets
+// NamespaceAddress, and the second end only keeps the link up.
 const namespaceScript = `PATH=$PATH:/usr/sbin:/sbin
 ip link set lo up && ip link add qiao0 type veth peer name qiao1 &&
 ip addr add ` + NamespaceAddress + `/24 dev qiao0 && ip link set qiao0 up && ip link set qiao1 up || exit 125
 exec "$@"`
 
-// InNamespace reports whether this is the second run of a test, in its namespace.
+// InNamespace reports whether this process was started by RunInNamespace.
 func InNamespace() bool { return os.Getenv(namespaceVariable) != "" }
 
-// RunInNamespace runs the test t a second time, in a process that has a network
-// of its own: the loopback and NamespaceAddress. It is cut off from every other
-// one, so what it starts may listen on all interfaces and on ports of its choice,
-// and must not download anything: what needs the network is for the first run to
-// do, which hands results over in the environment, as "name=value". The namespace
-// is gone with the last of its processes, however that ends.
+// RunInNamespace runs the test t a second time, in a child process with a private network namespace. That network has
+// only the loopback interface and NamespaceAddress. The namespace disappears when its last process ends, even after a
+// crash.
 //
-// Where the machine does not allow this the test ends as with Missing. It takes
-// root, or user namespaces for everybody.
+// The namespace is isolated from all other networks, so servers in it may listen on all interfaces and on fixed ports.
+// For the same reason, nothing can be downloaded there. The first run must do any work that needs the network, and pass
+// the results in environment, as "name=value".
+//
+// Creating a namespace requires root, or unprivileged user namespaces. Without that permission, the test ends as
+// described at Missing.
 func RunInNamespace(t *testing.T, environment ...string) {
 	t.Helper()
 	Integration(t)
@@ -55,7 +56,7 @@ func RunInNamespace(t *testing.T, environment ...string) {
 	}
 	args := []string{"-c", namespaceScript, "sh", os.Args[0], "-test.run=" + only, "-test.v", "-test.count=1"}
 	if deadline, ok := t.Deadline(); ok {
-		// Its own end comes first, and tells where it stood.
+		// Let the child time out first, so that its stack dump shows where it was stuck.
 		args = append(args, fmt.Sprint("-test.timeout=", time.Until(deadline)-5*time.Second))
 	}
 	races := filepath.Join(t.TempDir(), "races-of-others")
@@ -63,7 +64,7 @@ func RunInNamespace(t *testing.T, environment ...string) {
 		t.Fatal(err)
 	}
 	cmd := exec.CommandContext(t.Context(), "sh", args...)
-	// A server that the environment names cannot be reached from there.
+	// Shared servers that the environment names are unreachable from the namespace.
 	cmd.Env = append(append(WithoutServers(os.Environ()), namespaceVariable+"=1", "GORACE=suppressions="+races+" "+os.Getenv("GORACE")), environment...)
 	attr, err := inNewNetwork()
 	if err != nil {

@@ -8,18 +8,18 @@ import (
 	"testing"
 )
 
-// NamingServerVariable names the environment variable with the class path of a Seata naming server, from 2.2 on. It is
-// in no package registry, so that only who has one can test on it.
+// NamingServerVariable names the environment variable that holds the class path of a Seata naming server, version 2.2
+// or later. No package registry offers this server, so its tests run only if the developer provides it.
 const NamingServerVariable = "QIAO_TEST_SEATA_NAMINGSERVER"
 
-// NamingServer is a naming server of one test's own, which the test may kill.
+// NamingServer is a Seata naming server that belongs to one test, which may kill it.
 type NamingServer struct {
 	*Server
 	address string
 }
 
-// SeataNamingServer starts a naming server for this test alone, which forgets a dead node within seconds. A machine
-// without one skips the test.
+// SeataNamingServer starts a naming server for this test alone, configured to remove a dead node within seconds. If
+// NamingServerVariable is not set, the test ends as described at Missing.
 func SeataNamingServer(t testing.TB) *NamingServer {
 	t.Helper()
 	Integration(t)
@@ -46,8 +46,8 @@ func SeataNamingServer(t testing.TB) *NamingServer {
 	return s
 }
 
-// Addr is the host:port of the server. It stays the same after Kill and Restart.
+// Addr returns the host:port of the server. It stays the same after Kill and Restart.
 func (s *NamingServer) Addr() string { return s.address }
 
-// Forget does nothing: a naming server keeps nothing when it ends.
+// Forget does nothing, because a naming server has no persistent data.
 func (s *NamingServer) Forget() {}

@@ -13,11 +13,12 @@ import (
 	"testing"
 )
 
-// NewestVariable names the environment variable with which PostgreSQL, MySQL and Redis have the newest versions
-// for all tests (make newest). Without it a few tests ask for these, and the others have those of Debian, and MySQL 8.4.
+// NewestVariable names the environment variable that makes all tests use the newest versions of PostgreSQL, MySQL and
+// Redis, as "make newest" does. Without it, only a few tests request the newest versions. The rest use Debian's
+// versions, and MySQL 8.4.
 const NewestVariable = "QIAO_TEST_NEWEST"
 
-// The newest versions that conda-forge has.
+// The newest versions that are available from conda-forge.
 const (
 	newestPostgreSQLVersion = "18.6"
 	newestMySQLVersion      = "9.6.0"
@@ -31,15 +32,15 @@ var newestPostgreSQL = sync.OnceValues(func() (*url.URL, error) {
 	return startOrUsePostgreSQL(os.Getenv(PostgreSQLVariable), true)
 })
 
-// NewestPostgreSQL is PostgreSQL for a server of the newest version, or for that which
-// QIAO_TEST_POSTGRESQL_DSN names.
+// NewestPostgreSQL is like PostgreSQL, but uses a server of the newest version, unless QIAO_TEST_POSTGRESQL_DSN names a
+// server.
 func NewestPostgreSQL(t testing.TB) (dsn string) {
 	t.Helper()
 	return postgreSQLDatabase(t, newestPostgreSQL, "apt-get install python3-pip")
 }
 
-// newestPostgreSQLIn copies the programs of the newest version into a server's directory, since the user as
-// whom they run may not enter the cache, and returns where they are.
+// newestPostgreSQLIn copies the newest PostgreSQL installation into a server's directory, and returns the directory of
+// its executables. The copy is needed because the unprivileged user that runs the server cannot access the cache.
 func newestPostgreSQLIn(dir string) (home string, err error) {
 	cached, err := condaPackage("postgresql", newestPostgreSQLVersion)
 	if err != nil {
@@ -55,12 +56,12 @@ func newestPostgreSQLIn(dir string) (home string, err error) {
 			return "", err
 		}
 	}
-	_, err = unprivileged(dir) // gives it to that user
+	_, err = unprivileged(dir) // makes that user the owner of dir
 	return home, err
 }
 
-// relocate replaces the path that conda has written into a program when it installed that. A path is a
-// text that ends with a zero, and as long as before.
+// relocate replaces the installation path that conda has embedded in an executable. Embedded paths are zero-terminated
+// strings. The new path is padded with zero bytes to the old length, so that no offsets change.
 func relocate(program, from, to string) error {
 	text, err := os.ReadFile(program)
 	if err != nil {
@@ -78,18 +79,18 @@ func relocate(program, from, to string) error {
 
 var newestMySQL = share(mySQLOf(newestMySQLVersion)).own()
 
-// NewestMySQL is MySQL for a server of the newest version.
+// NewestMySQL is like MySQL, but uses a server of the newest version.
 func NewestMySQL(t testing.TB) (dsn string) {
 	t.Helper()
 	return newestMySQL.database(t)
 }
 
-// condaPackage returns a directory in the user's cache with a package of conda-forge.
+// condaPackage installs a conda-forge package into the user's cache if necessary, and returns its directory.
 func condaPackage(name, version string) (dir string, err error) {
 	return Cached(name, []byte(version), func(dir string) error { return installConda(dir, name+" =="+version) })
 }
 
-// redisServer finds the program of Redis.
+// redisServer returns the path of the redis-server executable.
 func redisServer() (program string, err error) {
 	if !newest() {
 		return find("redis-server")

@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// Nginx starts an nginx for this test alone, whose configuration has the given text in its block "http", and returns the address
-// that stands in the text for "listen 8080".
+// Nginx starts nginx for this test alone, and returns its address. The text becomes the "http" block of the
+// configuration, with "listen 8080" changed to listen on a free local port.
 func Nginx(t testing.TB, text string) (address string) {
 	t.Helper()
 	Integration(t)

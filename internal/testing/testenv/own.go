@@ -17,21 +17,23 @@ import (
 	"github.com/go-sql-driver/mysql"
 )
 
-// Server is a database server of one test's own, which the test may kill.
+// Server is a server process, such as a database or a registry, that belongs to one test. Unlike a shared server, the
+// test may kill, freeze and restart it.
 type Server struct {
 	t       testing.TB
 	name    string
 	command []string
 	dir     string
 	cmd     *exec.Cmd
-	// await returns when the server answers.
+	// await waits until the started process is ready for clients.
 	await func(*process) error
 }
 
-// OwnMariaDB starts a server for this test alone, with further options if need be, and
-// returns it with the DSN of an empty database on it. Server and data are gone when the test ends; the
-// server also dies with the test process. Where there is no server program the
-// test ends as with MariaDB.
+// OwnMariaDB starts a MariaDB server for this test alone, and returns it with the DSN of an empty database. The options
+// are added to the server's command line.
+//
+// The server and its data are removed when the test ends, and the server also dies with the test process. If MariaDB is
+// not installed, the test ends as described at Missing.
 func OwnMariaDB(t testing.TB, options ...string) (s *Server, dsn string) {
 	t.Helper()
 	s, cfg := mariaDB.startOwn(t, freePort(t), options)
@@ -42,7 +44,7 @@ func OwnMariaDB(t testing.TB, options ...string) (s *Server, dsn string) {
 func (p product) startOwn(t testing.TB, port int, options []string) (s *Server, cfg *mysql.Config) {
 	t.Helper()
 	Integration(t)
-	// A socket's path must be short, which that of t.TempDir may not be.
+	// The path of a Unix socket must be short, and that of t.TempDir may be too long.
 	dir, err := os.MkdirTemp("", "qiao-mariadb-")
 	if err != nil {
 		t.Fatal(err)
@@ -64,8 +66,8 @@ func (p product) startOwn(t testing.TB, port int, options []string) (s *Server, 
 	return s, cfg
 }
 
-// createOwnDatabase creates an empty database on the first of some servers that replicate each other. It returns the
-// database's DSN on each server, once that has it.
+// createOwnDatabase creates an empty database on the first server of a replication setup. It waits until the database
+// has reached every server, and returns its DSN on each.
 func createOwnDatabase(t testing.TB, servers ...*mysql.Config) (dsns []string) {
 	t.Helper()
 	const name = "qiao_test"
@@ -80,7 +82,7 @@ func createOwnDatabase(t testing.TB, servers ...*mysql.Config) (dsns []string) {
 	return dsns
 }
 
-// OwnPostgreSQL is OwnMariaDB for PostgreSQL.
+// OwnPostgreSQL is like OwnMariaDB, but starts a PostgreSQL server.
 func OwnPostgreSQL(t testing.TB, options ...string) (s *Server, dsn string) {
 	t.Helper()
 	Integration(t)
@@ -99,11 +101,11 @@ func OwnPostgreSQL(t testing.TB, options ...string) (s *Server, dsn string) {
 	return s, s.startPostgreSQL(command, options).JoinPath("postgres").String()
 }
 
-// startPostgreSQL starts a server's command on a port of its own, and returns its URL.
+// startPostgreSQL runs a PostgreSQL command line on a free port, and returns the server's URL.
 func (s *Server) startPostgreSQL(command, options []string) *url.URL {
 	s.t.Helper()
 	port := freePort(s.t)
-	if filepath.Base(command[0]) == "setpriv" { // a change of user ends what SysProcAttr asks for
+	if filepath.Base(command[0]) == "setpriv" { // changing the user clears the parent-death signal of SysProcAttr
 		command = slices.Insert(command, 1, "--pdeathsig=KILL")
 	}
 	s.command = slices.Concat(command, []string{"-p", fmt.Sprint(port)}, options)
@@ -113,7 +115,8 @@ func (s *Server) startPostgreSQL(command, options []string) *url.URL {
 	return server
 }
 
-// own is a server whose data is in dir, and that ends with the test.
+// own returns a Server that has not been started yet, with its data in dir. When the test ends, the server is killed
+// and dir is removed.
 func own(t testing.TB, name, dir string) *Server {
 	s := &Server{t: t, name: name, dir: dir}
 	t.Cleanup(func() {
@@ -129,32 +132,30 @@ func own(t testing.TB, name, dir string) *Server {
 	return s
 }
 
-// Process is the server's process now.
+// Process returns the server's current process.
 func (s *Server) Process() *os.Process { return s.cmd.Process }
 
-// Kill ends the server with kill -9. It may be called by any goroutine, but not
-// together with Restart.
+// Kill ends the server with kill -9. It may be called from any goroutine, but not concurrently with Restart.
 func (s *Server) Kill() {
 	if s.cmd == nil {
 		return
 	}
-	_ = s.cmd.Process.Kill() // fails only when it has ended
+	_ = s.cmd.Process.Kill() // fails only if the process has already ended
 	_ = s.cmd.Wait()
 	s.cmd = nil
 }
 
-// AddOptions adds to the command line of the next Restart.
+// AddOptions appends options to the server's command line. They take effect at the next Restart.
 func (s *Server) AddOptions(options ...string) { s.command = append(s.command, options...) }
 
-// Restart starts the killed server again, on its port and data, and returns
-// when it has recovered.
+// Restart starts a killed server with its existing port and data, and waits until it has recovered.
 func (s *Server) Restart() {
 	s.t.Helper()
 	s.start()
 }
 
-// remains is how long the children of a killed PostgreSQL may go on: they write to its directory, and keep
-// the next server from starting. On a machine that is not busy that is a moment.
+// remains is how long to wait for the child processes of a killed PostgreSQL server to end. Until they end, they may
+// write to the data directory and prevent a new server from starting. On an idle machine this takes only a moment.
 const remains = time.Minute
 
 func (s *Server) start() {
@@ -185,7 +186,8 @@ func (s *Server) start() {
 	}
 }
 
-// awaitReady asks a server again and again until it is ready. An error of a ready server is one that time does not mend.
+// awaitReady polls a starting server with ask until it is ready, the process ends, or StartTimeout has passed. To
+// report an error that waiting cannot fix, ask returns it together with ready = true.
 func (p *process) awaitReady(ask func() (ready bool, err error)) error {
 	for patience := time.Now().Add(StartTimeout); ; {
 		ready, err := ask()
@@ -202,7 +204,7 @@ func (p *process) awaitReady(ask func() (ready bool, err error)) error {
 	}
 }
 
-// answersOK returns what waits until a server answers a question with HTTP status 200.
+// answersOK returns a function that waits until a GET request for url gets HTTP status 200.
 func answersOK(url string) func(*process) error {
 	return func(p *process) error {
 		return p.awaitReady(func() (bool, error) {

@@ -18,8 +18,9 @@ import (
 	"time"
 )
 
-// PgBouncer starts a PgBouncer for this test alone, with a pool_mode, before the server of
-// a DSN that PostgreSQL returned, and returns the DSN through it. settings are lines of its configuration.
+// PgBouncer starts PgBouncer for this test alone, in front of the server of a DSN from the function PostgreSQL. It
+// returns a DSN that connects through PgBouncer. The mode is its pool_mode, and settings are extra lines for its
+// configuration file.
 func PgBouncer(t testing.TB, dsn, mode string, settings ...string) string {
 	t.Helper()
 	program, err := find("pgbouncer")
@@ -45,11 +46,11 @@ func PgBouncer(t testing.TB, dsn, mode string, settings ...string) string {
 	if err := os.WriteFile(config, []byte(text+strings.Join(settings, "\n")), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	command, err := unprivileged(dir) // it does not run as root
+	command, err := unprivileged(dir) // PgBouncer refuses to run as root
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(command) > 0 { // a change of user ends what SysProcAttr asks for
+	if len(command) > 0 { // changing the user clears the parent-death signal of SysProcAttr
 		command = slices.Insert(command, 1, "--pdeathsig=KILL")
 	}
 	through := *server
@@ -61,7 +62,7 @@ func PgBouncer(t testing.TB, dsn, mode string, settings ...string) string {
 	return through.String()
 }
 
-// answers returns when PostgreSQL answers at a DSN.
+// answers waits until a PostgreSQL connection to dsn succeeds.
 func answers(p *process, dsn string) error {
 	db, err := sql.Open("pgx", dsn)
 	if err != nil {

@@ -16,9 +16,9 @@ import (
 	"testing"
 )
 
-// PgpoolII starts a Pgpool-II for this test alone, with further lines of its configuration if
-// need be, and returns the DSN through it. It sends every read that it takes for harmless to
-// the replica.
+// PgpoolII starts Pgpool-II for this test alone, in front of a primary and a replica, and returns a DSN that connects
+// through it. The settings are extra lines for its configuration file. Pgpool-II sends every query that it considers
+// read-only to the replica.
 func PgpoolII(t testing.TB, primary, replica string, settings ...string) string {
 	t.Helper()
 	program, err := find("pgpool")
@@ -73,7 +73,7 @@ backend_weight1 = 1
 	if len(command) == 0 {
 		command = []string{"setpriv"}
 	}
-	command = slices.Insert(command, 1, "--pdeathsig=INT") // its children survive a kill -9
+	command = slices.Insert(command, 1, "--pdeathsig=INT") // with KILL, its child processes would survive
 	through := *first
 	through.Host = net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
 	s := own(t, "Pgpool-II", dir)
@@ -84,18 +84,19 @@ backend_weight1 = 1
 		if err := s.Process().Signal(os.Interrupt); err != nil {
 			t.Error(err)
 		}
-		_, _ = s.Process().Wait() // what it says of its end does not matter
+		_, _ = s.Process().Wait() // the exit status does not matter
 	})
 	return through.String()
 }
 
-// PostgreSQLReplica starts a replica of the server that OwnPostgreSQL returned with a DSN, and
-// returns the replica's. It stays as the primary is now: what commits later reaches it after a day.
+// PostgreSQLReplica starts a lagging replica of a server from OwnPostgreSQL, and returns the replica's DSN. The replica
+// keeps the primary's current state, because it applies later commits only after a day.
 func PostgreSQLReplica(t testing.TB, primary string) (dsn string) {
 	t.Helper()
 	return postgreSQLStandby(t, primary, "-c", "recovery_min_apply_delay=1d")
 }
 
+// postgreSQLStandby starts a streaming replica from a base backup of the primary, and returns the replica's DSN.
 func postgreSQLStandby(t testing.TB, primary string, options ...string) (dsn string) {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "qiao-replica-")

@@ -16,8 +16,10 @@ import (
 // PolarisVersion is the version of Polaris that tests compile.
 const PolarisVersion = "v1.18.1"
 
-// Polaris starts a Polaris for this test alone, which speaks the protocol of Nacos. The first one compiles it, which
-// takes some minutes, and keeps it in the user's cache; so only tests that make neighbours runs may ask.
+// Polaris starts a Polaris registry for this test alone, configured to speak the Nacos protocol.
+//
+// The first call compiles Polaris and stores it in the user's cache. That takes several minutes, so use Polaris only in
+// the tests of "make neighbours".
 func Polaris(t testing.TB) *NacosServer {
 	t.Helper()
 	Integration(t)
@@ -40,7 +42,8 @@ func Polaris(t testing.TB) *NacosServer {
 	return s
 }
 
-// configurePolaris writes a configuration as it is released, but with one protocol, Nacos's, and on this machine alone.
+// configurePolaris writes a copy of the release's configuration to file, changed to serve only the Nacos protocol and
+// only on this machine.
 func configurePolaris(released, file, address string) error {
 	text, err := os.ReadFile(released)
 	if err != nil {
@@ -69,7 +72,7 @@ func configurePolaris(released, file, address string) error {
 	return os.WriteFile(file, text, 0o600)
 }
 
-// polarisReady returns when the server takes clients.
+// polarisReady waits until the server accepts clients.
 func (s *NacosServer) polarisReady(p *process) error {
 	return p.awaitReady(func() (bool, error) {
 		response, err := http.Get("http://" + s.address + "/nacos/v1/ns/instance/list?serviceName=none")

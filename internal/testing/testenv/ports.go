@@ -7,8 +7,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/child"
 )
 
-// FreeAddress returns a host:port of the loopback for a server that the test starts, and
-// may kill and start again: until the test ends nobody else is given it.
+// FreeAddress reserves a loopback host:port for a server that the test starts. The port stays reserved until the test
+// ends, so the test can kill and restart the server without losing the port to another test.
 func FreeAddress(t testing.TB) string {
 	t.Helper()
 	var ports child.Ports
@@ -20,7 +20,8 @@ func FreeAddress(t testing.TB) string {
 	return address
 }
 
-// FreePair is FreeAddress for a server that also listens on a port that is higher by apart.
+// FreePair is like FreeAddress, but also reserves the port whose number is higher by apart, for a server that listens
+// on both.
 func FreePair(t testing.TB, apart int) string {
 	t.Helper()
 	var ports child.Ports
@@ -37,8 +38,8 @@ func freePort(t testing.TB) int {
 	return int(netip.MustParseAddrPort(FreeAddress(t)).Port())
 }
 
-// briefly takes a port for a server that all tests of the process share, until start
-// returns. By then the server has it.
+// briefly reserves a free port while start runs. It is for servers that all tests of the process share. When start
+// returns, the server has bound the port, so the reservation is not needed any more.
 func briefly(start func(port int) error) error {
 	var ports child.Ports
 	defer ports.Release()

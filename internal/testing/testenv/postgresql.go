@@ -30,21 +30,20 @@ import (
 // must be allowed to create databases.
 const PostgreSQLVariable = "QIAO_TEST_POSTGRESQL_DSN"
 
-// postgreSQLHome is where Debian keeps the programs, which are in nobody's PATH.
+// postgreSQLHome is where Debian installs the PostgreSQL executables. It is not on the PATH.
 const postgreSQLHome = "/usr/lib/postgresql/15/bin"
 
-// postgreSQL is the one server of this test process, as a URL without a database.
+// postgreSQL returns the URL, without a database name, of the server that all tests of this process share.
 var postgreSQL = sync.OnceValues(func() (*url.URL, error) {
 	return startOrUsePostgreSQL(serverAt(PostgreSQLVariable), newest())
 })
 
-// PostgreSQL returns the URL of a new empty database on a PostgreSQL server
-// that all tests of this process share, or on the server that
-// QIAO_TEST_POSTGRESQL_DSN names. The database is dropped when the test ends,
-// whoever is connected to it; the server ends with the process, however that
-// ends. Where there is no server the test is skipped, or fails if every suite
-// is required. The server takes part in two-phase commits
+// PostgreSQL creates an empty database and returns its URL. The database is on the server that QIAO_TEST_POSTGRESQL_DSN
+// names, or else on a server that all tests of this process share. The shared server supports two-phase commit
 // (max_prepared_transactions is 200).
+//
+// The database is dropped when the test ends, even if clients are still connected. A server that this process has
+// started ends with the process, even after a crash. If no server is available, the test ends as described at Missing.
 func PostgreSQL(t testing.TB) (dsn string) {
 	t.Helper()
 	return postgreSQLDatabase(t, postgreSQL, "apt-get install postgresql-15")
@@ -85,10 +84,10 @@ func startOrUsePostgreSQL(dsn string, newest bool) (*url.URL, error) {
 	return server, nil
 }
 
-// startPostgreSQL starts a server in a temporary directory. A port that another
-// process takes between the look and the start costs a second attempt.
+// startPostgreSQL starts a server in a temporary directory. It makes several attempts, because another process may take
+// the free port before the server binds it.
 func startPostgreSQL(newest bool) (*url.URL, error) {
-	dir, err := os.MkdirTemp("", "qiao-server-") // short enough for a socket in it
+	dir, err := os.MkdirTemp("", "qiao-server-") // short enough for the path of a Unix socket
 	if err != nil {
 		return nil, err
 	}
@@ -115,8 +114,8 @@ func startPostgreSQL(newest bool) (*url.URL, error) {
 	}
 }
 
-// preparePostgreSQL makes the data directory and returns the command of the
-// server, whose programs are in home. Neither works for root, so they run as somebody else then.
+// preparePostgreSQL creates a data directory under dir, and returns the command line that starts the server. The
+// executables are in home. Both initdb and postgres refuse to run as root, so root runs them as an unprivileged user.
 func preparePostgreSQL(home, dir string) (command []string, err error) {
 	initdb, server := filepath.Join(home, "initdb"), filepath.Join(home, "postgres")
 	for _, program := range []string{initdb, server} {
@@ -138,10 +137,10 @@ func preparePostgreSQL(home, dir string) (command []string, err error) {
 	return postgreSQLOn(home, dir)
 }
 
-// postgreSQLOn returns the command of a server whose data is in dir/data.
+// postgreSQLOn returns the command line of a server whose data is in dir/data.
 func postgreSQLOn(home, dir string) (command []string, err error) {
 	data := filepath.Join(dir, "data")
-	if err := os.Chmod(data, 0o700); err != nil { // the server insists
+	if err := os.Chmod(data, 0o700); err != nil { // the server requires these permissions
 		return nil, err
 	}
 	as, err := unprivileged(dir)
@@ -153,12 +152,12 @@ func postgreSQLOn(home, dir string) (command []string, err error) {
 		"-c", "authentication_timeout=600"), nil // for a Java client that starts on a busy machine
 }
 
-// authentication is how the server knows its user. The default, SCRAM, has both ends compute
+// authentication is the server's password authentication method. The default, SCRAM, would make both sides compute
 // thousands of hashes for each connection.
 const authentication = "md5"
 
-// initPostgreSQL makes home/data. The program's user may not enter the cache, so it works
-// in a temporary directory.
+// initPostgreSQL initializes the data directory home/data. It runs initdb in a temporary directory and copies the
+// result, because the unprivileged user cannot access the cache.
 func initPostgreSQL(initdb, home string) (err error) {
 	dir, err := os.MkdirTemp("", "qiao-initdb-")
 	if err != nil {
@@ -183,8 +182,8 @@ func initPostgreSQL(initdb, home string) (err error) {
 	return copyData(home, dir)
 }
 
-// unprivileged is what a command must begin with to run as a user whom the
-// directory, and all that it holds, belongs to.
+// unprivileged returns a prefix for a command line that runs the command as an unprivileged user, and makes that user
+// the owner of dir and its contents. If this process is not root, it does nothing and returns nil.
 func unprivileged(dir string) ([]string, error) {
 	if os.Geteuid() != 0 {
 		return nil, nil
@@ -231,7 +230,8 @@ func postgreSQLAt(port int) *url.URL {
 	}
 }
 
-// awaitPostgreSQL returns when the server answers and is our own.
+// awaitPostgreSQL waits until the server responds. It then checks the data directory, to make sure that the port has
+// not been taken by a different PostgreSQL server.
 func awaitPostgreSQL(p *process, server *url.URL, dir string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), StartTimeout)
 	defer cancel()

@@ -13,16 +13,17 @@ import (
 	"time"
 )
 
-// QiaoVariable names the environment variable that points the tests at a qiao
-// program to use instead of one that each builds: linking it takes seconds.
+// QiaoVariable names the environment variable that holds the path of a prebuilt qiao executable. Without it, each test
+// builds the executable, and linking takes several seconds.
 const QiaoVariable = "QIAO_TEST_QIAO"
 
-// DemoVariable names the one that points to a program whose demo is up to date. go test
-// remembers results by these variables, and few tests need the demo: the others do not run
-// again when only the sample services have changed.
+// DemoVariable is like QiaoVariable, but its executable also contains the current version of the demo.
+//
+// There are two variables because go test caches results by the environment variables that a test reads. Few tests need
+// the demo, so most tests do not run again when only the sample services have changed.
 const DemoVariable = "QIAO_TEST_QIAO_DEMO"
 
-// Coordinator is a qiao server in a process of its own, which a test may kill.
+// Coordinator is a "qiao server" process that belongs to one test, which may kill it.
 type Coordinator struct {
 	t                     testing.TB
 	program, dir, address string
@@ -30,9 +31,11 @@ type Coordinator struct {
 	cmd                   *exec.Cmd
 }
 
-// Qiao starts this project's coordinator for one test, on the loopback, with more
-// arguments of qiao server if need be. It and its data are gone when the test ends;
-// it also dies with the test process. Its log is shown when the test has failed.
+// Qiao starts a Qiao coordinator on the loopback interface for one test. The arguments are added to the command line of
+// "qiao server".
+//
+// The coordinator and its data are removed when the test ends, and it also dies with the test process. Its log is shown
+// if the test fails.
 func Qiao(t testing.TB, arguments ...string) *Coordinator {
 	t.Helper()
 	c := newCoordinator(t, QiaoProgram(t), arguments)
@@ -40,17 +43,18 @@ func Qiao(t testing.TB, arguments ...string) *Coordinator {
 	return c
 }
 
-// QiaoProgram is the program to test: the one that QiaoVariable names, or a new one
-// that is gone when the test ends.
+// QiaoProgram returns the path of the qiao executable under test. If QiaoVariable is not set, it builds an executable,
+// which is removed when the test ends.
 func QiaoProgram(t testing.TB) string {
 	t.Helper()
 	return programAt(t, QiaoVariable)
 }
 
-// UsesServer is UsesTree for a test that builds the program and uses its server alone.
+// UsesServer is like UsesTree, but makes the cached test result depend only on the server's code. Call it in a test
+// that builds the qiao executable and uses only its server.
 func UsesServer() { _ = os.Getenv(QiaoVariable) }
 
-// DemoProgram is QiaoProgram for tests of the demo, or of all commands.
+// DemoProgram is like QiaoProgram, but for tests that run the demo or cover all commands.
 func DemoProgram(t testing.TB) string {
 	t.Helper()
 	return programAt(t, DemoVariable)
@@ -61,7 +65,7 @@ func programAt(t testing.TB, variable string) string {
 	if program := os.Getenv(variable); program != "" {
 		return program
 	}
-	// The test may be another module's, which has this one as a dependency.
+	// The test may be in another module, so ask Go where Qiao's module is.
 	UsesTree()
 	root, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/qiao-tx/qiao").Output()
 	if err != nil {
@@ -75,9 +79,9 @@ func programAt(t testing.TB, variable string) string {
 	return program
 }
 
-// newCoordinator prepares one that Restart starts.
+// newCoordinator prepares a Coordinator without starting it. Call Restart to start it.
 func newCoordinator(t testing.TB, program string, arguments []string) *Coordinator {
-	// A test on a busy machine may ask for an outcome long after the end.
+	// On a busy machine, a test may ask for the outcome of a transaction long after it has finished.
 	arguments = slices.Concat([]string{"--retention", "1h"}, Patient, arguments)
 	c := &Coordinator{t: t, dir: t.TempDir(), address: FreeAddress(t), arguments: arguments, program: program}
 	t.Cleanup(func() {
@@ -89,13 +93,13 @@ func newCoordinator(t testing.TB, program string, arguments []string) *Coordinat
 	return c
 }
 
-// Address is the coordinator's host and port. It stays the same after Restart.
+// Address returns the coordinator's host:port. It stays the same after Restart.
 func (c *Coordinator) Address() string { return c.address }
 
-// Process is its process now.
+// Process returns the coordinator's current process.
 func (c *Coordinator) Process() *os.Process { return c.cmd.Process }
 
-// Log is what it has written to its log in all its lives.
+// Log returns the coordinator's log, including the output from before any restarts.
 func (c *Coordinator) Log() string {
 	text, _ := os.ReadFile(c.logName())
 	return string(text)
@@ -103,33 +107,31 @@ func (c *Coordinator) Log() string {
 
 func (c *Coordinator) logName() string { return filepath.Join(c.dir, "log") }
 
-// Kill ends the coordinator with kill -9. It must not be called together with Restart.
+// Kill ends the coordinator with kill -9. It must not be called concurrently with Restart.
 func (c *Coordinator) Kill() {
 	if c.cmd == nil {
 		return
 	}
-	_ = c.cmd.Process.Kill() // fails only when it has ended
+	_ = c.cmd.Process.Kill() // fails only if the process has already ended
 	_ = c.cmd.Wait()
 	c.cmd = nil
 }
 
-// Stop ends the coordinator as SIGTERM does. It must not be called together with
-// Restart.
+// Stop shuts the coordinator down with SIGTERM. It must not be called concurrently with Restart.
 func (c *Coordinator) Stop() {
-	_ = c.cmd.Process.Signal(syscall.SIGTERM) // fails only when it has ended
+	_ = c.cmd.Process.Signal(syscall.SIGTERM) // fails only if the process has already ended
 	_ = c.cmd.Wait()
 	c.cmd = nil
 }
 
-// Freeze has the coordinator stand still, as a machine that pauses: its connections
-// stay. Thaw has it go on.
-func (c *Coordinator) Freeze() { _ = StopProcess(c.cmd.Process.Pid) } // fails only when it has ended
+// Freeze suspends the coordinator's process and leaves its connections open, which simulates a paused machine. Thaw
+// resumes the process.
+func (c *Coordinator) Freeze() { _ = StopProcess(c.cmd.Process.Pid) } // fails only if it has ended
 
-// Thaw ends what Freeze began.
+// Thaw resumes a coordinator that Freeze has suspended.
 func (c *Coordinator) Thaw() { _ = c.cmd.Process.Signal(syscall.SIGCONT) }
 
-// Restart starts the killed coordinator again, on its port and data, and returns
-// when it is ready.
+// Restart starts a stopped coordinator with its existing port and data, and waits until it is ready.
 func (c *Coordinator) Restart() {
 	c.t.Helper()
 	portFile := filepath.Join(c.dir, "port")
@@ -143,7 +145,7 @@ func (c *Coordinator) Restart() {
 	defer log.Close()
 	c.cmd = exec.Command(c.program, append([]string{"server", "--listen", c.address,
 		"--data", filepath.Join(c.dir, "data"), "--port-file", portFile}, c.arguments...)...)
-	// Its settings are the arguments alone.
+	// Remove the QIAO_ variables, so that only the arguments configure the coordinator.
 	c.cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "QIAO_") })
 	c.cmd.Stdout, c.cmd.Stderr = log, log
 	c.cmd.SysProcAttr = diesWithParent()

@@ -5,13 +5,13 @@ import (
 	"slices"
 )
 
-// Unwatched are flags of a build with -race that leave some libraries without the race
-// detector, which makes them many times slower: SQLite, which is C translated to Go, and a
-// compressor. What our code does with them is watched all the same.
+// Unwatched holds build flags that exclude some libraries from the race detector, because it makes them many times
+// slower. They are SQLite, which is C translated to Go, and a compression library. Qiao's code that calls these
+// libraries is still instrumented.
 //
-// A library belongs here only if it has no copies of generic functions that synchronize, as
-// those of sync.Map do: the linker takes any one of all copies, and one that is not watched
-// makes the race detector report races that are none.
+// Add a library only if it does not instantiate generic functions that synchronize, such as the functions behind
+// sync.Map. The linker keeps an arbitrary copy of each instantiation. If it keeps an uninstrumented copy, the race
+// detector reports false races.
 var Unwatched = []string{
 	"-gcflags=modernc.org/sqlite/lib=-race=false",
 	"-gcflags=modernc.org/libc/...=-race=false",
@@ -20,14 +20,15 @@ var Unwatched = []string{
 	"-gcflags=github.com/dsnet/compress/...=-race=false",
 }
 
-// unwatchedModules are the modules that even make race leaves out: they start no goroutine, or only use what the
-// tests of the root module have watched, or a library that has races of its own, as RocketMQ's client, which is closed
-// without a lock.
+// unwatchedModules lists the modules that are tested without the race detector, even by "make race". Each module either
+// starts no goroutines, or only uses code that the root module's race tests already cover, or depends on a library that
+// has data races itself. RocketMQ's client, for example, closes without taking a lock.
 var unwatchedModules = []string{
 	"client/rocketmq", "client/sentinel", "samples/orms", "script/chart", "script/release", "test/alerts", "test/calltrees", "test/seatago",
 }
 
-// RaceFlags returns the given flags of the race detector if the module in that directory is tested with it, else none.
+// RaceFlags returns the race detector flags in race if the module in the given directory is tested with the race
+// detector. Otherwise it returns nil.
 func RaceFlags(module string, race []string) []string {
 	if slices.Contains(unwatchedModules, module) {
 		return nil
@@ -35,8 +36,9 @@ func RaceFlags(module string, race []string) []string {
 	return race
 }
 
-// BuildFlags are the flags of the race detector if this test has it, else none. A test that has Go compile packages
-// hands them on: make race compiles everything in that form, so they are in Go's cache.
+// BuildFlags returns the race detector's build flags if this test binary was built with -race, and nil otherwise. A
+// test that compiles packages should pass them to the go command. "make race" has already compiled everything with
+// these flags, so the packages then come from Go's build cache.
 func BuildFlags() []string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok || !slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
@@ -45,10 +47,13 @@ func BuildFlags() []string {
 	return append([]string{"-race"}, Unwatched...)
 }
 
-// RacesOfOthers are data races that the race detector is not to report, in the form of its option
-// "suppressions": they are between goroutines of libraries, and no code of ours takes part. In dubbo-go a connection's
-// answers and heartbeats are handled at the same time, and its end copies counters that are in use. RocketMQ's
-// client marks itself as closed without synchronisation, while it may be answering a question of the broker.
+// RacesOfOthers lists known data races in third-party libraries, in the format of the race detector's "suppressions"
+// file. No code of Qiao is involved in these races:
+//
+//   - dubbo-go handles a connection's responses and heartbeats concurrently, and on closing a connection it copies
+//     counters that are still in use.
+//   - RocketMQ's client marks itself as closed without synchronization, while it may be replying to a request from the
+//     broker.
 const RacesOfOthers = `
 race:dubbo-go/v3/remoting/getty.*RpcClientHandler
 race:apache/dubbo-getty.(*session).stop

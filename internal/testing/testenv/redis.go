@@ -18,24 +18,24 @@ import (
 	"time"
 )
 
-// RedisServer is a Redis of one test's own, which the test may kill.
+// RedisServer is a Redis or Valkey server that belongs to one test, which may kill it.
 type RedisServer struct {
 	*Server
 	port    int
 	program func() (string, error)
 }
 
-// Redis starts a Redis for this test alone, without a password and with further options
-// of redis-server's command line, such as "--appendfsync", "always"; it has an
-// append-only file unless they say otherwise. Server and data are gone when the test
-// ends; the server also dies with the test process. Where there is no server program the
-// test ends as with Missing.
+// Redis starts a Redis server without a password for this test alone. The options are added to the command line of
+// redis-server, for example "--appendfsync", "always". The append-only file is enabled unless the options disable it.
+//
+// The server and its data are removed when the test ends, and the server also dies with the test process. If Redis is
+// not installed, the test ends as described at Missing.
 func Redis(t testing.TB, options ...string) *RedisServer {
 	t.Helper()
 	return startPrimary(t, redisServer, options)
 }
 
-// Valkey is Redis for a server of Valkey. Its replicas and sentinels are of Valkey, too.
+// Valkey is like Redis, but starts a Valkey server. Replicas and sentinels of that server also run Valkey.
 func Valkey(t testing.TB, options ...string) *RedisServer {
 	t.Helper()
 	return startPrimary(t, valkeyServer, options)
@@ -46,7 +46,7 @@ func startPrimary(t testing.TB, program func() (string, error), options []string
 	return startRedis(t, program, nil, slices.Concat([]string{"--appendonly", "yes", "--save", "", "--repl-diskless-sync-delay", "0"}, options))
 }
 
-// RedisReplica starts a replica of a Redis, and returns when it has its content.
+// RedisReplica starts a replica of a Redis server, and waits until the initial synchronization is complete.
 func RedisReplica(t testing.TB, of *RedisServer, options ...string) *RedisServer {
 	t.Helper()
 	s := startRedis(t, of.program, nil, slices.Concat([]string{
@@ -56,16 +56,17 @@ func RedisReplica(t testing.TB, of *RedisServer, options ...string) *RedisServer
 	return s
 }
 
-// RedisSentinel starts a sentinel that watches a Redis under the name main. It decides alone, and
-// soon when it is told SENTINEL SET main down-after-milliseconds: a Redis that only has to wait for
-// the processor is not to be taken for dead.
+// RedisSentinel starts a single sentinel, with a quorum of 1, that monitors a Redis server under the name "main".
+//
+// The sentinel waits a minute before it considers the server down, so that a server which is only waiting for a CPU is
+// not taken for dead. To get a quick failover, send it "SENTINEL SET main down-after-milliseconds" with a lower value.
 func RedisSentinel(t testing.TB, of *RedisServer) *RedisServer {
 	t.Helper()
 	return startSentinel(t, of, 1, 3*time.Second)
 }
 
-// RedisSentinels starts three sentinels like that of RedisSentinel, of which two must agree. It returns when they know
-// each other and the primary's replicas, so start the replicas first.
+// RedisSentinels starts three sentinels, configured as by RedisSentinel but with a quorum of 2. It waits until they
+// have discovered each other and the given number of replicas, so start the replicas first.
 func RedisSentinels(t testing.TB, of *RedisServer, replicas int) []*RedisServer {
 	t.Helper()
 	sentinels := make([]*RedisServer, 3)
@@ -96,13 +97,13 @@ func RedisAddresses(servers []*RedisServer) []string {
 	return addresses
 }
 
-// RedisCluster starts a cluster of as many primaries, and returns when it serves.
+// RedisCluster starts a Redis cluster with the given number of primaries, and waits until it is ready.
 func RedisCluster(t testing.TB, primaries int) []*RedisServer {
 	t.Helper()
 	return ClusterOf(t, Redis, primaries)
 }
 
-// ClusterOf is RedisCluster for servers that start starts: Redis or Valkey.
+// ClusterOf is like RedisCluster, but starts each server with the function start, which is Redis or Valkey.
 func ClusterOf(t testing.TB, start func(t testing.TB, options ...string) *RedisServer, primaries int) []*RedisServer {
 	t.Helper()
 	servers := make([]*RedisServer, primaries)
@@ -122,8 +123,8 @@ func ClusterOf(t testing.TB, start func(t testing.TB, options ...string) *RedisS
 	return servers
 }
 
-// startRedis starts the program that find finds, with a configuration file of these lines, as sentinels
-// need one, and these options.
+// startRedis starts the executable that find returns, with the given command-line options. The lines go into a
+// configuration file, because a sentinel requires a file.
 func startRedis(t testing.TB, find func() (string, error), lines, options []string) *RedisServer {
 	t.Helper()
 	Integration(t)
@@ -142,7 +143,7 @@ func startRedis(t testing.TB, find func() (string, error), lines, options []stri
 	if err := os.WriteFile(config, []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	address := FreePair(t, 10_000) // a cluster's bus is so much higher
+	address := FreePair(t, 10_000) // the cluster bus uses the client port plus 10,000
 	port := int(netip.MustParseAddrPort(address).Port())
 	s := &RedisServer{own(t, "Redis", dir), port, find}
 	s.command = slices.Concat([]string{program, config, "--port", strconv.Itoa(port), "--bind", "127.0.0.1", "--dir", dir}, options)
@@ -151,10 +152,10 @@ func startRedis(t testing.TB, find func() (string, error), lines, options []stri
 	return s
 }
 
-// Addr is the server's host:port. It stays the same after Kill and Restart.
+// Addr returns the server's host:port. It stays the same after Kill and Restart.
 func (s *RedisServer) Addr() string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(s.port)) }
 
-// Forget removes the append-only file of the killed server.
+// Forget removes the server's append-only file. Call it only after Kill.
 func (s *RedisServer) Forget() {
 	s.t.Helper()
 	if err := os.RemoveAll(filepath.Join(s.dir, "appendonlydir")); err != nil {
@@ -162,7 +163,8 @@ func (s *RedisServer) Forget() {
 	}
 }
 
-// ready returns when the server answers and is our own.
+// ready waits until the server has loaded its data and responds. It checks the process ID, to make sure that a
+// different Redis server has not taken the port.
 func (s *RedisServer) ready(p *process) error {
 	return p.awaitReady(func() (bool, error) {
 		text, err := s.ask("INFO everything")
@@ -176,8 +178,8 @@ func (s *RedisServer) ready(p *process) error {
 	})
 }
 
-// Do sends a command of words without spaces in them and returns what Redis answers, as
-// it writes it. An answer that is an error ends the test.
+// Do sends a command and returns the reply without parsing it. The command is split at spaces, so its arguments cannot
+// contain any. An error reply fails the test.
 func (s *RedisServer) Do(t testing.TB, command string) string {
 	t.Helper()
 	text, err := s.ask(command)
@@ -190,8 +192,8 @@ func (s *RedisServer) Do(t testing.TB, command string) string {
 	return text
 }
 
-// Await returns when the answer to a command has the text in it. It asks again after an error, because sentinels
-// disconnect the clients of a node whose role they change.
+// Await repeats a command until the reply contains text. It also retries after an error, because sentinels disconnect
+// the clients of a node when they change its role.
 func (s *RedisServer) Await(t testing.TB, command, text string) {
 	t.Helper()
 	for patience := time.Now().Add(StartTimeout); ; <-time.After(10 * time.Millisecond) {
@@ -205,7 +207,7 @@ func (s *RedisServer) Await(t testing.TB, command, text string) {
 	}
 }
 
-// ask sends a command and reads one answer that is a line or a text.
+// ask sends a command on a new connection, and reads a reply that is a single line or a bulk string.
 func (s *RedisServer) ask(command string) (string, error) {
 	conn, err := net.DialTimeout("tcp", s.Addr(), time.Minute)
 	if err != nil {

@@ -46,8 +46,8 @@ func ReplicatedMariaDB(t testing.TB) (primary, replica string) {
 	return primary, replica
 }
 
-// SynchronousPostgreSQL starts a primary that acknowledges a commit only when its standby has it. It returns the
-// primary's server and both DSNs.
+// SynchronousPostgreSQL starts a primary that acknowledges a commit only after its standby has received the commit. It
+// returns the primary's server and both DSNs.
 func SynchronousPostgreSQL(t testing.TB) (server *Server, primary, standby string) {
 	t.Helper()
 	server, primary = OwnPostgreSQL(t, "-c", "synchronous_standby_names=*")
@@ -87,15 +87,15 @@ func GaleraCluster(t testing.TB, nodes int) (dsns []string) {
 	return createOwnDatabase(t, servers...)
 }
 
-// prepareGaleraNode avoids running the server as root. A new node gets its files through an rsync daemon, which would
-// give up root's privileges and then fail to write them.
+// prepareGaleraNode is like prepareMariaDB, but avoids running the server as root. A joining node receives its data
+// files through an rsync daemon, which would drop root's privileges and then be unable to write the files.
 func prepareGaleraNode(dir string) (command []string, err error) {
 	command, err = prepareMariaDB(dir)
 	if err != nil {
 		return nil, err
 	}
 	as, err := unprivileged(dir)
-	if len(as) > 0 { // a change of user ends what SysProcAttr asks for
+	if len(as) > 0 { // changing the user clears the parent-death signal of SysProcAttr
 		as = slices.Insert(as, 1, "--pdeathsig=KILL")
 	}
 	return append(as, command...), err
@@ -117,12 +117,12 @@ func MySQLGroup(t testing.TB, members int, multiPrimary bool) (dsns []string) {
 			fmt.Sprintf("--group-replication-group-name=00000000-0000-4000-8000-%x", id),
 			fmt.Sprint("--group-replication-single-primary-mode=", !multiPrimary),
 			"--group-replication-start-on-boot=OFF", "--group-replication-recovery-get-public-key=ON",
-			// The other stack would listen on all interfaces.
+			// The XCOM stack, which is the alternative, would listen on all interfaces.
 			"--group-replication-communication-stack=MYSQL", "--group-replication-local-address=" + address,
 		})
 		servers = append(servers, cfg)
 		err := execute(t.Context(), cfg.FormatDSN(),
-			"RESET BINARY LOGS AND GTIDS", // each member has created the tests' user itself
+			"RESET BINARY LOGS AND GTIDS", // each member has already created the test user locally
 			"CHANGE REPLICATION SOURCE TO SOURCE_USER = '"+testUser+"', SOURCE_PASSWORD = '"+testPassword+"' FOR CHANNEL 'group_replication_recovery'",
 			"SET GLOBAL group_replication_group_seeds = '"+servers[0].Addr+"'",
 			fmt.Sprint("SET GLOBAL group_replication_bootstrap_group = ", i == 0),

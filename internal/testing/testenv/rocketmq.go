@@ -20,7 +20,8 @@ const (
 	rocketMQVariable   = "QIAO_TEST_ROCKETMQ"
 )
 
-// brokerConfig has the broker ask after a second, and use little disk and memory.
+// brokerConfig is the template of the broker's configuration. The broker checks back on an undecided transactional
+// message after one second, and uses little disk space and memory.
 const brokerConfig = `brokerName=broker-a
 brokerIP1=127.0.0.1
 namesrvAddr=` + RocketMQNameServer + `
@@ -37,7 +38,8 @@ transactionCheckInterval=1000
 transactionCheckMax=1000
 `
 
-// RocketMQEnvironment downloads RocketMQ, and returns the argument of RunInNamespace by which RocketMQ finds it.
+// RocketMQEnvironment downloads RocketMQ, and returns an environment entry with its class path. Pass the entry to
+// RunInNamespace, so that the function RocketMQ can find the jars inside the namespace.
 func RocketMQEnvironment(t testing.TB) string {
 	t.Helper()
 	NeedJava(t)
@@ -50,14 +52,14 @@ func RocketMQEnvironment(t testing.TB) string {
 
 // Broker is a RocketMQ broker that a test may kill.
 type Broker struct {
-	// Dir has its messages and logs.
+	// Dir is the directory that contains the broker's messages and logs.
 	Dir  string
 	t    testing.TB
 	kill func()
 }
 
-// RocketMQ starts a name server and a broker in the test's namespace. They end with the test. Settings, as in
-// "messageIndexEnable=true", override those of the broker.
+// RocketMQ starts a name server and a broker, which stop when the test ends. It must be called inside a network
+// namespace (see RunInNamespace). The settings, such as "messageIndexEnable=true", override the broker's configuration.
 func RocketMQ(t testing.TB, settings ...string) *Broker {
 	t.Helper()
 	if !InNamespace() {
@@ -73,10 +75,10 @@ func RocketMQ(t testing.TB, settings ...string) *Broker {
 	return b
 }
 
-// Kill ends the broker with kill -9. The name server stays.
+// Kill ends the broker with kill -9. The name server keeps running.
 func (b *Broker) Kill() { b.kill() }
 
-// Restart starts the killed broker on its data, and returns when it is ready.
+// Restart starts a killed broker with its existing data, and waits until it is ready.
 func (b *Broker) Restart() {
 	b.t.Helper()
 	b.kill = b.start("org.apache.rocketmq.broker.BrokerStartup", "-c", filepath.Join(b.Dir, "broker.conf"))

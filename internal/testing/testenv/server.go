@@ -23,51 +23,51 @@ import (
 )
 
 const (
-	// The tests' user has a password so that a program that shows or stores
-	// credentials is noticed.
+	// The test user has a password, so that tests can notice if a program prints or stores credentials.
 	testUser     = "qiao"
 	testPassword = "secret"
 )
 
-// StartTimeout ends the wait for a program that never gets ready. It judges no speed: a Java server needs 15 seconds of a processor to
-// start, and may get a twentieth of one on a busy machine.
+// StartTimeout is the longest time to wait for a program to become ready. It is only meant to catch a program that
+// never starts, so it is generous. A Java server needs 15 seconds of CPU time to start, and may get a twentieth of a
+// CPU on a busy machine.
 const StartTimeout = 15 * time.Minute
 
-// errNotInstalled reports that the machine lacks what a server needs.
+// errNotInstalled means that a program which a server needs is not installed.
 var errNotInstalled = errors.New("not installed")
 
 // MySQLServer is a kind of server that speaks MySQL's protocol and dialect.
 type MySQLServer struct {
 	Name string
-	// Database returns the DSN of a new empty database, as MariaDB does.
+	// Database returns the DSN of a new empty database, like the function MariaDB.
 	Database func(t testing.TB) (dsn string)
 }
 
-// MySQLServers are the servers that every suite of MySQL's dialect runs on.
+// MySQLServers returns the servers on which every test suite for the MySQL dialect runs.
 func MySQLServers() []MySQLServer {
 	return []MySQLServer{{"MariaDB", MariaDB}, {"MySQL", MySQL}}
 }
 
-// OwnMySQLServers are servers that only this process uses: its tests may change settings
-// of a whole server.
+// OwnMySQLServers is like MySQLServers, but its servers are never shared with other processes. Tests may therefore
+// change their global settings.
 func OwnMySQLServers() []MySQLServer {
 	return []MySQLServer{{"MariaDB", ownMariaDB.database}, {"MySQL", ownMySQL.database}}
 }
 
-// product is how to come by a kind of server.
+// product describes how to find or start one kind of MySQL-compatible server, such as MariaDB or MySQL 8.4.
 type product struct {
 	name     string
-	variable string // names a running server to use instead; may be empty
-	remedy   string // what to install where it is missing
-	// prepare makes the data directory dir/data and returns the command that
-	// starts a server on it, to which the options of runOptions are added.
+	variable string // environment variable with the DSN of a running server to use instead; may be empty
+	remedy   string // the command that installs the server if it is missing
+	// prepare creates the data directory dir/data, and returns the command line that starts a server on it. The caller
+	// appends runOptions.
 	prepare func(dir string) (command []string, err error)
 }
 
-// sharedServer is the one server of a kind in this test process, started by the
-// first test that asks. The DSN of config names no database.
+// sharedServer is a server that all tests of this process share. It is started when the first test needs it.
 type sharedServer struct {
 	product
+	// config starts or finds the server on its first call. The returned configuration names no database.
 	config func() (*mysql.Config, error)
 }
 
@@ -75,14 +75,14 @@ func share(p product) sharedServer {
 	return sharedServer{p, sync.OnceValues(p.startOrUse)}
 }
 
-// own is a second server of the kind, which is this process's alone.
+// own returns a second server of the same kind, which is never shared with other processes.
 func (s sharedServer) own() sharedServer {
 	p := s.product
 	p.variable = ""
 	return share(p)
 }
 
-// database makes a database for one test.
+// database creates an empty database for one test, and returns its DSN. The database is dropped when the test ends.
 func (s sharedServer) database(t testing.TB) (dsn string) {
 	t.Helper()
 	Integration(t)
@@ -111,6 +111,7 @@ func (s sharedServer) database(t testing.TB) (dsn string) {
 	return own.FormatDSN()
 }
 
+// startOrUse returns the configuration of the running server that the environment names, or else starts a server.
 func (p product) startOrUse() (*mysql.Config, error) {
 	dsn := ""
 	if p.variable != "" {
@@ -127,10 +128,10 @@ func (p product) startOrUse() (*mysql.Config, error) {
 	return cfg, nil
 }
 
-// start starts a server in a temporary directory. A port that another process
-// takes between the look and the start costs a second attempt.
+// start starts a server in a temporary directory. It makes several attempts, because another process may take the free
+// port before the server binds it.
 func (p product) start() (*mysql.Config, error) {
-	// A socket's path must be short, so the directory is in the system's own.
+	// The path of a Unix socket must be short, so use the system's temporary directory.
 	dir, err := os.MkdirTemp("", "qiao-server-")
 	if err != nil {
 		return nil, err
@@ -151,8 +152,7 @@ func (p product) start() (*mysql.Config, error) {
 	}
 }
 
-// dataOptions are the options that a server's data directory is made with and
-// run with.
+// dataOptions returns the options that are needed both to initialize a data directory and to run a server on it.
 func dataOptions(dir string) []string {
 	options := []string{"--no-defaults", "--datadir=" + filepath.Join(dir, "data")}
 	if os.Geteuid() == 0 {
@@ -161,18 +161,19 @@ func dataOptions(dir string) []string {
 	return options
 }
 
-// syncsCommits reports whether databases sync as in production, for a benchmark. Tests do not need it: what a killed
-// server has written survives unless the whole machine is lost.
+// syncsCommits reports whether databases should fsync their commits as in production, which benchmarks require. Tests
+// do not need fsync, because the writes of a killed server survive unless the whole machine crashes.
 func syncsCommits() bool { return os.Getenv("QIAO_TEST_FSYNC") != "" }
 
+// runOptions returns the options for running a MySQL or MariaDB server on a port, with its files in dir.
 func runOptions(dir string, port int) []string {
 	flush := "nosync"
 	if syncsCommits() {
 		flush = "fsync"
 	}
 	return []string{
-		// A temporary directory of its own: servers of other test processes put
-		// files of the same names into the shared one.
+		// Use a private temporary directory, because the servers of other test processes would create files with the
+		// same names in the shared directory.
 		"--tmpdir=" + dir,
 		"--innodb-flush-method=" + flush,
 		"--bind-address=127.0.0.1", fmt.Sprintf("--port=%d", port),
@@ -184,16 +185,17 @@ func runOptions(dir string, port int) []string {
 	}
 }
 
-// watchdog runs the server in its own place, under a watcher that reads
-// standard input until it ends. The test process holds the other end and never
-// writes, so the watcher wakes when that process has ended, even by kill -9;
-// it then kills the server and removes its files.
+// watchdog is a shell script that keeps a shared server from outliving the test process.
+//
+// The script starts a background watcher, and then replaces itself with the server. The watcher reads standard input,
+// which is a pipe from the test process. The test process never writes to the pipe, so the read returns only when that
+// process has ended, even by kill -9. The watcher then kills the server and removes its files.
 const watchdog = `dir=$1; shift
 exec 3<&0
 (cat <&3; kill -9 $$; rm -rf "$dir") >/dev/null 2>&1 &
 exec "$@" 3<&- </dev/null >>"$dir/log" 2>&1`
 
-// process is a server under its watchdog.
+// process is a started server process and its directory.
 type process struct {
 	cmd *exec.Cmd
 	dir string
@@ -202,8 +204,8 @@ type process struct {
 // spawn starts a server's command under the watchdog.
 func spawn(command []string, dir string) (*process, error) {
 	cmd := exec.Command("sh", slices.Concat([]string{"-c", watchdog, "sh", dir}, command)...)
-	// The pipe's end stays open for the life of the process, unreferenced by
-	// anything that could close it: a plain descriptor, not an *os.File.
+	// The write end of the pipe must stay open for the life of this process. So it is kept as a plain descriptor: the
+	// finalizer of an *os.File would close it.
 	var ends [2]int
 	if err := syscall.Pipe(ends[:]); err != nil {
 		return nil, fmt.Errorf("pipe: %w", err)
@@ -213,8 +215,8 @@ func spawn(command []string, dir string) (*process, error) {
 	stdin := os.NewFile(uintptr(ends[0]), "watchdog")
 	defer stdin.Close()
 	cmd.Stdin = stdin
-	// A group of its own: an interrupt at the terminal is for the tests, and
-	// the watchdog then follows them.
+	// Use a separate process group, so that Ctrl-C at the terminal interrupts only the tests. The watchdog then cleans
+	// up after them.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := cmd.Start(); err != nil {
 		return nil, errors.Join(err, syscall.Close(ends[1]))
@@ -222,7 +224,7 @@ func spawn(command []string, dir string) (*process, error) {
 	return &process{cmd, dir}, nil
 }
 
-// ended is an error when the server has ended by itself.
+// ended returns an error if the server process has exited.
 func (p *process) ended() error {
 	var status syscall.WaitStatus
 	if done, _ := syscall.Wait4(p.cmd.Process.Pid, &status, syscall.WNOHANG, nil); done == p.cmd.Process.Pid {
@@ -231,7 +233,7 @@ func (p *process) ended() error {
 	return nil
 }
 
-// failed kills a server that did not get ready and adds its log to the error.
+// failed kills a server that did not become ready, and returns err with the end of the server's log appended.
 func (p *process) failed(err error) error {
 	log, _ := os.ReadFile(filepath.Join(p.dir, "log"))
 	_ = p.cmd.Process.Kill()
@@ -252,8 +254,8 @@ func launch(command []string, dir string) (cfg *mysql.Config, err error) {
 	return cfg, err
 }
 
-// awaitServer returns when the server answers and is our own: one that listens
-// on the same port but keeps its socket elsewhere is not.
+// awaitServer waits until a MySQL or MariaDB server responds, and creates the test user on it. It then checks that a
+// different server has not taken the port.
 func awaitServer(p *process, dir string, port int) (*mysql.Config, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), StartTimeout)
 	defer cancel()
@@ -280,6 +282,8 @@ func awaitServer(p *process, dir string, port int) (*mysql.Config, error) {
 	}
 }
 
+// checkOwn verifies that the server at cfg's address has its Unix socket in dir, and so is the server that this process
+// has started.
 func checkOwn(ctx context.Context, cfg *mysql.Config, dir string) error {
 	db, err := sql.Open("mysql", cfg.FormatDSN())
 	if err != nil {

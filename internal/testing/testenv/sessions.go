@@ -13,12 +13,14 @@ type Querier interface {
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 }
 
-// LockWaits counts the sessions of q's own database that wait for a row lock, on PostgreSQL, MySQL or MariaDB.
+// LockWaits counts the sessions in q's current database that are waiting for a row lock. It supports PostgreSQL, MySQL
+// and MariaDB.
 func LockWaits(ctx context.Context, q Querier) (n int, err error) {
 	return sessions(ctx, q, "wait_event_type = 'Lock'", waitsForLock)
 }
 
-// BusinessLockWaits is LockWaits without InnoDB's waits in undo_log, where deletions in the background meet rollbacks.
+// BusinessLockWaits is like LockWaits, but on InnoDB it ignores waits for rows of undo_log. In that table, the
+// background deletion of undo records can collide with rollbacks.
 func BusinessLockWaits(ctx context.Context, q Querier) (n int, err error) {
 	return sessions(ctx, q, "wait_event_type = 'Lock'", func(transaction string) bool {
 		return waitsForLock(transaction) && !strings.Contains(transaction, ".`undo_log` trx id")
@@ -27,11 +29,13 @@ func BusinessLockWaits(ctx context.Context, q Querier) (n int, err error) {
 
 func waitsForLock(transaction string) bool { return strings.Contains(transaction, "\nLOCK WAIT ") }
 
-// OpenTransactions counts the sessions of q's own database that are inside a transaction.
+// OpenTransactions counts the sessions in q's current database that are inside a transaction.
 func OpenTransactions(ctx context.Context, q Querier) (n int, err error) {
 	return sessions(ctx, q, "state LIKE '%in transaction%'", func(string) bool { return true })
 }
 
+// sessions counts the sessions in q's current database that meet a condition. For PostgreSQL the condition is an SQL
+// expression on pg_stat_activity. For InnoDB it is a function of the transaction's section in the engine status.
 func sessions(ctx context.Context, q Querier, postgreSQL string, innoDB func(transaction string) bool) (n int, err error) {
 	var version string
 	if err := q.QueryRowContext(ctx, "SELECT version()").Scan(&version); err != nil {
@@ -45,8 +49,9 @@ func sessions(ctx context.Context, q Querier, postgreSQL string, innoDB func(tra
 	if err != nil {
 		return 0, err
 	}
-	// InnoDB renews information_schema.innodb_trx only when nobody on the server has read it for 100 ms. The tests that
-	// share a server read more often together, so each would see the same old list for ever.
+	// Parse the engine status instead of querying information_schema.innodb_trx. InnoDB refreshes that table only if no
+	// session has read it for 100 ms. Tests that share a server together read it more often than that, so they would
+	// see the same stale list forever.
 	var kind, name, status string
 	if err := q.QueryRowContext(ctx, "SHOW ENGINE INNODB STATUS").Scan(&kind, &name, &status); err != nil {
 		return 0, err
@@ -59,7 +64,7 @@ func sessions(ctx context.Context, q Querier, postgreSQL string, innoDB func(tra
 	return n, nil
 }
 
-// threads returns the ids of the sessions in q's own database.
+// threads returns the IDs of the sessions in q's current database.
 func threads(ctx context.Context, q Querier) (map[string]bool, error) {
 	rows, err := q.QueryContext(ctx, "SELECT id FROM information_schema.processlist WHERE db = DATABASE()")
 	if err != nil {
@@ -79,7 +84,8 @@ func threads(ctx context.Context, q Querier) (map[string]bool, error) {
 
 var innoDBThread = regexp.MustCompile(`\n(?:MySQL|MariaDB) thread id (\d+)`)
 
-// innoDBTransactions finds the active transactions in InnoDB's status, by the ids of their threads.
+// innoDBTransactions parses the output of SHOW ENGINE INNODB STATUS. It returns the section of each active transaction,
+// keyed by thread ID.
 func innoDBTransactions(status string) map[string]string {
 	found := map[string]string{}
 	for _, part := range strings.Split(status, "\n---TRANSACTION ")[1:] {

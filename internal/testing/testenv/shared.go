@@ -12,17 +12,17 @@ import (
 	"github.com/go-sql-driver/mysql"
 )
 
-// sharedPrefix stands before the names of the variables that lead to shared servers.
+// sharedPrefix is the prefix of the environment variables that hold the DSNs of servers shared between test processes.
 const sharedPrefix = "SHARED_"
 
-// serverAt returns the DSN of a server that runs already: the user's own, which the
-// variable names, or the shared one.
+// serverAt returns the DSN of a server that is already running, or "" if there is none. A server that the user has
+// named in the environment variable takes precedence over a server from StartShared.
 func serverAt(variable string) (dsn string) {
 	if dsn := os.Getenv(variable); dsn != "" {
 		return dsn
 	}
-	// go test repeats a test whose result it remembers when a variable has changed that
-	// the test asked os.Getenv for. A shared server has another port in each run.
+	// Avoid os.Getenv here. go test discards a cached result if a variable that the test read with os.Getenv has
+	// changed, and a shared server has a different port in each run.
 	for _, v := range os.Environ() {
 		if dsn, found := strings.CutPrefix(v, sharedPrefix+variable+"="); found {
 			return dsn
@@ -31,10 +31,10 @@ func serverAt(variable string) (dsn string) {
 	return ""
 }
 
-// StartShared starts the database servers that the tests of many processes share, and
-// returns the environment in which MariaDB, MySQL and PostgreSQL use them. They end with
-// this process, however that ends. A server that the machine lacks is left out: the tests
-// that want it tell.
+// StartShared starts the database servers that many test processes share. It returns the environment entries that make
+// the functions MariaDB, MySQL and PostgreSQL use these servers. The servers end with this process, even after a crash.
+//
+// A server that is not installed is silently left out. The tests that need it report that it is missing.
 func StartShared() (environment []string, err error) {
 	var (
 		mu      sync.Mutex
@@ -66,8 +66,8 @@ func StartShared() (environment []string, err error) {
 	return environment, err
 }
 
-// WithoutServers returns the environment of a process that starts database servers of its
-// own.
+// WithoutServers returns a copy of environment without the variables that name running database servers. A process with
+// this environment starts new servers.
 func WithoutServers(environment []string) []string {
 	return slices.DeleteFunc(slices.Clone(environment), func(v string) bool {
 		name, _, _ := strings.Cut(strings.TrimPrefix(v, sharedPrefix), "=")

@@ -4,8 +4,8 @@ package testenv
 
 import "testing"
 
-// PostgreSQLWithStandby starts a primary that waits for its standby at each commit. It returns the primary, for the
-// test to kill, and the DSNs of both. Once promoted, the standby commits alone.
+// PostgreSQLWithStandby starts a primary and a synchronous standby. It returns the primary's server, which the test may
+// kill, and both DSNs. After a promotion, the standby commits without waiting for another server.
 func PostgreSQLWithStandby(t testing.TB) (server *Server, primary, standby string) {
 	t.Helper()
 	server, primary = OwnPostgreSQL(t, "-c", "synchronous_commit=on", "-c", "synchronous_standby_names=*")

@@ -10,7 +10,8 @@ import (
 	"syscall"
 )
 
-// StopProcess stops a process with SIGSTOP until it gets SIGCONT, and returns when it stands still.
+// StopProcess suspends a process with SIGSTOP, and waits until all of its threads have stopped. SIGCONT resumes the
+// process.
 func StopProcess(pid int) error {
 	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
 		return fmt.Errorf("stop process %d: %w", pid, err)
@@ -19,14 +20,14 @@ func StopProcess(pid int) error {
 	return nil
 }
 
-// awaitStandstill returns when all threads of a process were stopped, or have ended. The signal reaches one after the
-// other, and any of them may still answer.
+// awaitStandstill waits until every thread of a process has stopped or ended. SIGSTOP reaches the threads one by one,
+// and a thread that is still running could respond to a request.
 func awaitStandstill(pid int) {
 	for running := true; running; {
 		running = false
 		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid))
 		for _, name := range threads {
-			stat, _ := os.ReadFile(name) // of a thread that may have ended
+			stat, _ := os.ReadFile(name) // fails if the thread has ended
 			_, state, _ := strings.Cut(string(stat), ") ")
 			running = running || state != "" && !strings.Contains("TtZX", state[:1])
 		}

@@ -13,10 +13,11 @@ import (
 	"github.com/go-sql-driver/mysql"
 )
 
-// jdbc is a database as coordinators are told of it, ours and Java's.
+// jdbc holds the connection settings of a database in JDBC form, in which both Qiao's and Seata's coordinators are
+// configured.
 type jdbc struct{ kind, url, user, password string }
 
-// toJDBC translates a DSN as MariaDB, MySQL and PostgreSQL return it.
+// toJDBC converts a DSN from the functions MariaDB, MySQL or PostgreSQL.
 func toJDBC(dsn string) (jdbc, error) {
 	if strings.HasPrefix(dsn, "postgres") {
 		u, err := url.Parse(dsn)
@@ -33,8 +34,8 @@ func toJDBC(dsn string) (jdbc, error) {
 	return jdbc{"mysql", "jdbc:mysql://" + cfg.Addr + "/" + cfg.DBName, cfg.User, cfg.Passwd}, nil
 }
 
-// forJava is the URL with which a Java program of the tests logs in. Druid would allow 10 seconds to connect and for each answer, which a
-// busy machine can exceed.
+// forJava returns a JDBC URL with credentials, for the tests' Java programs. It raises the timeouts, because the Druid
+// pool allows only 10 seconds for connecting and for each response, and a busy machine can exceed that.
 func (db jdbc) forJava() string {
 	options := url.Values{"user": {db.user}, "password": {db.password}, "connectTimeout": {"600000"}, "socketTimeout": {"600000"}}
 	if db.kind == "mysql" {
@@ -44,7 +45,8 @@ func (db jdbc) forJava() string {
 	return db.url + "?" + options.Encode()
 }
 
-// JDBC returns the URL by which a Java program opens a database whose DSN is as MariaDB, MySQL or PostgreSQL return it.
+// JDBC converts a DSN from the functions MariaDB, MySQL or PostgreSQL to a JDBC URL, with which a Java program can open
+// the same database.
 func JDBC(t testing.TB, dsn string) string {
 	t.Helper()
 	db, err := toJDBC(dsn)
@@ -54,8 +56,8 @@ func JDBC(t testing.TB, dsn string) string {
 	return db.forJava()
 }
 
-// StoreFlags returns the flags of a coordinator of ours that keeps its transactions in a
-// database, whose DSN is as MariaDB, MySQL or PostgreSQL return it.
+// StoreFlags returns the flags that make a Qiao coordinator store its transactions in a database. The DSN comes from
+// the functions MariaDB, MySQL or PostgreSQL.
 func StoreFlags(t testing.TB, dsn string) []string {
 	t.Helper()
 	db, err := toJDBC(dsn)
@@ -72,8 +74,8 @@ func StoreFlags(t testing.TB, dsn string) []string {
 	}
 }
 
-// StoreFlags returns the flags of a coordinator of ours that keeps its transactions here.
+// StoreFlags returns the flags that make a Qiao coordinator store its transactions in this Redis server.
 func (s *RedisServer) StoreFlags() []string {
-	host, port, _ := net.SplitHostPort(s.Addr()) // it has both
+	host, port, _ := net.SplitHostPort(s.Addr()) // Addr is always valid
 	return []string{"--store-mode", "redis", "--store-redis-single-host", host, "--store-redis-single-port", port}
 }

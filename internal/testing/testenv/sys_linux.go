@@ -6,10 +6,11 @@ import (
 	"syscall"
 )
 
-// diesWithParent keeps a server from outliving a test process that is killed.
+// diesWithParent returns process attributes that make the kernel kill a server when the test process dies.
 func diesWithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
 
-// inNewNetwork starts a process in a network namespace of its own.
+// inNewNetwork returns process attributes that start a process in a new network namespace. Without root, that also
+// requires a new user namespace.
 func inNewNetwork() (*syscall.SysProcAttr, error) {
 	attr := diesWithParent()
 	attr.Cloneflags = syscall.CLONE_NEWNET

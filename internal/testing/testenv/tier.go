@@ -8,11 +8,12 @@ import (
 // IntegrationVariable names the environment variable that turns the integration tests on.
 const IntegrationVariable = "QIAO_INTEGRATION"
 
-// IntegrationSkip is the reason with which an integration test is skipped. make test counts these.
+// IntegrationSkip is the message with which an integration test is skipped. "make test" counts these messages.
 const IntegrationSkip = "an integration test: run make integration, or set " + IntegrationVariable + "=1"
 
-// Integration skips the test unless the integration tests are on. Every function here that needs more than Go calls it.
-// A test calls it itself if it runs other tools, or takes more than a few seconds.
+// Integration marks a test as an integration test, and skips it unless IntegrationVariable is set. Every helper in this
+// package that needs more than the Go toolchain calls it. A test should call it directly if it runs other tools or
+// takes more than a few seconds.
 func Integration(t testing.TB) {
 	t.Helper()
 	if !Integrating() {
@@ -20,7 +21,8 @@ func Integration(t testing.TB) {
 	}
 }
 
-// Integrating reports whether the integration tests are on. A randomized test may do fewer rounds otherwise.
+// Integrating reports whether integration tests are enabled. A randomized test can use it to run fewer rounds when they
+// are disabled.
 func Integrating() bool { return isSet(IntegrationVariable) }
 
 func isSet(variable string) bool {

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// Together runs parts of a test at the same time, each as t.Run does, and returns when all
-// have ended. They wait more than they compute, so it takes about as long as the longest.
+// Together runs subtests concurrently, each through t.Run, and returns when all of them have finished. It is meant for
+// subtests that mostly wait, so the total time is about that of the longest subtest.
 func Together(t *testing.T, parts map[string]func(t *testing.T)) {
 	t.Helper()
 	var running sync.WaitGroup

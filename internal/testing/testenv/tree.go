@@ -2,11 +2,12 @@ package testenv
 
 import "os"
 
-// TreeVariable names the environment variable with a hash of all files of the tree, which
-// make test sets.
+// TreeVariable names the environment variable that "make test" sets to a hash of all files in the source tree.
 const TreeVariable = "QIAO_TEST_TREE"
 
-// UsesTree is called by a test that has the go command build packages of the tree. go test
-// remembers the results of packages that have not changed, and what other programs read is
-// unknown to it; a variable that the test asked for is not.
+// UsesTree makes a test's cached result depend on the whole source tree. Call it in a test that runs the go command to
+// build other packages.
+//
+// go test does not know which files a child process reads, so it would reuse a stale result. It does track the
+// environment variables that a test reads, so UsesTree reads TreeVariable.
 func UsesTree() { _ = os.Getenv(TreeVariable) }

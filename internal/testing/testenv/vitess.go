@@ -12,14 +12,16 @@ import (
 	"github.com/go-sql-driver/mysql"
 )
 
-// VitessProgram compiles vtcombo, which runs vtgate and all tablets in one process. That takes minutes the first time.
+// VitessProgram compiles vtcombo, which runs vtgate and all tablets in one process, and returns its path. The first
+// call takes several minutes.
 func VitessProgram(t testing.TB) string {
 	t.Helper()
 	return goCommand(t, "vitess.io/vitess", "v0.24.4", "go/cmd/vtcombo")
 }
 
-// Vitess starts the program on MySQL, with further options. The keyspace "whole" has one shard, and "split" has two. It
-// returns vtgate's DSN, to which the caller appends a keyspace. Call it in a namespace.
+// Vitess starts the executable from VitessProgram on top of MySQL, with extra command-line options. The keyspace
+// "whole" has one shard, and "split" has two. Vitess returns the DSN of vtgate, to which the caller appends a keyspace.
+// Call it only inside a network namespace (see RunInNamespace).
 func Vitess(t testing.TB, program string, options ...string) (dsn string) {
 	t.Helper()
 	var backend *mysql.Config
@@ -35,7 +37,7 @@ func Vitess(t testing.TB, program string, options ...string) (dsn string) {
 	topology := fmt.Sprintf(`keyspaces:{name:"whole" %[1]s %s} keyspaces:{name:"split" %[1]s %[3]s %s}`,
 		onlyPrimaries, shard("0"), shard("-80"), shard("80-"))
 
-	dir, err := os.MkdirTemp("", "qiao-vitess-") // others cannot enter that of t.TempDir
+	dir, err := os.MkdirTemp("", "qiao-vitess-") // other users cannot access t.TempDir
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,8 +74,8 @@ func Vitess(t testing.TB, program string, options ...string) (dsn string) {
 	return dsn
 }
 
-// withoutRoot returns a command that runs a program as an ordinary user, which Vitess demands. That user cannot read
-// root's cache, so dir gets a copy of the program.
+// withoutRoot returns a command line that runs a program as an unprivileged user, because Vitess refuses to run as
+// root. That user cannot read root's cache, so the program is copied into dir.
 func withoutRoot(t testing.TB, program, dir string) []string {
 	content, err := os.ReadFile(program)
 	if err != nil {
@@ -87,7 +89,7 @@ func withoutRoot(t testing.TB, program, dir string) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if command != nil { // a change of user ends what SysProcAttr asks for
+	if command != nil { // changing the user clears the parent-death signal of SysProcAttr
 		command = append(command, "--pdeathsig=KILL")
 	}
 	return append(command, copied)

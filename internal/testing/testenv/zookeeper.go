@@ -16,15 +16,16 @@ import (
 	"time"
 )
 
-// ZooKeeperServer is a ZooKeeper of one test's own, which the test may kill.
+// ZooKeeperServer is a ZooKeeper server that belongs to one test, which may kill it.
 type ZooKeeperServer struct {
 	*Server
 	port int
 }
 
-// ZooKeeper starts a ZooKeeper of one node for this test alone. Server and data are gone when the test
-// ends; the server also dies with the test process. Where there is no server program the test ends as with
-// Missing. Further lines of its configuration may follow.
+// ZooKeeper starts a single-node ZooKeeper for this test alone. The lines are added to its configuration file.
+//
+// The server and its data are removed when the test ends, and the server also dies with the test process. If ZooKeeper
+// is not installed, the test ends as described at Missing.
 func ZooKeeper(t testing.TB, lines ...string) *ZooKeeperServer {
 	t.Helper()
 	Integration(t)
@@ -38,7 +39,7 @@ func ZooKeeper(t testing.TB, lines ...string) *ZooKeeperServer {
 	}
 	s := &ZooKeeperServer{own(t, "ZooKeeper", dir), freePort(t)}
 	config := filepath.Join(dir, "zoo.cfg")
-	// Sessions may last from 2 ticks to a minute.
+	// Session timeouts may range from 2 ticks to a minute.
 	text := fmt.Sprintf("dataDir=%s/data\nclientPort=%d\nclientPortAddress=127.0.0.1\ntickTime=500\nmaxSessionTimeout=60000\nadmin.enableServer=false\n4lw.commands.whitelist=*\n", dir, s.port)
 	if err := os.WriteFile(config, []byte(text+strings.Join(lines, "\n")), 0o600); err != nil {
 		t.Fatal(err)
@@ -51,7 +52,7 @@ func ZooKeeper(t testing.TB, lines ...string) *ZooKeeperServer {
 	s.await = s.ready
 	t.Cleanup(func() {
 		if s.cmd != nil && KeepsClasses(s.cmd) {
-			_ = s.cmd.Process.Signal(syscall.SIGTERM) // fails only when it has ended
+			_ = s.cmd.Process.Signal(syscall.SIGTERM) // fails only if the process has already ended
 			_ = s.cmd.Wait()
 			s.cmd = nil
 		}
@@ -60,8 +61,8 @@ func ZooKeeper(t testing.TB, lines ...string) *ZooKeeperServer {
 	return s
 }
 
-// ZooKeeperTLS starts a ZooKeeper that has the certificate NAME.crt of an authority, and returns the address
-// at which it speaks TLS with clients that have one, too.
+// ZooKeeperTLS starts a ZooKeeper server with the certificate NAME.crt from the given CA, and returns its TLS address.
+// Clients must also present a certificate from that CA.
 func ZooKeeperTLS(t testing.TB, a *Authority, name string) (address string) {
 	t.Helper()
 	Integration(t)
@@ -72,10 +73,10 @@ func ZooKeeperTLS(t testing.TB, a *Authority, name string) (address string) {
 	return address
 }
 
-// Addr is the server's host:port. It stays the same after Kill and Restart.
+// Addr returns the server's host:port. It stays the same after Kill and Restart.
 func (s *ZooKeeperServer) Addr() string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(s.port)) }
 
-// Forget removes the data of the killed server.
+// Forget removes the server's data. Call it only after Kill.
 func (s *ZooKeeperServer) Forget() {
 	s.t.Helper()
 	if err := os.RemoveAll(filepath.Join(s.dir, "data")); err != nil {
@@ -83,7 +84,8 @@ func (s *ZooKeeperServer) Forget() {
 	}
 }
 
-// ready returns when the server answers and is our own.
+// ready waits until the server responds. It checks the data directory, to make sure that a different ZooKeeper server
+// has not taken the port.
 func (s *ZooKeeperServer) ready(p *process) error {
 	return p.awaitReady(func() (bool, error) {
 		text, err := s.ask("conf")
@@ -97,7 +99,7 @@ func (s *ZooKeeperServer) ready(p *process) error {
 	})
 }
 
-// ask sends one of ZooKeeper's words of four letters.
+// ask sends one of ZooKeeper's four-letter commands, and returns the response.
 func (s *ZooKeeperServer) ask(word string) (string, error) {
 	conn, err := net.DialTimeout("tcp", s.Addr(), 5*time.Second)
 	if err != nil {

@@ -9,13 +9,14 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// method is the one that is served.
+// method is the path of the only gRPC method that is served.
 const method = "/org.apache.seata.protocol.protobuf.SeataService/sendRequest"
 
-// contentType is what gRPC's begin with.
+// contentType is the prefix of all gRPC content types.
 const contentType = "application/grpc"
 
-// call begins a stream, or ends the client's half of one. The caller holds mu.
+// call handles a HEADERS frame. The frame either opens a new stream, or ends the client's side of an open stream. The
+// caller must hold c.mu.
 func (c *Carrier) call(f *http2.MetaHeadersFrame) error {
 	if s := c.streams[f.StreamID]; s != nil {
 		if !f.StreamEnded() {
@@ -28,7 +29,7 @@ func (c *Carrier) call(f *http2.MetaHeadersFrame) error {
 		return http2.ConnectionError(http2.ErrCodeProtocol)
 	}
 	if f.StreamID <= c.lastID {
-		return c.err // of a call that has ended meanwhile
+		return c.err // a late frame of a stream that has already ended
 	}
 	c.lastID = f.StreamID
 	if c.leaving || c.served >= c.o.MaxStreams {
@@ -47,8 +48,9 @@ func (c *Carrier) call(f *http2.MetaHeadersFrame) error {
 	return c.err
 }
 
-// validateCall reports why a call is not served: the status of HTTP, "" when it is served, and that of gRPC. A call
-// without a method but with a status is of Java's client.
+// validateCall checks the headers of a new stream. If the call must be refused, it returns an HTTP status, a gRPC
+// status and an explanation. Otherwise status is "". A request with the header :status comes from Java's client, which
+// names no method.
 func validateCall(f *http2.MetaHeadersFrame) (status string, why code, text string) {
 	path, java := f.PseudoValue("path"), f.PseudoValue("status") != ""
 	var kind, encoding string
@@ -76,7 +78,8 @@ func validateCall(f *http2.MetaHeadersFrame) (status string, why code, text stri
 	return "", 0, ""
 }
 
-// accept gives the stream out. The caller holds mu.
+// accept opens a stream, sends the response headers, and runs Options.Accept for the stream on a new goroutine. The
+// caller must hold c.mu.
 func (c *Carrier) accept(f *http2.MetaHeadersFrame) {
 	s := &stream{carrier: c, id: f.StreamID, window: c.initialWindow}
 	c.streams[s.id] = s
@@ -96,7 +99,7 @@ func (c *Carrier) accept(f *http2.MetaHeadersFrame) {
 	})
 }
 
-// refuse answers a call with nothing but a status. The caller holds mu.
+// refuse rejects a call with a response that has only a status. The caller must hold c.mu.
 func (c *Carrier) refuse(f *http2.MetaHeadersFrame, status string, why code, text string) {
 	c.putControl(func() error {
 		return c.writeHeaders(f.StreamID, true, ":status", status, "content-type", contentType,
@@ -107,8 +110,8 @@ func (c *Carrier) refuse(f *http2.MetaHeadersFrame, status string, why code, tex
 	}
 }
 
-// writeHeaders appends header fields, which alternate with their values. The
-// caller holds mu.
+// writeHeaders queues a HEADERS frame. fields holds alternating names and values. If last is set, the frame ends the
+// stream. The caller must hold c.mu.
 func (c *Carrier) writeHeaders(id uint32, last bool, fields ...string) error {
 	c.block.Reset()
 	for i := 0; i < len(fields); i += 2 {

@@ -19,65 +19,65 @@ import (
 
 // Limits of a Carrier.
 const (
-	// streamWindow is how many bytes a client may send on one stream before they
-	// are read, connWindow on all that are under way to us.
+	// streamWindow and connWindow are the flow-control windows for incoming data, in bytes. streamWindow limits the
+	// unread data of one stream. connWindow limits the data in transit on the whole connection.
 	streamWindow = 1 << 20
 	connWindow   = 4 << 20
-	// defaultWindow and defaultFrame are what HTTP/2 begins with.
+	// defaultWindow and defaultFrame are HTTP/2's initial window size and maximum frame size.
 	defaultWindow = 1<<16 - 1
 	defaultFrame  = 1 << 14
-	// largestFrame is the longest DATA frame that is sent to a client that would
-	// take longer ones.
+	// largestFrame limits the size of an outgoing DATA frame, even if the client accepts larger frames.
 	largestFrame = 1 << 20
-	// maxHeaders bounds the header fields of a call.
+	// maxHeaders is the size limit of a call's headers, in bytes.
 	maxHeaders = 16 << 10
-	// maxControl is how many bytes of answers to a client's pings and settings
-	// may wait: beyond it the client sends such and does not read.
+	// maxControl limits the queued bytes of responses to control frames, such as pings and settings. A client that
+	// exceeds it keeps sending such frames without reading the responses, and is disconnected.
 	maxControl = 1 << 20
-	// lingering is how long a client has to read why it is left.
+	// lingering is how long a closing connection stays open, so that the client can read the reason.
 	lingering = time.Second
 )
 
 // Options are the settings of a Carrier.
 type Options struct {
-	// Accept serves one channel, a stream of SeataService.sendRequest, until it
-	// has ended. It is called on a goroutine of its own.
+	// Accept serves one stream of SeataService.sendRequest, and returns when the stream has ended. Each call runs on a
+	// new goroutine.
 	Accept func(stream net.Conn)
-	// MaxStreams bounds the channels of one connection. Default 100.
+	// MaxStreams limits the number of concurrent streams on one connection. The default is 100.
 	MaxStreams int
-	// Idle is how long a connection may be without a channel. 0 is forever.
+	// Idle closes a connection that has had no open stream for this long. Zero disables the timeout.
 	Idle time.Duration
 }
 
-// Carrier is one connection of HTTP/2 and its streams.
+// Carrier is the server side of one HTTP/2 connection and its gRPC streams. Serve reads the client's frames. Outgoing
+// frames are queued in a buffer, which a writer goroutine sends.
 type Carrier struct {
 	nc      net.Conn
 	o       Options
-	serving sync.WaitGroup // of Accept and the writer
+	serving sync.WaitGroup // counts the calls of Accept, and the writer
 
-	framer *http2.Framer // its reading half is the reader's, the other under mu
+	framer *http2.Framer // only Serve's goroutine reads frames; writing frames requires mu
 
+	// mu guards the fields below, and the state of all streams.
 	mu      sync.Mutex
-	changed sync.Cond // anything below, for whoever waits for it
-	err     error     // why the connection has ended
-	leaving bool      // GOAWAY is sent
+	changed sync.Cond // broadcast when any guarded state changes
+	err     error     // the reason why the connection has ended
+	leaving bool      // GOAWAY has been queued
 	streams map[uint32]*stream
-	lastID  uint32 // of the client's newest stream
+	lastID  uint32 // the id of the client's newest stream
 	served  int    // calls of Accept that have not returned
 
-	out           bytes.Buffer // bytes to write
-	queued, sent  uint64       // of all bytes ever in out
-	control       uint64       // bytes of answers to the client since out was empty
+	out           bytes.Buffer // the bytes waiting for the writer
+	queued, sent  uint64       // total bytes ever added to out, and written from it
+	control       uint64       // bytes of control responses in out; see maxControl
 	headers       *hpack.Encoder
-	block         bytes.Buffer // what headers writes to
-	window        int64        // what may be sent on the connection
-	initialWindow int64        // of a new stream
-	owed          uint32       // bytes that the client may send again
+	block         bytes.Buffer // the buffer that the HPACK encoder writes to
+	window        int64        // the connection's send window
+	initialWindow int64        // the send window of a new stream
+	owed          uint32       // bytes received since the last WINDOW_UPDATE
 	frameMax      int
 }
 
-// NewCarrier prepares to serve nc, which begins with HTTP/2's preface. Serve
-// runs it.
+// NewCarrier returns a Carrier for nc, whose next bytes must be the HTTP/2 client preface. Call Serve to run it.
 func NewCarrier(nc net.Conn, o Options) *Carrier {
 	if o.MaxStreams <= 0 {
 		o.MaxStreams = 100
@@ -103,12 +103,13 @@ var (
 	errLeft    = errors.New("the connection was left")
 )
 
-// Serve serves the connection until it ends, and returns why: io.EOF when the
-// client has gone, nil after Close or when no channel was open for too long. All
-// channels have ended then.
+// Serve serves the connection until it ends. It returns io.EOF if the client has disconnected, nil after Close or the
+// idle timeout, and otherwise the error that ended the connection. All streams have ended when Serve returns.
 func (c *Carrier) Serve() error {
 	err := c.handshake()
-	c.serving.Go(c.write) // not before, as it also reads when the connection is to end, and would take the client's preface
+	// The writer must start after the handshake. When it hangs up it also reads from the connection, and could consume
+	// the client's preface.
+	c.serving.Go(c.write)
 	if err == nil {
 		err = c.read()
 	}
@@ -123,10 +124,10 @@ func (c *Carrier) Serve() error {
 	}
 	c.changed.Broadcast()
 	c.mu.Unlock()
-	// For a writer whose client does not read.
+	// Unblock the writer if the client is not reading.
 	_ = c.nc.SetDeadline(time.Now().Add(lingering))
 	c.serving.Wait()
-	// The error of closing a socket that is given up tells nothing.
+	// The connection is being discarded, so an error from closing it is of no use.
 	_ = c.nc.Close()
 	if errors.Is(err, errIdle) || errors.Is(err, errLeft) {
 		return nil
@@ -134,29 +135,27 @@ func (c *Carrier) Serve() error {
 	return err
 }
 
-// Close tells the client that no channel is served any more and ends the
-// connection. Close the channels before, so that each learns why. It waits for
-// nothing.
+// Close sends GOAWAY to the client and ends the connection. It does not block. Close the streams first, so that each
+// stream gets a status with the reason.
 func (c *Carrier) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.goAway(http2.ErrCodeNo, "the coordinator is shutting down")
 }
 
-// goAway sends GOAWAY, after which the writer ends the connection. The caller
-// holds mu.
+// goAway queues a GOAWAY frame, after which the writer closes the connection. The caller must hold c.mu.
 func (c *Carrier) goAway(why http2.ErrCode, text string) {
 	if c.leaving || c.err != nil {
 		return
 	}
 	c.leaving = true
 	c.put(func() error { return c.framer.WriteGoAway(c.lastID, why, []byte(text)) })
-	// The writer closes its half; this bounds the wait for the client's.
+	// The writer closes the sending side. This deadline limits the wait for the client to close its side.
 	_ = c.nc.SetReadDeadline(time.Now().Add(lingering))
 }
 
-// put appends frames to what is written. Writing to a buffer has no error, but
-// for frames against the rules, which none of ours is. The caller holds mu.
+// put calls frames to append HTTP/2 frames to the output buffer, and wakes the writer. Writing to the buffer can fail
+// only for an invalid frame, which this package does not create. The caller must hold c.mu.
 func (c *Carrier) put(frames func() error) {
 	before := c.out.Len()
 	if err := frames(); err != nil && c.err == nil {
@@ -166,7 +165,7 @@ func (c *Carrier) put(frames func() error) {
 	c.changed.Broadcast()
 }
 
-// putControl is put for an answer that the client provoked.
+// putControl is like put, for frames that respond to a frame from the client. It counts their size towards maxControl.
 func (c *Carrier) putControl(frames func() error) {
 	before := c.queued
 	c.put(frames)
@@ -176,7 +175,7 @@ func (c *Carrier) putControl(frames func() error) {
 	}
 }
 
-// write is the writer goroutine.
+// write runs the writer goroutine.
 func (c *Carrier) write() {
 	var b []byte
 	for {
@@ -207,20 +206,20 @@ func (c *Carrier) write() {
 	}
 }
 
-// hangUp closes the connection, and lets the client read why it is left: to
-// close with unread bytes would reset the connection and may take that away.
+// hangUp closes the connection. After a GOAWAY, it first closes only the sending side and drains the input. Closing a
+// socket with unread input would reset the connection, and the client might then never read the GOAWAY.
 func (c *Carrier) hangUp() {
 	c.mu.Lock()
 	leaving := c.leaving
 	c.mu.Unlock()
 	half, ok := c.nc.(interface{ CloseWrite() error })
 	if ok && leaving && half.CloseWrite() == nil {
-		_, _ = io.Copy(io.Discard, c.nc) // until the deadline that leave has set
+		_, _ = io.Copy(io.Discard, c.nc) // until the deadline that goAway has set
 	}
 	_ = c.nc.Close()
 }
 
-// read is the reader: it acts on the client's frames until the connection ends.
+// read handles the client's frames until the connection ends.
 func (c *Carrier) read() error {
 	for {
 		f, err := c.framer.ReadFrame()
@@ -263,7 +262,8 @@ func (c *Carrier) handshake() error {
 	return nil
 }
 
-// ended tells the client what it did wrong, and returns why the connection ends.
+// ended returns the reason why the connection ends, given the error that stopped the reader. For a protocol error or
+// the idle timeout, it also sends the reason to the client in a GOAWAY frame.
 func (c *Carrier) ended(err error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -286,8 +286,7 @@ func (c *Carrier) ended(err error) error {
 	return err
 }
 
-// handleFrame does what a frame of the client asks for. Its error is final for the
-// connection.
+// handleFrame handles one HTTP/2 frame from the client. An error ends the connection.
 func (c *Carrier) handleFrame(f http2.Frame) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -315,7 +314,7 @@ func (c *Carrier) handleFrame(f http2.Frame) error {
 	return c.err
 }
 
-// settings takes over what the client can take.
+// settings applies and acknowledges the client's SETTINGS frame. The caller must hold c.mu.
 func (c *Carrier) settings(f *http2.SettingsFrame) error {
 	if f.IsAck() {
 		return nil
@@ -345,7 +344,7 @@ func (c *Carrier) settings(f *http2.SettingsFrame) error {
 	return c.err
 }
 
-// maxWindow is the widest that HTTP/2 allows.
+// maxWindow is the largest flow-control window that HTTP/2 allows.
 const maxWindow = 1<<31 - 1
 
 // updateWindow enlarges a flow-control window.
@@ -365,7 +364,7 @@ func (c *Carrier) updateWindow(f *http2.WindowUpdateFrame) error {
 	return nil
 }
 
-// data takes in what the client sent on a stream.
+// data passes a DATA frame to its stream, and replenishes the connection's receive window. The caller must hold c.mu.
 func (c *Carrier) data(f *http2.DataFrame) error {
 	if c.owed += f.Header().Length; c.owed >= connWindow/4 {
 		owed := c.owed
@@ -377,7 +376,7 @@ func (c *Carrier) data(f *http2.DataFrame) error {
 		if f.StreamID > c.lastID {
 			return http2.ConnectionError(http2.ErrCodeProtocol)
 		}
-		return c.err // of a call that has ended meanwhile
+		return c.err // a late frame of a stream that has already ended
 	}
 	s.receive(f.Data(), int(f.Header().Length))
 	if f.StreamEnded() {
@@ -386,7 +385,7 @@ func (c *Carrier) data(f *http2.DataFrame) error {
 	return c.err
 }
 
-// reset ends a stream that the client broke.
+// reset ends a stream with RST_STREAM, because the client has violated the protocol on that stream.
 func (c *Carrier) reset(id uint32, why http2.ErrCode) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -402,8 +401,7 @@ func (c *Carrier) resetLocked(id uint32, why http2.ErrCode) {
 	}
 }
 
-// watchIdle bounds the wait for a channel while there is none. The caller holds
-// mu.
+// watchIdle starts the idle timeout if no stream is being served, and cancels it otherwise. The caller must hold c.mu.
 func (c *Carrier) watchIdle() {
 	if c.leaving || c.o.Idle <= 0 {
 		return
@@ -416,6 +414,6 @@ func (c *Carrier) watchIdle() {
 	_ = c.nc.SetReadDeadline(until)
 }
 
-// maxMessage is the longest message, in bytes: the envelope is never much longer
-// than the frame.
+// maxMessage is the size limit of a gRPC message, in bytes. It is slightly above the limit of a Seata frame, to allow
+// for the overhead of GrpcMessageProto.
 const maxMessage = frame.MaxLen + 64<<10

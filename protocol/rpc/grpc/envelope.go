@@ -21,20 +21,20 @@ const (
 	fieldBody        = 4
 )
 
-// Keys of the head map that stand for fields of a frame's header.
+// These keys of the head map carry the fields of a frame's header that GrpcMessageProto lacks.
 const (
 	keyCodec      = "codec-type"
 	keyCompressor = "compress-type"
 )
 
-// codecDefault is what a message without codec-type is in: Java's codec GRPC.
+// codecDefault is the codec of a message without the key codec-type. It is Java's codec GRPC.
 const codecDefault = 40
 
-// errMessage: a message of the stream that cannot be a frame.
+// errMessage means that a gRPC message cannot be converted to a frame.
 var errMessage = errors.New("malformed GrpcMessageProto")
 
-// appendFrame appends the frame that the GrpcMessageProto b stands for. The
-// error wraps errMessage or an error of package frame; dst is then unchanged.
+// appendFrame converts the GrpcMessageProto b to a Seata frame, and appends the frame to dst. On failure it returns dst
+// unchanged, and an error that wraps errMessage or an error from package frame.
 func appendFrame(dst, b []byte) ([]byte, error) {
 	f := frame.Frame{Version: frame.V1, Codec: codecDefault}
 	for len(b) > 0 {
@@ -60,8 +60,8 @@ func appendFrame(dst, b []byte) ([]byte, error) {
 	return frame.Append(dst, &f)
 }
 
-// readField takes over one field's value, which is known to be whole. Unknown
-// fields are those of later versions.
+// readField stores one field of a GrpcMessageProto in f. The caller has checked that value is complete. Unknown fields
+// are ignored, because later versions may add fields.
 func readField(f *frame.Frame, number protowire.Number, kind protowire.Type, value []byte) error {
 	switch {
 	case number == fieldID && kind == protowire.VarintType:
@@ -116,7 +116,7 @@ func readEntry(b []byte) (key, value string, err error) {
 	return key, value, nil
 }
 
-// liftKeys moves codec and compressor from the head map to the header.
+// liftKeys moves the codec and the compressor from f's head map to its header fields.
 func liftKeys(f *frame.Frame) error {
 	for key, field := range map[string]*byte{keyCodec: &f.Codec, keyCompressor: &f.Compressor} {
 		text, ok := f.Head[key]
@@ -136,11 +136,11 @@ func liftKeys(f *frame.Frame) error {
 	return nil
 }
 
-// appendMessage appends the GrpcMessageProto that stands for f.
+// appendMessage converts f to a GrpcMessageProto, and appends it to dst.
 func appendMessage(dst []byte, f *frame.Frame) []byte {
 	if f.ID != 0 {
 		dst = protowire.AppendTag(dst, fieldID, protowire.VarintType)
-		dst = protowire.AppendVarint(dst, uint64(f.ID)) // negative ones take ten bytes, as in protobuf
+		dst = protowire.AppendVarint(dst, uint64(f.ID)) // a negative id takes ten bytes, as Protobuf specifies
 	}
 	if f.MessageType != 0 {
 		dst = protowire.AppendTag(dst, fieldMessageType, protowire.VarintType)

@@ -10,10 +10,10 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// code is a status of gRPC.
+// code is a gRPC status code.
 type code int
 
-// The statuses that a stream is ended with.
+// The status codes with which this package ends streams.
 const (
 	codeOK                 code = 0
 	codeInvalidArgument    code = 3
@@ -23,11 +23,11 @@ const (
 	codeUnavailable        code = 14
 )
 
-// ErrUnavailable, when it is in the cause that a channel is closed with, tells
-// the client to go to another coordinator, or come back later.
+// ErrUnavailable asks the client to use another coordinator, or to try again later. A stream that is closed with a
+// cause that wraps it ends with the gRPC status UNAVAILABLE.
 var ErrUnavailable = errors.New("the coordinator is not available")
 
-// codeOf is the status for the cause that a channel is closed with.
+// codeOf returns the gRPC status code for a stream that is closed with the given cause.
 func codeOf(cause error) code {
 	var body *rpc.BodyError
 	switch {
@@ -45,8 +45,8 @@ func codeOf(cause error) code {
 	return codeFailedPrecondition
 }
 
-// encodeStatusMessage is how HTTP/2 carries the text of a status: printable
-// ASCII, all else percent-encoded.
+// encodeStatusMessage encodes s for the header grpc-message. It truncates s to 1 KiB, and percent-encodes "%" and all
+// bytes that are not printable ASCII.
 func encodeStatusMessage(s string) string {
 	const longest = 1 << 10
 	if len(s) > longest {

@@ -14,33 +14,32 @@ import (
 	"github.com/qiao-tx/qiao/protocol/frame"
 )
 
-// prefixLen is the length of what precedes a message: whether it is compressed,
-// and how long it is.
+// prefixLen is the size of gRPC's prefix before each message: a one-byte compression flag and a four-byte length.
 const prefixLen = 5
 
-// stream is one channel: a net.Conn of frames of version 1. All fields are under
-// carrier.mu but those of Write.
+// stream adapts one gRPC stream to a net.Conn. It converts incoming messages to version 1 Seata frames for Read, and
+// converts the frames passed to Write to outgoing messages. carrier.mu guards all mutable fields except scratch.
 type stream struct {
 	carrier *Carrier
 	id      uint32
 
-	partial []byte // the beginning of a message
-	in      []byte // frames that nobody has read
-	taken   int    // how many bytes of in were read
-	owed    int    // bytes that the client may send again once in is read
-	ended   error  // why no more will come
-	half    bool   // the client has ended its half, see endOfStream
-	waiting int    // requests without an answer
-	reset   bool   // the stream needs no end: there is none to tell
+	partial []byte // the start of an incomplete message
+	in      []byte // converted frames, waiting for Read
+	taken   int    // the number of bytes of in that Read has returned
+	owed    int    // window to give back to the client once in has been read
+	ended   error  // the reason why no more input will arrive
+	half    bool   // the client has closed its side; see endOfStream
+	waiting int    // the number of requests without a response
+	reset   bool   // the stream was reset, so no final status is sent
 	closed  bool
 
-	window int64 // what may be sent
+	window int64 // the stream's send window
 
-	scratch []byte // of Write
+	scratch []byte // a buffer that only Write uses
 }
 
-// receive takes in data of the client, which took size bytes of its window. The
-// caller holds mu.
+// receive converts the complete messages in a DATA frame's payload, and buffers an incomplete rest. size is the amount
+// of the flow-control window that the frame has used. The caller must hold carrier.mu.
 func (s *stream) receive(data []byte, size int) {
 	if s.ended != nil {
 		return
@@ -70,16 +69,16 @@ func (s *stream) receive(data []byte, size int) {
 		}
 		data = data[n:]
 	}
-	if len(data) != len(s.partial) { // else data is partial, or both are empty
+	if len(data) != len(s.partial) { // otherwise data is s.partial already, or both are empty
 		s.partial = append(s.partial[:0], data...)
 	}
 	if s.taken == len(s.in) {
-		s.credit() // of a message that is not whole
+		s.credit() // Read has nothing to consume, so return the window of an incomplete message now
 	}
 	s.carrier.changed.Broadcast()
 }
 
-// message takes in one message. The caller holds mu.
+// message converts one gRPC message to a frame, and appends the frame to s.in. The caller must hold carrier.mu.
 func (s *stream) message(b []byte) error {
 	start := len(s.in)
 	in, err := appendFrame(s.in, b)
@@ -92,18 +91,19 @@ func (s *stream) message(b []byte) error {
 	return nil
 }
 
-// frameType is the message type of the frame b.
+// frameType returns the message type in the header of the frame b.
 func frameType(b []byte) byte { return b[9] }
 
-// endOfStream notes that the client has ended its half, as gRPC's do when they
-// have asked everything. It ends the channel once all that is answered: the
-// channel itself takes the end for that of both halves. The caller holds mu.
+// endOfStream records that the client has closed its side of the stream, as gRPC clients do after their last request.
+// Read returns io.EOF only after all requests have a response, because rpc.Conn closes both directions when it sees the
+// end of the input. The caller must hold carrier.mu.
 func (s *stream) endOfStream() {
 	s.half = true
 	s.carrier.changed.Broadcast()
 }
 
-// credit lets the client send more. The caller holds mu.
+// credit sends a WINDOW_UPDATE that lets the client send more, once a quarter of the window has been used. The caller
+// must hold carrier.mu.
 func (s *stream) credit() {
 	if s.owed < streamWindow/4 || s.ended != nil || s.closed {
 		return
@@ -113,7 +113,7 @@ func (s *stream) credit() {
 	s.carrier.put(func() error { return s.carrier.framer.WriteWindowUpdate(s.id, owed) })
 }
 
-// end notes that no more will come. The caller holds mu.
+// end records that no more input will arrive. Only the first reason is kept. The caller must hold carrier.mu.
 func (s *stream) end(why error) {
 	if s.ended == nil {
 		s.ended = why
@@ -121,7 +121,7 @@ func (s *stream) end(why error) {
 	s.carrier.changed.Broadcast()
 }
 
-// Read reads frames.
+// Read reads the incoming messages as a sequence of Seata frames.
 func (s *stream) Read(p []byte) (int, error) {
 	c := s.carrier
 	c.mu.Lock()
@@ -151,8 +151,8 @@ func (s *stream) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// Write sends whole frames, each as one message, and returns when the operating
-// system has them.
+// Write sends each Seata frame in p as one gRPC message. p must consist of whole frames. Write returns when the bytes
+// have been passed to the operating system.
 func (s *stream) Write(p []byte) (int, error) {
 	for rest := p; len(rest) > 0; {
 		n, err := frame.Length(rest, frame.MaxLen)
@@ -179,15 +179,17 @@ func (s *stream) Write(p []byte) (int, error) {
 	return len(p), s.flush()
 }
 
-// send queues one message, in one DATA frame if the client's limits allow.
+// send queues one message. It uses a single DATA frame if the client's limits allow that, because Java's client cannot
+// read a message that is split.
 func (s *stream) send(b []byte, messageType byte) error {
 	c := s.carrier
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for len(b) > 0 {
 		n := int64(min(len(b), c.frameMax))
-		// A client gives the window back when it has read half of it at the
-		// latest: to wait for more than that might be in vain. The connection's may be as small as it is at first.
+		// Wait for enough window, but for at most half of the initial window. A client may delay its WINDOW_UPDATE
+		// until it has read that much, so waiting for more could block forever. The connection's window may still have
+		// its small default size.
 		want := min(n, max(1, c.initialWindow/2))
 		for c.err == nil && !s.closed && !s.reset && (s.window < want || c.window < min(want, defaultWindow/2)) {
 			c.changed.Wait()
@@ -209,7 +211,7 @@ func (s *stream) send(b []byte, messageType byte) error {
 	return nil
 }
 
-// flush waits until all that was queued is written.
+// flush waits until all bytes queued so far have been written.
 func (s *stream) flush() error {
 	c := s.carrier
 	c.mu.Lock()
@@ -222,7 +224,8 @@ func (s *stream) flush() error {
 	return nil
 }
 
-// unwritable is why nothing can be sent. The caller holds mu.
+// unwritable returns the error that prevents sending, or nil if the stream is writable. The caller must hold
+// carrier.mu.
 func (s *stream) unwritable() error {
 	switch {
 	case s.closed:
@@ -233,10 +236,10 @@ func (s *stream) unwritable() error {
 	return s.carrier.err
 }
 
-// Close ends the channel on purpose.
+// Close ends the stream with the status OK.
 func (s *stream) Close() error { return s.CloseCause(nil) }
 
-// CloseCause ends the channel and tells the client why, as a status of gRPC.
+// CloseCause ends the stream, and sends the cause to the client as a gRPC status.
 func (s *stream) CloseCause(cause error) error {
 	c := s.carrier
 	c.mu.Lock()
@@ -253,7 +256,8 @@ func (s *stream) CloseCause(cause error) error {
 	return nil
 }
 
-// writeEnd sends the status. The caller holds mu.
+// writeEnd queues the trailers with the stream's final status. If the client's side is still open, it also resets the
+// stream. The caller must hold carrier.mu.
 func (s *stream) writeEnd(cause error) error {
 	fields := []string{"grpc-status", strconv.Itoa(int(codeOf(cause)))}
 	if codeOf(cause) != codeOK {
@@ -266,13 +270,13 @@ func (s *stream) writeEnd(cause error) error {
 	return err
 }
 
-// RemoteAddr is the connection's: all its channels have one address.
+// RemoteAddr returns the connection's remote address, which all its streams share.
 func (s *stream) RemoteAddr() net.Addr { return s.carrier.nc.RemoteAddr() }
 
-// LocalAddr is the connection's.
+// LocalAddr returns the connection's local address.
 func (s *stream) LocalAddr() net.Addr { return s.carrier.nc.LocalAddr() }
 
-// SetDeadline is not supported: package rpc needs none.
+// SetDeadline is not supported, because package rpc does not use deadlines.
 func (s *stream) SetDeadline(time.Time) error { return errors.ErrUnsupported }
 
 // SetReadDeadline is not supported.

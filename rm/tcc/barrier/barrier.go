@@ -34,7 +34,7 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/fence"
 )
 
-// Headers of a call. In gRPC they are metadata, in lower case.
+// The HTTP headers that identify a call's branch and operation. In gRPC they are metadata keys, in lower case.
 const (
 	HeaderXID    = "Qiao-Xid"
 	HeaderBranch = "Qiao-Branch"
@@ -43,7 +43,7 @@ const (
 	HeaderAction = "Qiao-Action"
 )
 
-// Op is what a call asks for.
+// Op is the TCC operation that a call requests.
 type Op string
 
 // The operations.
@@ -53,7 +53,7 @@ const (
 	Cancel  Op = "cancel"
 )
 
-// Barrier is what a call's headers say.
+// Barrier identifies the branch and the operation of a call. It is read from the call's headers.
 type Barrier struct {
 	XID    string
 	Branch int64
@@ -65,7 +65,7 @@ type Barrier struct {
 // or a proxy drops the headers.
 var ErrNoBarrier = errors.New("the call has no barrier headers")
 
-// maxText bounds an XID, and an action as the fence table keeps it.
+// Maximum lengths of an XID and of an action name, in bytes. They match the columns of the fence table.
 const (
 	maxXID    = 128
 	maxAction = 64
@@ -118,9 +118,11 @@ func (b Barrier) Set(h http.Header) {
 	h.Set(HeaderAction, b.Action)
 }
 
-// Do runs fn in a local transaction of f's database, together with the record that fn has run for this branch and
-// operation, and commits it. A repeated confirm or cancel, and a cancel whose try never came, return nil without fn.
-// Never reports whether an error is permanent. All other errors may be tried again with the same call.
+// Do runs fn in a local transaction of f's database and commits it. The same transaction records that the operation has
+// run for this branch. Do returns nil without calling fn for a repeated confirm or cancel, and for a cancel whose try
+// never arrived.
+//
+// Use [Never] to check whether an error is permanent. After any other error, the same call may be retried.
 func (b Barrier) Do(ctx context.Context, f *fence.Fence, fn func(tx *sql.Tx) error) error {
 	branch := rm.Branch{XID: b.XID, ID: b.Branch, Type: protocol.TypeTCC, ResourceID: b.Action}
 	switch b.Op {
@@ -147,16 +149,22 @@ func Refuse(err error) error {
 	return refused{err}
 }
 
-// Never reports whether an error is permanent: a participant answers it with 409 Conflict, or the gRPC status
-// ABORTED.
+// Never reports whether err is permanent, so that a retry can never succeed. A participant responds to a permanent
+// error with 409 Conflict, or with the gRPC status ABORTED.
 func Never(err error) bool {
 	var r refused
 	return errors.As(err, &r) || errors.Is(err, fence.ErrSuspended) || errors.Is(err, fence.ErrContradiction)
 }
 
-// Handler serves the three operations of an action over HTTP: it reads the barrier, runs fn by it, and answers 204,
-// 400 without a barrier, 409 with permanent errors (see Never), and 500 with other errors, which the caller retries.
-// An error's text goes to the caller.
+// Handler returns an HTTP handler that serves the three operations of an action. It reads the Barrier from the headers
+// and runs fn through [Barrier.Do]. The response status is:
+//
+//   - 204 on success.
+//   - 400 if the barrier headers are missing or invalid.
+//   - 409 for a permanent error (see [Never]).
+//   - 500 for any other error, which the caller retries.
+//
+// The text of an error is sent to the caller.
 func Handler(f *fence.Fence, fn func(tx *sql.Tx, b Barrier, r *http.Request) error) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		b, err := FromHeader(r.Header)

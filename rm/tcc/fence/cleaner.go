@@ -13,10 +13,12 @@ import (
 // cleanBatch is the number of records that one statement deletes.
 const cleanBatch = 200
 
-// Clean deletes the records of ended branches that have not changed for keep,
-// and returns how many. A record must outlive the repetitions and delays of its
-// branch's calls: keep hours at least. Where Java participants share the table,
-// keep more than a day: their times are local, the fence's are UTC.
+// Clean deletes the records of finished branches that have not changed for the duration keep, and returns the number
+// deleted.
+//
+// A record must exist for as long as a repeated or delayed call for its branch can arrive, so keep should be at least
+// several hours. If Java participants share the table, keep should be more than a day, because Java writes local times
+// and this package writes UTC.
 func (f *Fence) Clean(ctx context.Context, keep time.Duration) (deleted int64, err error) {
 	return f.deleteOlder(ctx, keep, "status IN (?, ?, ?)", committed, rolledBack, suspended)
 }
@@ -49,6 +51,7 @@ func (f *Fence) deleteOlder(ctx context.Context, keep time.Duration, condition s
 	}
 }
 
+// cleanSome deletes one batch of the records that match condition.
 func (f *Fence) cleanSome(ctx context.Context, condition string, args []any) (int64, error) {
 	keys, err := f.selectKeys(ctx, condition, args)
 	if err != nil || len(keys) == 0 {
@@ -81,11 +84,12 @@ func (f *Fence) selectKeys(ctx context.Context, condition string, args []any) (k
 	return keys, rows.Err()
 }
 
-// CleanCalls deletes the records of calls with a compensation (GuardCall) that
-// stand because their transactions committed, and returns how many. Nothing
-// tells a call that its transaction has committed, so ended is asked, for each
-// transaction whose records have not changed for keep: tm.Manager.Ended. A record
-// must never go while its call may still have to be compensated.
+// CleanCalls deletes the records of compensable calls (see GuardCall) that were never compensated because their
+// transactions committed. It returns the number deleted.
+//
+// A record must not be deleted while its call may still need compensation, and a compensable call is not notified of a
+// commit. So for each transaction whose records have not changed for the duration keep, CleanCalls first calls ended to
+// check that the transaction is over. Pass tm.Manager.Ended as that function.
 func (f *Fence) CleanCalls(ctx context.Context, keep time.Duration, ended func(ctx context.Context, xid string) (bool, error)) (deleted int64, err error) {
 	names := f.calls.all()
 	before := time.Now().Add(-keep).UTC().Format(timeFormat)
@@ -109,12 +113,14 @@ func (f *Fence) CleanCalls(ctx context.Context, keep time.Duration, ended func(c
 	return deleted, nil
 }
 
-// ofCalls selects the records of calls that were not compensated.
+// ofCalls returns the SQL condition for old, uncompensated records of the named compensable calls. Its arguments are
+// the status, the cutoff time and the names.
 func ofCalls(names []any) string {
 	return "status = ? AND gmt_modified < @ AND action_name IN (" + strings.TrimSuffix(strings.Repeat("?, ", len(names)), ", ") + ")"
 }
 
-// uncompensated returns the next page of transactions with such calls, after last.
+// uncompensated returns the next page of XIDs that have records matching ofCalls, in ascending order and starting after
+// the XID last.
 func (f *Fence) uncompensated(ctx context.Context, before, last string, names []any) (xids []string, err error) {
 	args := append([]any{last, tried, before}, names...)
 	rows, err := f.db.QueryContext(outside(ctx),
@@ -133,6 +139,7 @@ func (f *Fence) uncompensated(ctx context.Context, before, last string, names []
 	return xids, rows.Err()
 }
 
+// cleanCallsOf deletes the old records of compensable calls in transaction x, if ended reports that x is over.
 func (f *Fence) cleanCallsOf(ctx context.Context, x, before string, names []any, ended func(context.Context, string) (bool, error)) (int64, error) {
 	over, err := ended(ctx, x)
 	if err != nil || !over {
@@ -146,14 +153,14 @@ func (f *Fence) cleanCallsOf(ctx context.Context, x, before string, names []any,
 	return result.RowsAffected()
 }
 
-// CleanerConfig says when a Cleaner cleans.
+// CleanerConfig configures how often a Cleaner runs and which records it deletes.
 type CleanerConfig struct {
 	// Every is the time between two cleanings. Zero means an hour.
 	Every time.Duration
 	// Keep is passed to Fence.Clean. Zero means two days.
 	Keep time.Duration
-	// Ended, when not nil, has records of calls with a compensation cleaned, too;
-	// give it tm.Manager.Ended. Without it they stay for ever. See Fence.CleanCalls.
+	// Ended, if not nil, makes the Cleaner also delete the records of compensable calls whose transactions have
+	// committed. Set it to tm.Manager.Ended. Without it, those records are never deleted. See Fence.CleanCalls.
 	Ended func(ctx context.Context, xid string) (bool, error)
 	// KeepSteps is how long the record of a saga step that was never compensated is kept. Zero means for ever, because
 	// a compensation that arrives after the deletion does nothing. See Fence.CleanSteps before you set it.
@@ -168,8 +175,8 @@ type Cleaner struct {
 	stopped sync.WaitGroup
 }
 
-// StartCleaner starts cleaning f. Close ends it. One Cleaner for each database
-// is enough; several do no harm.
+// StartCleaner starts a goroutine that deletes old records from f's table until Close is called. One Cleaner for each
+// database is enough, but it is safe to run several.
 func StartCleaner(f *Fence, cfg CleanerConfig) *Cleaner {
 	if cfg.Every <= 0 {
 		cfg.Every = time.Hour
@@ -210,7 +217,7 @@ func clean(ctx context.Context, f *Fence, cfg CleanerConfig) {
 	}
 }
 
-// Close stops the cleaning and waits for its end.
+// Close stops the Cleaner and waits for its goroutine to exit.
 func (c *Cleaner) Close() {
 	c.stop()
 	c.stopped.Wait()

@@ -9,8 +9,9 @@ import (
 	"github.com/qiao-tx/qiao/script/ddl"
 )
 
-// DDL is the script of script/client/tcc/db that creates the table, named DefaultTable, for a database/sql driver:
-// "mysql" (MariaDB too), "pgx" or "sqlite". It changes nothing where the table is.
+// DDL returns the SQL script that creates the fence table with the name DefaultTable. driver is the name of a
+// database/sql driver: "mysql" (also for MariaDB), "pgx" or "sqlite". The script comes from script/client/tcc/db, and
+// does nothing if the table already exists.
 func DDL(driver string) (string, error) {
 	name := map[string]string{"mysql": "mysql", "pgx": "postgresql", "sqlite": "sqlite"}[driver]
 	if name == "" {
@@ -20,8 +21,8 @@ func DDL(driver string) (string, error) {
 	return string(script), err
 }
 
-// CreateTable creates the table, named DefaultTable, where it is missing. It is an error if one is there that lacks
-// columns.
+// CreateTable creates the fence table with the name DefaultTable, unless it already exists. It returns an error if an
+// existing table lacks required columns.
 func CreateTable(ctx context.Context, db *sql.DB, driver string) error {
 	script, err := DDL(driver)
 	if err != nil {

@@ -30,15 +30,17 @@ var (
 	// ErrSuspended means that the branch has been tried or cancelled before, so its try must not run (again). The
 	// transaction is rolling back. From [Fence.Step], it means that the step's compensation has already arrived.
 	ErrSuspended = errors.New("the fence already has a record of the branch")
-	// ErrNotTried means that confirm found no record of a try. The action may run on another database than its try
-	// did, or the try failed and its error was dropped. Retryable.
+	// ErrNotTried means that confirm found no record of a try. Either the confirm uses a different database than the
+	// try did, or the try failed and the application ignored its error. The confirm can be retried.
 	ErrNotTried = errors.New("the fence has no record of a try")
-	// ErrContradiction means that the branch has already ended the other way. It cannot be fixed by repeating; an
-	// operator must intervene.
+	// ErrContradiction means that a confirm arrived for a canceled branch, or a cancel for a confirmed branch. A retry
+	// cannot fix that, so an operator must intervene.
 	ErrContradiction = errors.New("the branch has already ended the other way")
 )
 
-// status of a branch in the table.
+// status is the state of a branch, as stored in the status column of the fence table. A try records tried, which a
+// confirm changes to committed and a cancel to rolledBack. A cancel that finds no record inserts suspended, which
+// blocks a late try.
 type status int
 
 const (
@@ -57,16 +59,20 @@ func (s status) String() string {
 	return names[s]
 }
 
-// timeFormat is read by MySQL and PostgreSQL and orders as text on SQLite. Times are UTC.
+// timeFormat is the format of the table's timestamps, which are in UTC. MySQL and PostgreSQL can parse it, and it sorts
+// correctly as text on SQLite.
 const timeFormat = "2006-01-02 15:04:05.000"
 
-// Fence keeps the records of one database. It is safe for concurrent use.
+// Fence manages the fence table of one database. The table has one record for each branch. Fence writes that record in
+// the same local transaction as the action's changes, so that each phase takes effect at most once and in the right
+// order. It is safe for concurrent use.
 type Fence struct {
 	db    *sql.DB
 	table string
-	// postgres: placeholders have numbers, and times are cast.
+	// postgres selects PostgreSQL's syntax: numbered placeholders, and casts for timestamps.
 	postgres bool
-	// probed is set by the first try, which looks for a sharding proxy, because New has no context.
+	// probed is set by the first try, which checks whether the database is behind a sharding proxy. New cannot make
+	// that check, because it has no context.
 	probed atomic.Bool
 	// sharded is set by NewSharded, and shardKey by Shard.
 	sharded  bool
@@ -74,7 +80,8 @@ type Fence struct {
 	calls    *callNames
 }
 
-// callNames lists the calls with a compensation that a fence and its shards guard. It is nil in the zero Fence.
+// callNames lists the names of the compensable calls that GuardCall has wrapped, for CleanCalls. A fence and its shards
+// share one list. The pointer is nil in the zero Fence.
 type callNames struct {
 	mu    sync.Mutex
 	names []any
@@ -100,9 +107,9 @@ func (c *callNames) all() []any {
 
 var tableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)?$`)
 
-// New returns a fence on table, or on DefaultTable when table is empty. The table must exist (see
-// script/client/tcc/db). db should reach the database directly; behind Arana, use NewSharded. If db takes part in global
-// transactions itself, the fence ensures that it does not do so here.
+// New returns a fence that uses the given table, or DefaultTable if table is empty. The table must exist (see
+// script/client/tcc/db). db should connect to the database directly; behind the sharding proxy Arana, use NewSharded.
+// db may be an AT or XA data source: the fence keeps its local transactions out of the global transaction.
 func New(db *sql.DB, table string) (*Fence, error) {
 	if table == "" {
 		table = DefaultTable
@@ -113,7 +120,7 @@ func New(db *sql.DB, table string) (*Fence, error) {
 	return &Fence{db: db, table: table, calls: new(callNames)}, nil
 }
 
-// NewPostgreSQL is New for a database of PostgreSQL, through any driver.
+// NewPostgreSQL is like New, for a PostgreSQL database. It works with any driver.
 func NewPostgreSQL(db *sql.DB, table string) (*Fence, error) {
 	f, err := New(db, table)
 	if err == nil {
@@ -122,20 +129,22 @@ func NewPostgreSQL(db *sql.DB, table string) (*Fence, error) {
 	return f, err
 }
 
-// sql writes a statement, whose placeholders are "?", or "@" for a time, in the
-// database's own way. A table's name has neither.
+// sql converts a statement's placeholders to the database's syntax. In the input, "@" stands for a timestamp and "?"
+// for any other value. A valid table name contains neither character.
 func (f *Fence) sql(statement string) string {
 	if !f.postgres {
 		return strings.ReplaceAll(statement, "@", "?")
 	}
-	// Some modes of drivers send a string as text, which is no timestamp.
+	// In some modes, drivers send a string parameter with the type text, which PostgreSQL does not accept as a
+	// timestamp.
 	return placeholder.Number(strings.ReplaceAll(statement, "@", "CAST(CAST(? AS text) AS timestamp)"))
 }
 
-// Try runs fn in a local transaction that also records the branch as tried, and
-// commits it. ErrSuspended means that fn was not run. After any other error, too,
-// the global transaction must roll back: the commit may or may not have happened,
-// and Cancel finds out.
+// Try runs fn in a local transaction that also records the branch as tried, and commits it. It returns ErrSuspended
+// without running fn if the branch was tried or canceled before.
+//
+// After any error, the global transaction must roll back. The local commit may or may not have happened, and Cancel
+// finds that out from the record.
 func (f *Fence) Try(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error) error {
 	begun := false
 	existing, err := f.try(ctx, b, func(tx *sql.Tx) error {
@@ -156,7 +165,8 @@ func (f *Fence) Try(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error)
 // try inserts the branch's record and runs fn, in one local transaction. If the insert fails and the branch already has
 // a record, try returns that record's status together with the error.
 func (f *Fence) try(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error) (existing status, err error) {
-	if !f.postgres && !f.sharded && !f.probed.Swap(true) { // the one proxy for PostgreSQL rejects the fence's statements
+	if !f.postgres && !f.sharded && !f.probed.Swap(true) {
+		// PostgreSQL needs no check: its only known sharding proxy rejects the fence's statements.
 		shardproxy.Warn(outside(ctx), f.db, false, f.table)
 	}
 	insertFailed := false
@@ -173,10 +183,9 @@ func (f *Fence) try(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error)
 	return existing, err
 }
 
-// Confirm runs fn in a local transaction that also records the branch as
-// committed. It returns nil without running fn when that has happened before,
-// ErrNotTried without a record, and an ErrContradiction that is tcc.Unretryable
-// when the branch was cancelled.
+// Confirm runs fn in a local transaction that also records the branch as committed. If the branch is already confirmed,
+// it returns nil without running fn. It returns ErrNotTried if the branch has no record. If the branch was canceled, it
+// returns ErrContradiction, marked as tcc.Unretryable.
 func (f *Fence) Confirm(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error) error {
 	found, err := f.end(ctx, b, committed, fn)
 	if err == nil && !found {
@@ -188,7 +197,8 @@ func (f *Fence) Confirm(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) er
 	return nil
 }
 
-// confirmed is nil when a branch that is not tried was confirmed before.
+// confirmed determines the result of a confirm that found no record with the status tried. It returns nil if the branch
+// was already confirmed, and otherwise an error that explains why it cannot be confirmed.
 func (f *Fence) confirmed(ctx context.Context, b rm.Branch) error {
 	s, err := f.readStatus(ctx, b)
 	switch {
@@ -202,10 +212,9 @@ func (f *Fence) confirmed(ctx context.Context, b rm.Branch) error {
 	return ErrNotTried
 }
 
-// Cancel runs fn in a local transaction that also records the branch as rolled
-// back. It returns nil without running fn when that has happened before. Without
-// a record it leaves one that keeps a late try out, and does not run fn. When the
-// branch was confirmed it returns an ErrContradiction that is tcc.Unretryable.
+// Cancel runs fn in a local transaction that also records the branch as rolled back. If the branch is already canceled,
+// it returns nil without running fn. If the branch has no record, Cancel does not run fn, but inserts a record that
+// blocks a late try. If the branch was confirmed, it returns ErrContradiction, marked as tcc.Unretryable.
 func (f *Fence) Cancel(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error) error {
 	if err := f.cancel(ctx, b, fn); err != nil {
 		return fmt.Errorf("cancel of branch %d of %s: %w", b.ID, b.XID, err)
@@ -243,8 +252,8 @@ func (f *Fence) cancel(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) err
 	return err
 }
 
-// end moves a tried branch to status s and runs fn, in one local transaction.
-// found is false, fn not run and nothing committed when the branch is not tried.
+// end changes the branch's status from tried to s and runs fn, in one local transaction. If the branch has no record
+// with the status tried, end returns found == false, and neither runs fn nor commits.
 func (f *Fence) end(ctx context.Context, b rm.Branch, s status, fn func(tx *sql.Tx) error) (found bool, err error) {
 	err = f.inTx(ctx, b, func(tx *sql.Tx) error {
 		where, key := f.recordOf(b)
@@ -269,10 +278,10 @@ func (f *Fence) end(ctx context.Context, b rm.Branch, s status, fn func(tx *sql.
 // errConcurrentEnd means that another call changed the record between cancel's read and its update.
 var errConcurrentEnd = errors.New("another order is ending the branch at this moment; repeat this order")
 
-// errUnchanged ends a local transaction that has changed nothing.
+// errUnchanged makes inTx roll back when the UPDATE in end matched no record. It is never returned to the user.
 var errUnchanged = errors.New("nothing to change")
 
-// remedied says what to do if the table is missing.
+// remedied adds advice on creating the fence table to err, if err says that the table does not exist.
 func remedied(err error) error {
 	if sqlerr.NoTable(err) {
 		return fmt.Errorf("%w; create the table with `qiao fence-table`, fence.CreateTable or a script of script/client/tcc/db", err)
@@ -334,7 +343,8 @@ func scanIfFound(row *sql.Row, dest any) error {
 	return nil
 }
 
-// inTx runs fn in a local transaction, which a panic of fn rolls back.
+// inTx runs fn in a local transaction that is outside of the global transaction. It commits if fn returns nil, and
+// rolls back if fn fails or panics.
 func (f *Fence) inTx(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error) error {
 	owner := b.XID
 	if strings.HasPrefix(b.XID, stepPrefix) { // not a real XID: the saga's global transaction, if any, is in ctx
@@ -361,8 +371,8 @@ func (f *Fence) begin(ctx context.Context) (*sql.Tx, error) {
 	return f.db.BeginTx(ctx, nil)
 }
 
-// outside hides the global transaction: the fence compensates for what happens
-// here, so a data source that would undo it too must not see it.
+// outside returns a context without the global transaction. The action's cancel undoes the work done under the fence,
+// so an AT or XA data source must not see the global transaction and undo that work a second time.
 func outside(ctx context.Context) context.Context { return xid.Settling(ctx, xid.Owner(ctx)) }
 
 func now() string { return time.Now().UTC().Format(timeFormat) }

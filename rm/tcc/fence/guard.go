@@ -20,15 +20,16 @@ import (
 type Action[T any] struct {
 	Name                 string
 	Try, Confirm, Cancel func(ctx context.Context, tx *sql.Tx, arg T) error
-	// TryTimeout, Timeout and Retry are those of a tcc.Action.
+	// TryTimeout, Timeout and Retry have the same meaning as in tcc.Action.
 	TryTimeout, Timeout time.Duration
 	Retry               tcc.Retry
-	// ShardKey returns the shard key of the rows that the functions change. A fence of NewSharded needs it, and others
-	// ignore it. The result must depend on arg alone.
+	// ShardKey returns the shard key of the rows that the functions change. The result must depend only on arg. A fence
+	// from NewSharded requires ShardKey, and other fences ignore it.
 	ShardKey func(arg T) any
 }
 
-// Guard returns a, fenced by f, for tcc.Register. It panics if f needs a ShardKey that a lacks.
+// Guard wraps the functions of a so that they run under the fence f, and returns an action to pass to tcc.Register. It
+// panics if f is sharded and needs a ShardKey, but a has none.
 func Guard[T any](f *Fence, a Action[T]) tcc.Action[T] {
 	fenceOf := chooseShard(f, a.Name, a.ShardKey)
 	return tcc.Action[T]{
@@ -42,25 +43,26 @@ func Guard[T any](f *Fence, a Action[T]) tcc.Action[T] {
 	}
 }
 
-// Call is a compensation.Action whose functions work in a local transaction that
-// the fence begins and commits, as those of an Action do.
+// Call is a compensation.Action whose functions work in a local transaction that the fence begins and commits. The
+// functions follow the same rules as in Action.
 type Call[T, R any] struct {
 	Name       string
 	Call       func(ctx context.Context, tx *sql.Tx, arg T) (R, error)
 	Compensate func(ctx context.Context, tx *sql.Tx, arg T) error
-	// CallTimeout, Timeout and Retry are those of a compensation.Action.
+	// CallTimeout, Timeout and Retry have the same meaning as in compensation.Action.
 	CallTimeout, Timeout time.Duration
 	Retry                compensation.Retry
-	// ShardKey is that of an Action.
+	// ShardKey has the same meaning as in Action.
 	ShardKey func(arg T) any
 }
 
-// GuardCall returns c, fenced by f, for compensation.Register: its compensation
-// acts once, does nothing for a call that has not run, and keeps out one that
-// comes late. (Java 2.5's useFence guards the call alone, not the compensation.)
+// GuardCall wraps the functions of c so that they run under the fence f, and returns an action to pass to
+// compensation.Register. The compensation then takes effect at most once, and does nothing if the call has not run. A
+// call that arrives after its compensation is refused. (In Java Seata 2.5, useFence guards only the call and not the
+// compensation.)
 //
-// A call's record stands for as long as the call does; CleanerConfig.Ended lets it
-// go after the transaction's end.
+// The record of a call that was never compensated stays in the table. Set CleanerConfig.Ended to delete such records
+// after their transactions have ended.
 func GuardCall[T, R any](f *Fence, c Call[T, R]) compensation.Action[T, R] {
 	fenceOf := chooseShard(f, c.Name, c.ShardKey)
 	f.calls.add(c.Name)
@@ -80,8 +82,9 @@ func GuardCall[T, R any](f *Fence, c Call[T, R]) compensation.Action[T, R] {
 	return a
 }
 
-// chooseShard returns a function that finds the fence for an action's argument. A missing key is reported at start-up,
-// because it would fail the cancel of a branch as well as its try.
+// chooseShard returns a function that selects the fence for an action's argument. It panics if a required shardKey
+// function is missing. That mistake must be caught at startup, because at run time it would make both the try and the
+// cancel of a branch fail.
 func chooseShard[T any](f *Fence, name string, shardKey func(T) any) func(T) *Fence {
 	sharded := f != nil && f.sharded
 	if sharded && shardKey != nil {
@@ -93,8 +96,8 @@ func chooseShard[T any](f *Fence, name string, shardKey func(T) any) func(T) *Fe
 	return func(T) *Fence { return f }
 }
 
-// guard wraps one function of an action; it leaves a missing one missing, for
-// tcc.Register to complain of.
+// guard wraps fn so that it runs through phase, which is Fence.Try, Fence.Confirm or Fence.Cancel. If fn is nil, guard
+// returns nil, so that tcc.Register reports the missing function.
 func guard[T any](
 	fenceOf func(T) *Fence,
 	phase func(*Fence, context.Context, rm.Branch, func(*sql.Tx) error) error,
@@ -109,8 +112,9 @@ func guard[T any](
 	}
 }
 
-// guardTry is guard for phase one. On a sharded fence it also checks each argument that phase two may get. With another
-// shard key, the cancel would find no record, and report success.
+// guardTry wraps the phase-one function of an action, as guard does. On a sharded fence it also checks that phase two
+// will get the same shard key, both from the original argument and from any argument passed to Share. With a different
+// key, the cancel would find no record and wrongly report success.
 func guardTry[T any](fenceOf func(T) *Fence, fn func(context.Context, *sql.Tx, T) error) func(context.Context, T) error {
 	try := guard(fenceOf, (*Fence).Try, fn)
 	if try == nil {
@@ -140,7 +144,7 @@ func guardTry[T any](fenceOf func(T) *Fence, fn func(context.Context, *sql.Tx, T
 	}
 }
 
-// storeAndLoad returns an argument as phase two gets it from the coordinator.
+// storeAndLoad encodes and decodes arg, to obtain the value that phase two would receive from the coordinator.
 func storeAndLoad[T any](arg any) (loaded T, err error) {
 	data, err := action.Encode(action.Environment{}, arg)
 	if err != nil {

@@ -43,6 +43,7 @@ func NewSharded(ctx context.Context, db *sql.DB, table string, businessTables ..
 	return f, nil
 }
 
+// checkPlacement returns an error unless Arana shards the fence table and all businessTables by the same rule.
 func (f *Fence) checkPlacement(ctx context.Context, businessTables []string) error {
 	if len(businessTables) == 0 {
 		return errors.New("name the tables that the actions change")
@@ -72,8 +73,9 @@ func (f *Fence) checkPlacement(ctx context.Context, businessTables []string) err
 	return nil
 }
 
-// checkInterpolation refuses a driver that prepares statements with arguments. Arana prepares each execution on the
-// shard and never closes it, until the shard refuses the prepared statements of all programs.
+// checkInterpolation returns an error if the driver uses prepared statements for queries with arguments. Arana prepares
+// a new statement on the shard for each execution, and never closes it. The shard would eventually reach its limit, and
+// refuse prepared statements from all programs.
 func (f *Fence) checkInterpolation(ctx context.Context) error {
 	conn, err := f.db.Conn(ctx)
 	if err != nil {
@@ -82,7 +84,7 @@ func (f *Fence) checkInterpolation(ctx context.Context) error {
 	defer conn.Close()
 	return conn.Raw(func(raw any) error {
 		if queryer, ok := raw.(driver.QueryerContext); ok {
-			// Arana answers this itself, so that a fault of a shard's connection cannot fail it.
+			// Arana handles this query itself, so a broken connection to a shard cannot make it fail.
 			rows, err := queryer.QueryContext(ctx, "SHOW DATABASES LIKE ?", []driver.NamedValue{{Ordinal: 1, Value: "%"}})
 			if err == nil {
 				return rows.Close()
@@ -95,8 +97,9 @@ func (f *Fence) checkInterpolation(ctx context.Context) error {
 	})
 }
 
-// Shard returns the fence for calls whose rows have a shard key, an integer or a string. All phases of a branch must
-// use the same key. Unless f comes from NewSharded, Shard returns f, so that one program runs with and without Arana.
+// Shard returns the fence to use for calls whose rows have the given shard key, which is an integer or a string. All
+// phases of a branch must use the same key. If f does not come from NewSharded, Shard returns f, so the same program
+// runs with and without Arana.
 func (f *Fence) Shard(key any) *Fence {
 	if !f.sharded {
 		return f
@@ -104,8 +107,8 @@ func (f *Fence) Shard(key any) *Fence {
 	return &Fence{db: f.db, table: f.table, calls: f.calls, sharded: true, shardKey: key}
 }
 
-// whereOnAllShards returns the WHERE clause for a condition without a shard key. Arana refuses such a condition, but
-// sends one that excludes a key to all shards.
+// whereOnAllShards returns a WHERE clause for a condition that has no shard key. Arana refuses such a condition, so a
+// sharded fence adds a "shard_key <> …" test that every record passes. Arana then sends the statement to all shards.
 func (f *Fence) whereOnAllShards(condition string) string {
 	if !f.sharded {
 		return " WHERE " + condition
@@ -113,13 +116,15 @@ func (f *Fence) whereOnAllShards(condition string) string {
 	return " WHERE " + shardColumn + " <> 'no record has this key' AND (" + condition + ")"
 }
 
-// beginAttempts is how often beginOnShard tries. Each failure makes Arana discard one broken connection of its pool.
+// beginAttempts is the maximum number of attempts in beginOnShard. Each failed attempt makes Arana discard one broken
+// connection from its pool.
 const beginAttempts = 20
 
-// beginOnShard begins a local transaction on a connection between Arana and the shard that is known to work.
+// beginOnShard begins a local transaction and tests Arana's connection to the shard. If the test fails, it retries.
 //
-// Arana 0.2.0 returns a connection to its pool without reading the shard's answer to ROLLBACK. The next transaction
-// on it fails, or gets the answer of the previous statement for each of its own, such as a wrong count of changed rows.
+// The test works around a bug in Arana 0.2.0, which returns a connection to its pool without reading the shard's
+// response to ROLLBACK. The next transaction on that connection either fails, or receives the previous statement's
+// response for each statement, and so may see a wrong count of changed rows.
 func (f *Fence) beginOnShard(ctx context.Context) (*sql.Tx, error) {
 	if f.shardKey == nil {
 		return nil, errNoShardKey
@@ -140,8 +145,8 @@ func (f *Fence) beginOnShard(ctx context.Context) (*sql.Tx, error) {
 	}
 }
 
-// echo has the shard return a random text, which proves that the connection has no unread answer. The condition is
-// a contradiction, so the query reads no row, and does not start the transaction's snapshot.
+// echo makes the shard return a random string, which proves that the connection has no unread response. The query's
+// condition can never be true, so the query reads no row and does not start the transaction's snapshot.
 func (f *Fence) echo(ctx context.Context, tx *sql.Tx) error {
 	sent := rand.Text()
 	var received string

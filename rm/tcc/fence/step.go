@@ -13,8 +13,9 @@ import (
 )
 
 const (
-	// stepPrefix starts the xid and the action_name of a step's record. In the xid it separates steps from branches. In
-	// the action_name it keeps CleanCalls, also that of earlier releases, from taking a step for a call of the same name.
+	// stepPrefix is the prefix of the xid and action_name columns in the record of a saga step. In xid, it
+	// distinguishes steps from branches. In action_name, it keeps CleanCalls (including that of earlier releases) from
+	// mistaking a step for a compensable call of the same name.
 	stepPrefix = "saga-step/"
 	// compensationSuffix ends the idempotency key that the saga engine gives to a compensation.
 	compensationSuffix = ":undo"

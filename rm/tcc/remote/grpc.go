@@ -14,17 +14,20 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/barrier"
 )
 
-// A unary call is one message there and one back, each behind five bytes: whether
-// it is compressed, and its length. net/http's HTTP/2 is all it needs; grpc-go
-// would weigh more than the rest of the SDK.
+// grpcPrefix is the size of the header before each gRPC message: one byte for the compression flag, and four for the
+// length.
+//
+// A unary call is just one message in each direction, so this package implements it with the HTTP/2 client of net/http.
+// grpc-go would be larger than all the rest of the SDK.
 const grpcPrefix = 5
 
-// statusAborted is the status by which a participant refuses, as in DTM.
+// gRPC status codes. A participant refuses a call with ABORTED, the same convention as in the DTM transaction manager.
 const (
 	statusOK      = 0
 	statusAborted = 10
 )
 
+// invokeGRPC sends c.Body as a unary gRPC call, and returns the response message.
 func (p *Participants) invokeGRPC(ctx context.Context, u *url.URL, b barrier.Barrier, c Call) ([]byte, error) {
 	message := make([]byte, grpcPrefix, grpcPrefix+len(c.Body))
 	binary.BigEndian.PutUint32(message[1:], uint32(len(c.Body)))
@@ -48,7 +51,7 @@ func (p *Participants) invokeGRPC(ctx context.Context, u *url.URL, b barrier.Bar
 	r.Header.Set("Content-Type", "application/grpc")
 	r.Header.Set("Te", "trailers")
 	if deadline, ok := ctx.Deadline(); ok {
-		const most = 99_999_999 // eight digits
+		const most = 99_999_999 // gRPC allows at most eight digits
 		r.Header.Set("Grpc-Timeout", fmt.Sprintf("%dm", min(max(time.Until(deadline).Milliseconds(), 1), most)))
 	}
 	response, body, err := exchange(p.grpc, r)
@@ -64,8 +67,8 @@ func (p *Participants) invokeGRPC(ctx context.Context, u *url.URL, b barrier.Bar
 	return unframe(body)
 }
 
-// grpcStatus reads how the call ended: from the trailers, or from the headers of
-// an answer that has nothing else.
+// grpcStatus converts the response's gRPC status to an error, or to nil for OK. The status is normally in the trailers,
+// but a response without a body has it in the headers.
 func grpcStatus(r *http.Response) error {
 	text, message := r.Trailer.Get("Grpc-Status"), r.Trailer.Get("Grpc-Message")
 	if text == "" {
@@ -87,7 +90,7 @@ func grpcStatus(r *http.Response) error {
 	return fmt.Errorf("it answered with gRPC status %d: %s", code, reason([]byte(message)))
 }
 
-// unframe takes the one message out of an answer.
+// unframe returns the single gRPC message in a response body, without its header.
 func unframe(body []byte) ([]byte, error) {
 	switch {
 	case len(body) < grpcPrefix:

@@ -13,8 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/barrier"
 )
 
-// maxAnswer bounds what is read of a participant's answer, and maxReason what of
-// it becomes part of an error, in bytes.
+// maxAnswer is the largest response body that is accepted from a participant. maxReason is how much of a body is quoted
+// in an error. Both are in bytes.
 const (
 	maxAnswer = 4 << 20
 	maxReason = 400
@@ -40,7 +40,8 @@ func (p *Participants) invokeHTTP(ctx context.Context, u *url.URL, b barrier.Bar
 	return body, fmt.Errorf("it answered %s: %s", response.Status, reason(body))
 }
 
-// exchange sends a request and reads the whole answer, or of a failure the beginning.
+// exchange sends a request and reads the response body. For a 2xx status, the body must be complete and within
+// maxAnswer. For any other status, exchange returns as much of the body as it could read.
 func exchange(client *http.Client, r *http.Request) (*http.Response, []byte, error) {
 	response, err := client.Do(r)
 	if err != nil {
@@ -49,7 +50,7 @@ func exchange(client *http.Client, r *http.Request) (*http.Response, []byte, err
 	defer response.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(response.Body, maxAnswer+1))
 	switch {
-	case response.StatusCode/100 != 2: // the status counts, however long the text is and wherever it ends
+	case response.StatusCode/100 != 2: // An error status must be reported even if its body is too long or was cut off.
 		return response, body, nil
 	case err != nil:
 		return nil, nil, fmt.Errorf("read the answer: %w", err)

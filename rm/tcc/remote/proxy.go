@@ -12,12 +12,15 @@ import (
 	"strings"
 )
 
-// proxyKey has the proxy through which a gRPC connection without TLS is tunnelled.
+// proxyKey is the context key for the HTTP proxy through which dial tunnels a gRPC connection without TLS.
 type proxyKey struct{}
 
-// proxied notes the environment's HTTP proxy for a gRPC target without TLS. net/http would
-// speak HTTP/2 to the proxy itself, which takes HTTP/1. As other gRPC clients do, the call
-// goes through a tunnel, for which HTTPS_PROXY counts first. SOCKS is a tunnel by itself.
+// proxied returns a context that carries the environment's HTTP proxy, if there is one for this gRPC target without
+// TLS. dial then opens a CONNECT tunnel through the proxy, as other gRPC clients do. Without the tunnel, net/http would
+// speak HTTP/2 directly to the proxy, which expects HTTP/1.
+//
+// HTTPS_PROXY takes precedence over HTTP_PROXY. A SOCKS proxy needs no special handling, because it is already a
+// tunnel.
 func proxied(ctx context.Context, target *url.URL) (context.Context, error) {
 	for _, scheme := range []string{"https", "http"} {
 		proxy, err := http.ProxyFromEnvironment(&http.Request{URL: &url.URL{Scheme: scheme, Host: target.Host}})
@@ -31,21 +34,22 @@ func proxied(ctx context.Context, target *url.URL) (context.Context, error) {
 	return ctx, nil
 }
 
-// proxyOf is the proxy that net/http deals with: for TLS any, else SOCKS.
+// proxyOf is the Proxy function of the gRPC transport. It lets net/http handle any proxy for a TLS connection, but only
+// a SOCKS proxy for a connection without TLS. HTTP proxies for those connections are handled by dial.
 func proxyOf(r *http.Request) (*url.URL, error) {
 	if r.Context().Value(proxyKey{}) != nil {
 		return nil, nil
 	}
 	proxy, err := http.ProxyFromEnvironment(r)
 	if proxy != nil && r.URL.Scheme == "http" && strings.HasPrefix(proxy.Scheme, "http") {
-		return nil, nil // Config.DirectGRPC
+		return nil, nil // Config.DirectGRPC is set: bypass the HTTP proxy
 	}
 	return proxy, err
 }
 
 const bypassProxy = "; to connect directly, name the participant in NO_PROXY or set remote.Config.DirectGRPC"
 
-// dial connects to address, through the tunnel that ctx names if any.
+// dial connects to address. If ctx carries a proxy (see proxied), the connection is a tunnel through that proxy.
 func dial(ctx context.Context, network, address string) (net.Conn, error) {
 	proxy, tunnelled := ctx.Value(proxyKey{}).(*url.URL)
 	if !tunnelled {
@@ -70,7 +74,7 @@ func dial(ctx context.Context, network, address string) (net.Conn, error) {
 func dialProxy(ctx context.Context, proxy *url.URL) (net.Conn, error) {
 	port := proxy.Port()
 	if port == "" {
-		port = proxy.Scheme // the service of that name
+		port = proxy.Scheme // net resolves "http" and "https" to their default ports
 	}
 	address := net.JoinHostPort(proxy.Hostname(), port)
 	if proxy.Scheme == "https" {
@@ -79,8 +83,8 @@ func dialProxy(ctx context.Context, proxy *url.URL) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", address)
 }
 
-// tunnel asks the proxy for a connection to address. What comes after its answer is read
-// from the reader.
+// tunnel sends a CONNECT request for address to the proxy. All further reads must use the returned reader, because it
+// may have buffered data that follows the proxy's response.
 func tunnel(conn net.Conn, proxy *url.URL, address string) (*bufio.Reader, error) {
 	r := &http.Request{Method: http.MethodConnect, URL: &url.URL{Opaque: address}, Host: address, Header: make(http.Header)}
 	if user := proxy.User; user != nil {
@@ -101,7 +105,7 @@ func tunnel(conn net.Conn, proxy *url.URL, address string) (*bufio.Reader, error
 	return reader, nil
 }
 
-// tunnelConn reads what the proxy's answer was followed by.
+// tunnelConn is a connection through a proxy. It reads through the buffered reader that tunnel returned.
 type tunnelConn struct {
 	net.Conn
 	reader *bufio.Reader

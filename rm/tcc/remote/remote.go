@@ -15,44 +15,46 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/barrier"
 )
 
-// ErrRefused means that the participant answered that it will never do what was asked: 409 Conflict, or the gRPC
-// status ABORTED. After a try, roll back.
+// ErrRefused means that the participant has permanently refused the operation, with 409 Conflict or the gRPC status
+// ABORTED. If a try is refused, roll the transaction back.
 var ErrRefused = errors.New("the participant refuses")
 
-// Config describes the calls of one application.
+// Config holds an application's settings for calls to remote participants.
 type Config struct {
-	// Name is the resource id: equal in all processes of the application, and in
-	// no other. Required; at most 64 bytes.
+	// Name is the resource ID. It must be the same in all processes of the application, and no other application may
+	// use it. It is required, and has at most 64 bytes.
 	Name string
-	// Client calls http and https URLs. Its redirects are not followed. Nil means
-	// one of this package's own.
+	// Client is the HTTP client for http and https URLs. Redirects are never followed. If it is nil, this package
+	// creates a client.
 	Client *http.Client
-	// TLS is for grpcs URLs, and for https without a Client. Nil means defaults.
+	// TLS is the TLS configuration for grpcs URLs, and for https URLs if Client is nil. Nil means the default
+	// configuration.
 	TLS *tls.Config
 	// DirectGRPC connects to grpc:// URLs directly, not through the HTTP proxy that HTTPS_PROXY or HTTP_PROXY names.
 	DirectGRPC bool
-	// TryTimeout ends a try; zero leaves it the transaction's time-out. Timeout ends one call of confirm or cancel;
-	// default 10 s. Retry says how these two are retried; see tcc.Action.
+	// TryTimeout is the timeout of a try. If it is zero, only the transaction's timeout applies.
+	//
+	// Timeout is the timeout of each call of confirm or cancel. Default 10 s.
 	TryTimeout, Timeout time.Duration
-	Retry               tcc.Retry
-	// Allow, when not nil, is asked before every URL is called, in all three
-	// operations; an error refuses the call. Use it where URLs come from outside.
+	// Retry says how confirm and cancel are retried. See tcc.Action.
+	Retry tcc.Retry
+	// Allow, if not nil, is called to approve the URL before every try, confirm and cancel. If it returns an error, the
+	// URL is not called. Set it if the URLs come from an untrusted source.
 	Allow func(u *url.URL) error
 }
 
-// Call is one call of a participant.
+// Call describes one use of a participant: the URLs of its three operations, and the body to send to them.
 type Call struct {
-	// Try, Confirm and Cancel are URLs of the schemes http, https, grpc and grpcs;
-	// the latter two, over HTTP/2 without and with TLS, have the form
-	// grpc://host:port/package.Service/Method. All required.
+	// Try, Confirm and Cancel are the URLs of the three operations, and are all required. The scheme is http, https,
+	// grpc (HTTP/2 without TLS) or grpcs (HTTP/2 with TLS). A gRPC URL has the form
+	// grpc://host:port/package.Service/Method.
 	Try     string `json:"try"`
 	Confirm string `json:"confirm"`
 	Cancel  string `json:"cancel"`
-	// Body is sent with all three: by POST over HTTP, as the one message of a
-	// unary call over gRPC. A coordinator keeps it, and so bounds it to about 45
-	// kB: pass references to what is larger.
+	// Body is sent with all three operations, as the body of an HTTP POST or as the message of a unary gRPC call. The
+	// coordinator stores it with the branch, which limits it to about 45 kB. For larger data, send a reference.
 	Body []byte `json:"body,omitempty"`
-	// ContentType is that of Body over HTTP. Default application/json.
+	// ContentType is the content type of Body in HTTP calls. Default application/json.
 	ContentType string `json:"contentType,omitempty"`
 }
 
@@ -81,18 +83,19 @@ func parse(text string) (*url.URL, error) {
 	return u, nil
 }
 
-// Participants calls services that know no coordinator. It is safe for concurrent use.
+// Participants calls HTTP and gRPC services that take part in TCC without a connection to the coordinator. It is safe
+// for concurrent use.
 type Participants struct {
 	cfg    Config
 	handle *tcc.Handle[Call]
 	web    *http.Client
 	grpc   *http.Client
-	// transports are those of this package's own.
+	// transports lists the transports that this package has created, for Close.
 	transports []*redial.Transport
 }
 
-// Register makes the application's calls known to the coordinator, which can then
-// ask this process to confirm and cancel them. Errors are those of tcc.Register.
+// Register registers a TCC resource for the application's remote calls, so that the coordinator can ask this process to
+// confirm and cancel them. It returns the same errors as tcc.Register.
 func Register(ctx context.Context, c rm.Coordinator, cfg Config) (*Participants, error) {
 	if len(cfg.Name) > 64 {
 		return nil, fmt.Errorf("register remote participants: Name has %d bytes: at most 64 fit into a fence table", len(cfg.Name))
@@ -117,6 +120,7 @@ func Register(ctx context.Context, c rm.Coordinator, cfg Config) (*Participants,
 	return p, nil
 }
 
+// connect creates the HTTP and gRPC clients. It does not open any connection yet.
 func (p *Participants) connect() {
 	own := func(settings func(*http.Transport)) *http.Client {
 		t := &http.Transport{
@@ -139,32 +143,36 @@ func (p *Participants) connect() {
 	} else {
 		p.web = own(func(t *http.Transport) { t.Protocols.SetHTTP1(true) })
 	}
-	for _, c := range []*http.Client{p.web, p.grpc} { // a POST that is redirected may become a GET
+	for _, c := range []*http.Client{p.web, p.grpc} { // Never follow redirects, because a redirected POST may become a GET.
 		c.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	}
 }
 
-// Close closes idle connections of this package's own. The resource stays
-// registered.
+// Close closes the idle connections of the clients that this package has created. The resource stays registered with
+// the coordinator.
 func (p *Participants) Close() {
 	for _, t := range p.transports {
 		t.CloseIdleConnections()
 	}
 }
 
+// answerKey is the context key of the *[]byte in which try stores the participant's response for Call.
 type answerKey struct{}
 
-// Call registers a branch of the transaction that ctx carries, calls the
-// participant's try in it, and returns what it answered: the body, or the message
-// of gRPC. If it fails, the transaction must be rolled back: return the error from
-// the function given to tm.Run. Errors are those of tcc.Handle.Try, ErrRefused
-// among them. The participant must know repeated, missing and late calls apart by
-// the barrier headers.
+// Call registers a branch of the global transaction that ctx carries, and calls the participant's try for that branch.
+// It returns the HTTP response body or the gRPC response message.
+//
+// If Call fails, the transaction must be rolled back: return the error from the function given to tm.Run. The errors
+// are those of tcc.Handle.Try, and include ErrRefused.
+//
+// The participant must use the barrier headers to detect repeated, missing and late calls.
 func (p *Participants) Call(ctx context.Context, c Call) ([]byte, error) {
 	if err := c.validate(); err != nil {
 		return nil, fmt.Errorf("call of a remote participant: %w", err)
 	}
-	for _, target := range []string{c.Try, c.Confirm, c.Cancel} { // else there would be a branch that nobody can end
+	for _, target := range []string{c.Try, c.Confirm, c.Cancel} {
+		// Check all three URLs before the branch is registered. Otherwise the branch might be impossible to confirm or
+		// cancel.
 		if _, err := p.allowed(target); err != nil {
 			return nil, fmt.Errorf("call of a remote participant: %w", err)
 		}
@@ -182,7 +190,7 @@ func (p *Participants) try(ctx context.Context, c Call) error {
 	return err
 }
 
-// end confirms or cancels. A participant that refuses needs a person.
+// end calls the participant's confirm or cancel. A refusal is not retried, and needs an operator.
 func (p *Participants) end(ctx context.Context, op barrier.Op, target string, c Call) error {
 	_, err := p.invoke(ctx, op, target, c)
 	if errors.Is(err, ErrRefused) {
@@ -191,7 +199,7 @@ func (p *Participants) end(ctx context.Context, op barrier.Op, target string, c 
 	return err
 }
 
-// allowed parses a URL that may be called.
+// allowed parses target and checks it with Config.Allow.
 func (p *Participants) allowed(target string) (*url.URL, error) {
 	u, err := parse(target)
 	if err != nil || p.cfg.Allow == nil {

@@ -1,8 +1,10 @@
-// Package fromtext remembers which values of a state machine arrived as text, such as the body 0 of a text/plain
-// response or a 64-bit integer in protobuf's JSON form. A machine may compare such a value with 0 or with '0'.
+// Package fromtext remembers which values of a state machine arrived as text. Examples are the body 0 of a text/plain
+// response, and a 64-bit integer in protobuf's JSON form. A machine may compare that body with either 0 or '0', and
+// both comparisons must be true.
 //
-// Within the engine such a value is a Scalar. Applications and stores never see one: they get the plain value, and
-// beside it travels its text view, the same tree with a string in place of each Scalar.
+// Within the engine, a value that arrived as text is a [Scalar]. Applications and stores never see a Scalar. [Split]
+// gives them the plain value and, separately, its text view: the same tree with the original string in place of each
+// Scalar. For example, the plain value {"id": 7} may have the view {"id": "7"}. [Join] combines the two again.
 package fromtext
 
 import (
@@ -20,7 +22,8 @@ type Scalar struct {
 	Text  string
 }
 
-// Join returns plain with a Scalar wherever view has the text of the value. A view of something else changes nothing.
+// Join combines a plain value with its text view. It returns plain with a Scalar at each position where view has a
+// string that parses to the plain value. Parts of view that do not match plain are ignored.
 func Join[T any](plain T, view any) T {
 	joined, _ := join(plain, view).(T)
 	return joined
@@ -106,11 +109,12 @@ func replace(v any, with func(Scalar) any) any {
 	return v
 }
 
-// Call carries text views between the engine and an invoker, past any wrapper of the application.
+// Call passes text views between the engine and an invoker. It travels in the context, so that it passes through any
+// wrapper that the application has put around the invoker.
 type Call struct {
-	// Input is the view of the request's Input.
+	// Input is the text view of the request's Input.
 	Input any
-	// SetResult takes the view of the result.
+	// SetResult gives the text view of the result to the engine.
 	SetResult func(view any)
 }
 
@@ -121,7 +125,8 @@ func NewContext(ctx context.Context, c Call) context.Context {
 	return context.WithValue(ctx, callKey{}, c)
 }
 
-// FromContext returns the Call of a context, or one without effect.
+// FromContext returns the Call that a context carries. If there is none, it returns a Call whose SetResult does
+// nothing.
 func FromContext(ctx context.Context) Call {
 	if c, ok := ctx.Value(callKey{}).(Call); ok {
 		return c

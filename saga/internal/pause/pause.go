@@ -1,4 +1,5 @@
-// Package pause lets the simulator hold an engine's polls, so that months can pass without millions of rounds.
+// Package pause lets the saga simulator suspend an engine's polling loops, so that months of virtual time can pass
+// without millions of polls. The simulator installs a hook with [With], and each loop calls [Point].
 package pause
 
 import (
@@ -13,7 +14,8 @@ func With(ctx context.Context, hold func(interval time.Duration)) context.Contex
 	return context.WithValue(ctx, key{}, hold)
 }
 
-// Point comes before each round of a poll. It does nothing unless the context is from With.
+// Point calls the hook that With has put into ctx, and does nothing if there is none. A polling loop calls Point before
+// each round, with the loop's interval.
 func Point(ctx context.Context, interval time.Duration) {
 	if hold, ok := ctx.Value(key{}).(func(time.Duration)); ok {
 		hold(interval)

@@ -19,8 +19,11 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// ServerMiddleware runs handlers in the transaction of their caller, and adds a receipt to each reply.
-// Add it after the recovery middleware, so that it sees panics. It trusts the XID, so keep it off public routes.
+// ServerMiddleware runs handlers in the global transaction of their caller, and adds a receipt to each reply. The
+// receipt identifies the handler's work, so that the commit can verify that the caller knows about that work.
+//
+// Add it after the recovery middleware, so that it sees panics. It trusts the XID in the request, so do not use it on
+// public routes.
 func ServerMiddleware(policy carry.Policy) app.HandlerFunc {
 	return func(ctx context.Context, c *app.RequestContext) {
 		ctx, in, err := policy.Serve(ctx, carry.Headers(headerMap(c.Request.Header.VisitAll)))
@@ -28,10 +31,12 @@ func ServerMiddleware(policy carry.Policy) app.HandlerFunc {
 			c.AbortWithMsg(err.Error(), http.StatusBadRequest)
 			return
 		}
-		// A handler that flushes sends this receipt. If the handler fails afterwards, Run revokes it at the coordinator.
+		// If the handler flushes its response early, this provisional receipt is sent. If the handler fails afterwards,
+		// Run revokes the receipt at the coordinator.
 		c.Header(carry.KeyReceipt, in.Provisional())
 		var receipt string
-		defer func() { c.Header(carry.KeyReceipt, receipt) }() // after a panic, the empty value deletes the header
+		// After a panic the receipt is empty, which deletes the header.
+		defer func() { c.Header(carry.KeyReceipt, receipt) }()
 		receipt, err = in.Run(ctx, func() error {
 			c.Next(ctx)
 			return nil
@@ -42,14 +47,15 @@ func ServerMiddleware(policy carry.Policy) app.HandlerFunc {
 	}
 }
 
-// ClientMiddleware makes a client's requests join the transaction of their context. The work of a reply counts if its
-// status is below 400. Add it before any middleware that retries, so that only the last reply counts.
+// ClientMiddleware propagates the transaction in a request's context to the server. If the reply's status is below 400,
+// the server's work is accepted as part of the transaction. Add this middleware before any middleware that retries, so
+// that only the last reply is accepted.
 func ClientMiddleware(next client.Endpoint) client.Endpoint {
 	return func(ctx context.Context, req *protocol.Request, resp *protocol.Response) error {
 		if xid.Owner(ctx) == "" {
 			return next(ctx, req, resp)
 		}
-		if resp == nil { // the caller ignores the reply, but the commit needs its receipt
+		if resp == nil { // The caller ignores the reply, but the commit needs the receipt in it.
 			resp = protocol.AcquireResponse()
 			defer protocol.ReleaseResponse(resp)
 		}
@@ -84,7 +90,7 @@ func takeReceipt(call *carry.Outgoing, resp *protocol.Response) error {
 		_ = call.Done(fmt.Errorf("status %d", status), header)
 		return nil
 	case status == http.StatusMovedPermanently, status == http.StatusTemporaryRedirect, status == http.StatusPermanentRedirect:
-		call.Pending(header) // routers redirect before any middleware runs, so no receipt is due
+		call.Pending(header) // Routers redirect before any middleware runs, so this reply need not have a receipt.
 		return nil
 	}
 	return call.Done(nil, header, headerMap(resp.Header.Trailer().VisitAll))

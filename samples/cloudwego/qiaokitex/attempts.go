@@ -13,13 +13,14 @@ import (
 
 var errDiscarded = errors.New("the reply did not reach the caller")
 
-// attemptTracer withdraws the receipts of replies that the application never sees.
+// attemptTracer withdraws the receipts of replies that the application never sees. A receipt is the part of a reply
+// that identifies the server's work. Accepting it makes that work part of the commit.
 //
-// Kitex's time-outs, retries and backup requests run outside of all middleware. So a middleware can see two successful
+// Kitex's timeouts, retries and backup requests run outside of all middleware. So a middleware can see two successful
 // attempts of one call, and accepting both receipts would commit the work twice. Only a tracer sees the whole call.
 type attemptTracer struct{}
 
-// attempt is one request of a call.
+// attempt is one try of a call. With retries or backup requests, a call has several attempts.
 type attempt struct {
 	call *carry.Outgoing
 	info rpcinfo.RPCInfo
@@ -43,7 +44,8 @@ func (attemptTracer) Start(ctx context.Context) context.Context {
 	return context.WithValue(ctx, attemptsKey{}, new(attempts))
 }
 
-// Finish implements stats.Tracer. ctx has the RPCInfo of the attempt whose outcome Kitex returns.
+// Finish implements stats.Tracer. It withdraws the receipts of all attempts except the attempt whose outcome Kitex
+// returns to the application. ctx holds the RPCInfo of that attempt.
 func (attemptTracer) Finish(ctx context.Context) {
 	all, ok := ctx.Value(attemptsKey{}).(*attempts)
 	if !ok || xid.Owner(ctx) == "" {
@@ -63,7 +65,7 @@ func (attemptTracer) Finish(ctx context.Context) {
 // recordAttempt passes an attempt's outcome to [carry.Outgoing.Done], and keeps the attempt for Finish.
 func recordAttempt(ctx context.Context, a attempt, failure error, header map[string][]string) error {
 	all, ok := ctx.Value(attemptsKey{}).(*attempts)
-	if !ok { // an outer middleware has begun a transaction for this attempt alone
+	if !ok { // An outer middleware has begun a transaction for this attempt alone.
 		return a.call.Done(failure, header)
 	}
 	all.mu.Lock()

@@ -26,11 +26,12 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// ErrUnsupported means that a call was refused, because it has no place for the XID or for the receipt.
+// ErrUnsupported means that a call was refused, because its transport or interaction mode cannot carry the XID or the
+// receipt.
 var ErrUnsupported = errors.New("the call cannot take part in a global transaction")
 
-// ClientSuite makes a client's calls join the transaction of their context. The server needs a [ServerSuite]:
-// a successful reply without a receipt fails with [carry.ErrNoReceipt].
+// ClientSuite propagates the transaction in a call's context to the server. The server needs a [ServerSuite], which
+// adds a receipt for its work to each reply. A successful reply without a receipt fails with [carry.ErrNoReceipt].
 type ClientSuite struct{}
 
 // Options implements client.Suite.
@@ -115,17 +116,20 @@ func sendGRPC(ctx context.Context, call *carry.Outgoing, invoke func(context.Con
 	return reply, err
 }
 
-// exchange passes the headers of one attempt between sendTTHeader and the meta handler. The package metainfo does not
-// suit: calls that share a context would also share their backward values, and overwrite each other's receipts.
+// exchange passes the headers of one attempt between sendTTHeader and the meta handler. Package metainfo cannot be used
+// for this: calls that share a context would also share their backward values, and would overwrite each other's
+// receipts.
 type exchange struct {
 	request [][2]string
 	receipt string
 }
 
-// exchangeKey includes the attempt, because an inner middleware may make other calls with the same context.
+// exchangeKey is the context key of an exchange. It includes the attempt's RPCInfo, because an inner middleware may
+// make other calls with the same context.
 type exchangeKey struct{ info rpcinfo.RPCInfo }
 
-// sendTTHeader is the counterpart of sendGRPC for TTHeader.
+// sendTTHeader calls invoke with the transaction in the request's TTHeader, and returns the reply's receipt as a
+// header.
 func sendTTHeader(ctx context.Context, call *carry.Outgoing, invoke func(context.Context) error) (map[string][]string, error) {
 	e := &exchange{request: call.Replace(nil)}
 	err := invoke(context.WithValue(ctx, exchangeKey{rpcinfo.GetRPCInfo(ctx)}, e))

@@ -18,8 +18,10 @@ import (
 	"github.com/qiao-tx/qiao/client/carry"
 )
 
-// ServerSuite runs a server's handlers in the transaction of their caller, and adds a receipt to each reply.
-// It trusts the XID that it receives, so do not expose the server to untrusted callers.
+// ServerSuite runs a server's handlers in the global transaction of their caller, and adds a receipt to each reply. The
+// receipt identifies the handler's work, so that the commit can verify that the caller knows about that work.
+//
+// ServerSuite trusts the XID that it receives, so do not expose the server to untrusted callers.
 type ServerSuite struct {
 	// Policy selects the transactions to join. The zero value joins all.
 	Policy carry.Policy
@@ -30,8 +32,8 @@ func (s ServerSuite) Options() []server.Option {
 	return []server.Option{
 		server.WithMiddleware(s.middleware),
 		server.WithMetaHandler(remote.NewCustomMetaHandler(remote.WithReadMeta(readRequest))),
-		server.WithMetaHandler(transmeta.ServerTTHeaderHandler), // without it, a business error leaves as a success
-		server.WithCompatibleMiddlewareForUnary(),               // without it, a gRPC reply leaves before its receipt exists
+		server.WithMetaHandler(transmeta.ServerTTHeaderHandler), // without it, a business error is sent as a success
+		server.WithCompatibleMiddlewareForUnary(),               // without it, a gRPC reply is sent before its receipt exists
 	}
 }
 
@@ -64,7 +66,8 @@ func (s ServerSuite) middleware(next endpoint.Endpoint) endpoint.Endpoint {
 			return fmt.Errorf("%w: it is a stream; if the method is unary, generate its code with a newer kitex", ErrUnsupported)
 		}
 		receipt, err := in.Run(ctx, func() error { return next(ctx, args, result) })
-		// Kitex turns a panic into an error. With a receipt, tm.AcceptErrors would commit the handler's unfinished work.
+		// Send no receipt after a panic. Kitex turns the panic into an error, and with a receipt a caller that uses
+		// tm.AcceptErrors would commit the handler's unfinished work.
 		if panicked, _ := rpcinfo.GetRPCInfo(ctx).Stats().Panicked(); panicked || receipt == "" {
 			return err
 		}
@@ -72,7 +75,7 @@ func (s ServerSuite) middleware(next endpoint.Endpoint) endpoint.Endpoint {
 			metainfo.SendBackwardValue(ctx, carry.KeyReceipt, receipt)
 			return err
 		}
-		// The receipt is a header, because Kitex's client does not wait for the trailers of a unary call.
+		// Send the receipt as a header, because Kitex's client does not wait for the trailers of a unary call.
 		return cmp.Or(err, nphttp2.SetHeader(ctx, metadata.Pairs(carry.KeyReceipt, receipt)))
 	}
 }

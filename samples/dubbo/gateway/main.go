@@ -1,8 +1,9 @@
-// Command gateway is a service behind a gateway such as Pixiu: over Dubbo, with a registry, over Triple or over HTTP.
+// Command gateway is a sample service that runs behind a gateway such as Pixiu. It can be served over Dubbo with a
+// registry, over Triple, or over HTTP.
 //
-// It takes one piece of an item out of the stock, in the transaction of the call, and asks another service to do
-// the same. The items "broken" and "slow" then make it fail or wait. See docs/gateways.md; the tests of
-// client/pixiu run it.
+// Each call takes one piece of an item from the stock, in the caller's global transaction, and can ask another service
+// to do the same. After that, the call fails if the item is "broken", and hangs if the item is "slow". See
+// docs/gateways.md. The tests of client/pixiu run this program.
 package main
 
 import (
@@ -54,7 +55,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource"
 )
 
-// serviceInterface is how Dubbo calls it.
+// serviceInterface is the service's Dubbo interface name.
 const serviceInterface = "sample.Stock"
 
 func main() {
@@ -75,7 +76,7 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	go func() { // the parent holds the other end
+	go func() { // Exit when the parent process closes our standard input.
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		os.Exit(0)
 	}()
@@ -86,16 +87,16 @@ func main() {
 	log.Fatal(s.serveDubbo(*rpc, *listen, *zookeeper))
 }
 
-// Stock has the method that Dubbo calls.
+// Stock implements the service. next is the URL of the other service that Take calls, or empty.
 type Stock struct {
 	db   *sql.DB
 	next string
 }
 
-// calls take the transaction along.
+// calls is an HTTP client that propagates the transaction in a request's context.
 var calls = http.Client{Transport: &qiaohttp.Transport{}}
 
-// Take takes a piece.
+// Take removes one piece of an item from the stock, and asks the next service, if any, to do the same.
 func (s *Stock) Take(ctx context.Context, item string) (string, error) {
 	log.Println("take", item)
 	result, err := s.db.ExecContext(ctx, "UPDATE stock SET n = n - 1 WHERE item = ?", item)
@@ -114,12 +115,12 @@ func (s *Stock) Take(ctx context.Context, item string) (string, error) {
 	case "broken":
 		return "", errors.New("it is broken")
 	case "slow":
-		select {} // until the process ends: callers give up before
+		select {} // block until the process exits; callers time out first
 	}
 	return "taken", nil
 }
 
-// ask has the other service take a piece. Triple takes JSON over HTTP.
+// ask calls Take on the next service. It uses plain HTTP, because Triple also accepts JSON over HTTP.
 func (s *Stock) ask(ctx context.Context, item string) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, s.next, strings.NewReader(strconv.Quote(item)))
 	if err != nil {
@@ -181,7 +182,8 @@ func (s *Stock) serveDubbo(rpc, listen, zookeeper string) error {
 	return errors.Join(err, srv.Serve())
 }
 
-// generated is what protoc-gen-go-triple would write for a service whose messages are strings. Such a service also takes JSON.
+// generated is the service description that protoc-gen-go-triple would generate for a service whose messages are
+// strings. A service that is registered this way also accepts JSON.
 var generated = &common.ServiceInfo{InterfaceName: serviceInterface, Methods: []common.MethodInfo{{
 	Name: "Take", Type: constant.CallUnary, ReqInitFunc: func() any { return new(wrapperspb.StringValue) },
 	MethodFunc: func(ctx context.Context, args []any, handler any) (any, error) {

@@ -1,4 +1,8 @@
-// Package demo has what the framework samples share: a coordinator, three databases and a customer.
+// Package demo provides the setup that the framework samples share, such as those for Kratos and go-zero. It starts a
+// coordinator, creates three databases, and places orders as a customer would. Each sample then only has to start its
+// own services.
+//
+// Start reading at [Run].
 package demo
 
 import (
@@ -22,20 +26,21 @@ import (
 	"github.com/qiao-tx/qiao/server/servertest"
 )
 
-// Price is what one item costs.
+// Price is the price of one item.
 const Price = 10
 
-// Env is what the services run on. In production each is a process with its own client and one database.
+// Env holds the Qiao client and the databases that a sample's services use. The services share one Env to keep the
+// sample small. In production, each service is a separate process with its own client and one database.
 type Env struct {
 	App                     *qiao.App
 	Client                  *client.Client
 	Orders, Stock, Accounts *sql.DB
 }
 
-// Start starts a sample's services, and returns the URL that takes orders.
+// Start starts a sample's services. It returns the URL that accepts orders, and a function that stops the services.
 type Start func(ctx context.Context, env *Env) (url string, stop func(), err error)
 
-// Main runs a sample on a coordinator of its own and temporary SQLite files.
+// Main is the main function of a sample. It calls [Run], and exits the process if Run fails.
 func Main(start Start) {
 	flag.Usage = func() {
 		fmt.Println("Places one order that commits and two that roll back. It has no flags. Example: go run .")
@@ -46,7 +51,9 @@ func Main(start Start) {
 	}
 }
 
-// Run places three orders, and prints each answer with the books after it.
+// Run starts a coordinator and the sample's services on temporary SQLite files, and places three orders. The first
+// order commits, and the other two roll back. After each order, Run prints the HTTP status and the totals of the
+// databases.
 func Run(ctx context.Context, out io.Writer, start Start) error {
 	dir, err := os.MkdirTemp("", "qiao-sample-")
 	if err != nil {
@@ -87,7 +94,8 @@ func Run(ctx context.Context, out io.Writer, start Start) error {
 	return nil
 }
 
-// Open connects to the coordinator, and fills three empty databases: there are 100 lamps, ann has 1000, carl nothing.
+// Open connects to the coordinator, and creates the tables in three empty databases. At first 100 lamps are in stock,
+// the customer ann has a balance of 1000, and carl has a balance of 0.
 func Open(ctx context.Context, coordinator, driver string, dsn func(name string) string) (*Env, error) {
 	q, err := qiao.Connect(ctx, "shop", coordinator)
 	if err != nil {
@@ -118,6 +126,7 @@ func Open(ctx context.Context, coordinator, driver string, dsn func(name string)
 	return env, nil
 }
 
+// migrate runs the statements on a plain connection, and creates the undo table that AT mode needs.
 func migrate(ctx context.Context, cfg datasource.Config, statements []string) error {
 	dialect, err := datasource.DialectOf(cfg.Driver)
 	if err != nil {
@@ -136,13 +145,13 @@ func migrate(ctx context.Context, cfg datasource.Config, statements []string) er
 	return datasource.CreateUndoTable(ctx, db, dialect)
 }
 
-// Close disconnects, and closes the databases.
+// Close disconnects from the coordinator and closes the databases.
 func (e *Env) Close(ctx context.Context) error { return e.App.Close(ctx) }
 
-// Books are the totals of the three databases.
+// Books holds the totals of the three databases: the lamps sold, the lamps in stock, and the money in all accounts.
 type Books struct{ Sold, InStock, Money int }
 
-// Books reads the totals.
+// Books reads the current totals from the three databases.
 func (e *Env) Books(ctx context.Context) (b Books, err error) {
 	err = errors.Join(
 		e.Orders.QueryRowContext(ctx, "SELECT COALESCE(SUM(quantity), 0) FROM orders").Scan(&b.Sold),
@@ -151,7 +160,8 @@ func (e *Env) Books(ctx context.Context) (b Books, err error) {
 	return b, err
 }
 
-// Order orders lamps as a customer does, outside of any transaction.
+// Order posts an order for lamps to url, and returns the HTTP status and the response body. Like a real customer's
+// request, it carries no global transaction.
 func Order(ctx context.Context, url, customer string, lamps int) (status int, body string, err error) {
 	order := fmt.Sprintf(`{"customer": %q, "item": "lamp", "quantity": %d}`, customer, lamps)
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader(order))

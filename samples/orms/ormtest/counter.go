@@ -12,8 +12,9 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// debit checks that two open global transactions can both debit the counter, and that a rollback returns its own
-// amount only.
+// debit checks that two open global transactions can both debit the same counter, and that a rollback restores only the
+// amount of its own transaction. A counter is a column whose debits take shared global row locks instead of exclusive
+// ones.
 func (s Suite[DB]) debit(t *testing.T, server string) {
 	e := New(t)
 	e.postgreSQL, e.counters = cmp.Or(s.PostgreSQL, e.postgreSQL), s.Counter

@@ -24,7 +24,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// The names of the databases.
+// The names of the database servers on which a suite can run.
 const (
 	MariaDB    = "MariaDB"
 	MySQL      = "MySQL"
@@ -32,22 +32,25 @@ const (
 	SQLite     = "SQLite"
 )
 
-// patience ends a test that hangs.
+// patience is the timeout that ends a hanging test.
 const patience = time.Minute
 
-// Environment is a coordinator and its client.
+// Environment holds a running coordinator and a client that is connected to it. Tests create their databases through
+// it.
 type Environment struct {
-	// Isolation is that of the databases that are created from now on.
+	// Isolation is the isolation setting of the data sources that Database opens. Changing it does not affect databases
+	// that are already open.
 	Isolation datasource.Isolation
 
 	address string
 	client  *client.Client
 	// postgreSQL is the name of the driver for PostgreSQL.
 	postgreSQL string
-	counters   string
+	// counters is the value for datasource.Config.Counters.
+	counters string
 }
 
-// New starts a coordinator that ends with the test.
+// New starts a coordinator and connects a client. Both are closed when the test ends.
 func New(t *testing.T) *Environment {
 	t.Helper()
 	e := &Environment{address: servertest.Start(t), postgreSQL: "pgx"}
@@ -62,14 +65,14 @@ func New(t *testing.T) *Environment {
 	return e
 }
 
-// TM is the transaction manager.
+// TM returns the client's transaction manager.
 func (e *Environment) TM() *tm.Manager { return e.client.TM() }
 
-// RM is what data sources register with.
+// RM returns the client's resource manager, with which data sources register.
 func (e *Environment) RM() rm.Coordinator { return e.client.RM() }
 
-// Run runs a function in a global transaction, waits until nothing more happens to it, and
-// wants no lock and no undo record to be left.
+// Run runs call in a global transaction, and returns the transaction's error. Before it returns, it waits for phase two
+// to end, and checks with Settled that no lock or undo record is left.
 func (e *Environment) Run(t *testing.T, call func(context.Context) error, databases ...*Database) error {
 	t.Helper()
 	var x string
@@ -85,7 +88,7 @@ func (e *Environment) Run(t *testing.T, call func(context.Context) error, databa
 	return outcome
 }
 
-// Settled wants nothing to be left of any global transaction.
+// Settled fails the test if one of the databases has an undo record, or if the coordinator holds a row lock.
 func (e *Environment) Settled(t *testing.T, databases ...*Database) {
 	t.Helper()
 	for _, d := range databases {
@@ -97,12 +100,13 @@ func (e *Environment) Settled(t *testing.T, databases ...*Database) {
 	require.Zero(t, metrics["qiao_store_locks"], "row locks")
 }
 
-// dialects are those of the drivers.
+// dialects maps driver names to their SQL dialects.
 var dialects = map[string]schema.Dialect{
 	"mysql": datasource.MySQL, "pgx": datasource.PostgreSQL, "postgres": datasource.PostgreSQL, "pg": datasource.PostgreSQL, "sqlite": datasource.SQLite,
 }
 
-// Database is a new database. The application uses DB, the test another pool.
+// Database is a database that was created for one test. The code under test uses DB. The test inspects the rows through
+// the pool plain, which bypasses Qiao.
 type Database struct {
 	DB      *sql.DB
 	dialect schema.Dialect
@@ -135,7 +139,7 @@ func (e *Environment) Database(t *testing.T, server string) *Database {
 	return &Database{DB: db, dialect: dialect, plain: plain}
 }
 
-// create creates an empty database, with the settings that the ORMs ask for.
+// create creates an empty database on the named server. The DSN has the settings that the ORMs require.
 func (e *Environment) create(t *testing.T, server string) (driver, dsn string) {
 	t.Helper()
 	switch server {

@@ -1,7 +1,9 @@
-// Package ormtest runs the calls of an ORM in global transactions on real databases.
+// Package ormtest checks that the calls of an ORM work in global transactions, on real databases. The tests of each ORM
+// sample describe their calls in a [Suite].
 //
-// It runs each call on the plain driver, in a global transaction that commits, and in one that rolls back, and
-// compares the results and the rows.
+// The suite runs each call three times: on the plain driver, in a global transaction that commits, and in a global
+// transaction that rolls back. The commit must give the same result and the same rows as the plain driver. The rollback
+// must leave the rows unchanged.
 package ormtest
 
 import (
@@ -19,19 +21,20 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// Suite is the calls of one ORM, whose handle of a database is a DB.
+// Suite describes the calls to test for one ORM. DB is the type of the ORM's database handle, such as *gorm.DB.
 type Suite[DB any] struct {
-	// On names the databases that know the tables, with spaces between them; "" is for all.
+	// On lists the servers that support the suite's tables, separated by spaces, as in "MySQL MariaDB". Empty means all
+	// servers.
 	On string
-	// PostgreSQL is the name of a driver for it other than pgx.
+	// PostgreSQL is the name of the driver to use for PostgreSQL. Empty means pgx.
 	PostgreSQL string
-	// Open makes the ORM's handle; server is the name of the database.
+	// Open returns the ORM's handle for db. server is the name of the database server, such as "MySQL".
 	Open func(db *sql.DB, server string) (DB, error)
-	// Prepare creates the tables and the rows that every call finds. It runs outside of
-	// global transactions.
+	// Prepare creates the tables and the initial rows. It runs outside of global transactions.
 	Prepare func(ctx context.Context, db DB) error
 	Calls   []Call[DB]
-	// Debit, if set, takes an amount from one row of Counter, which is "table.column".
+	// Counter names a counter column as "table.column". If Debit is set, it must subtract amount from that column in
+	// one row, and the suite then also tests concurrent debits.
 	Counter string
 	Debit   func(ctx context.Context, db DB, amount int) error
 }
@@ -39,10 +42,10 @@ type Suite[DB any] struct {
 // Call is one use of the ORM, in one or more statements.
 type Call[DB any] struct {
 	Name string
-	// On names the databases that know it, with spaces between them; "" is for all.
+	// On lists the servers that support the call, separated by spaces. Empty means all servers.
 	On string
-	// Do returns what the call answered. It finds the rows of Prepare, and maybe those that
-	// the calls before it left.
+	// Do makes the call and returns its result. The database contains the rows from Prepare, and possibly the changes
+	// of earlier calls.
 	Do func(ctx context.Context, db DB) (answer any, err error)
 }
 
@@ -58,6 +61,7 @@ func (s Suite[DB]) Run(t *testing.T) {
 	testenv.Together(t, parts)
 }
 
+// on runs the suite on one database server.
 func (s Suite[DB]) on(t *testing.T, server string) {
 	if s.Debit != nil {
 		t.Run("counter", func(t *testing.T) { s.debit(t, server) })
@@ -70,8 +74,8 @@ func (s Suite[DB]) on(t *testing.T, server string) {
 		require.NoError(t, s.Prepare(t.Context(), handle))
 		return subject[DB]{d, handle}
 	}
-	// The first database is never part of a global transaction, the second sees all of them
-	// commit, and the third all of them roll back.
+	// Each call runs on three databases. The first is never part of a global transaction. On the second, every global
+	// transaction commits, and on the third, every one rolls back.
 	plain, commits, rollsBack := open(e.Plain(t, server)), open(e.Database(t, server)), open(e.Database(t, server))
 	for _, call := range s.Calls {
 		if call.On != "" && !among(call.On, server) {
@@ -89,17 +93,17 @@ func (s Suite[DB]) on(t *testing.T, server string) {
 	}
 }
 
-// among reports whether a list, with spaces between its words, has the word.
+// among reports whether a space-separated list contains word.
 func among(list, word string) bool { return strings.Contains(" "+list+" ", " "+word+" ") }
 
-// subject is a database and the ORM's handle of it.
+// subject is a database under test, together with the ORM's handle for it.
 type subject[DB any] struct {
 	*Database
 	handle DB
 }
 
-// commit runs a call in a global transaction. If it fails, the call is made outside of one, so
-// that the calls after it find the same rows as on the plain driver.
+// commit runs a call in a global transaction, and checks that its result is want. If the transaction fails, commit
+// repeats the call outside of a global transaction, so that later calls find the same rows as on the plain driver.
 func (s subject[DB]) commit(t *testing.T, e *Environment, call Call[DB], want string) {
 	t.Helper()
 	err := e.Run(t, func(ctx context.Context) error {
@@ -117,7 +121,7 @@ func (s subject[DB]) commit(t *testing.T, e *Environment, call Call[DB], want st
 
 var errOnPurpose = errors.New("roll back on purpose")
 
-// rollBack wants every row to be as before the call.
+// rollBack runs a call in a global transaction that rolls back, and checks that all rows are restored.
 func (s subject[DB]) rollBack(t *testing.T, e *Environment, call Call[DB]) {
 	t.Helper()
 	before := s.Rows(t)
@@ -131,7 +135,7 @@ func (s subject[DB]) rollBack(t *testing.T, e *Environment, call Call[DB]) {
 	assert.Equal(t, before, s.Rows(t), "the rows")
 }
 
-// text shows an answer, without what each run makes anew.
+// text formats a call's result as JSON for comparison. Values that differ between runs, such as timestamps, are masked.
 func text(t *testing.T, answer any) string {
 	t.Helper()
 	written, err := json.MarshalIndent(answer, "", " ")

@@ -12,21 +12,22 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// anew matches what each run makes anew: times and random UUIDs. The rows that calls find have
-// older times.
+// anew matches values that differ between runs: timestamps from 2026 on, and random UUIDs. The initial rows have older
+// timestamps, which are therefore still compared.
 var anew = regexp.MustCompile(`20(2[6-9]|[3-9]\d)-\d\d-\d\d[ T]\d\d:\d\d:\d\d(\.\d+)?(Z| ?[+-]\d\d:?\d\d)?( [A-Z]+)?( m=\S+)?|` +
 	`[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}`)
 
+// repeatable replaces the values that differ between runs with a fixed text.
 func repeatable(s string) string { return anew.ReplaceAllString(s, "(of this run)") }
 
-// tableNames lists the application's tables.
+// tableNames holds, for each dialect, the query that lists the tables of a database.
 var tableNames = map[schema.Dialect]string{
 	schema.MySQL:      "SELECT table_name FROM information_schema.tables WHERE table_schema = DATABASE()",
 	schema.PostgreSQL: "SELECT table_name FROM information_schema.tables WHERE table_schema = 'public'",
 	schema.SQLite:     "SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT LIKE 'sqlite%'",
 }
 
-// Rows shows all rows of all tables.
+// Rows returns all rows of the application's tables as sorted text, for comparison.
 func (d *Database) Rows(t *testing.T) string {
 	t.Helper()
 	if d.tables == nil {
@@ -41,6 +42,7 @@ func (d *Database) Rows(t *testing.T) string {
 	return all.String()
 }
 
+// list returns the sorted names of the application's tables. It leaves out Qiao's tables.
 func (d *Database) list(t *testing.T) (tables []string) {
 	t.Helper()
 	for _, name := range d.query(t, tableNames[d.dialect]) {
@@ -53,7 +55,7 @@ func (d *Database) list(t *testing.T) (tables []string) {
 	return tables
 }
 
-// query returns a line for each row.
+// query runs a query on the plain pool, and returns one line of text for each row.
 func (d *Database) query(t *testing.T, query string) (lines []string) {
 	t.Helper()
 	rows, err := d.plain.QueryContext(t.Context(), query)

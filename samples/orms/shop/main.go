@@ -1,6 +1,7 @@
-// Shop is a small shop written in GORM: two services, each with a database of its own.
+// Command shop is a small shop written with GORM. It has two services, each with its own database, and one global
+// transaction spans both.
 //
-// One global transaction spans both. With a coordinator on 127.0.0.1:8091, run "go run ./shop" in samples/orms.
+// With a coordinator on 127.0.0.1:8091, run "go run ./shop" in samples/orms.
 package main
 
 import (
@@ -24,13 +25,13 @@ func main() {
 	}
 }
 
-// run sells a few things. The databases are files in the directory.
+// run places a few orders. The databases are SQLite files in dir.
 func run(ctx context.Context, coordinator, dir string) error {
 	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator}, ApplicationID: "shop", Preset: 2})
 	if err != nil {
 		return err
 	}
-	defer c.Close(ctx) // the process ends
+	defer c.Close(ctx) // the error is ignored, because the process exits next
 	orders, err := open(ctx, c, filepath.Join(dir, "orders.db"))
 	if err != nil {
 		return err
@@ -54,9 +55,10 @@ func run(ctx context.Context, coordinator, dir string) error {
 	return nil
 }
 
-// open gives GORM a database that takes part in global transactions.
+// open returns a GORM handle for a SQLite file that takes part in global transactions.
 func open(ctx context.Context, c *client.Client, file string) (*gorm.DB, error) {
-	// The undo records of committed transactions are deleted in the background, and the shop's statements have to wait for that.
+	// Qiao deletes the undo records of committed transactions in the background. The busy timeout lets the shop's
+	// statements wait for those deletions instead of failing.
 	dsn := file + "?_pragma=busy_timeout(10000)"
 	if err := createUndoTable(ctx, dsn); err != nil {
 		return nil, err
@@ -68,7 +70,8 @@ func open(ctx context.Context, c *client.Client, file string) (*gorm.DB, error) 
 	return gorm.Open(sqlite.New(sqlite.Config{Conn: db}), &gorm.Config{})
 }
 
-// createUndoTable belongs into a service's migrations.
+// createUndoTable creates the table in which AT mode stores its undo records. A real service would do this in its
+// migrations.
 func createUndoTable(ctx context.Context, dsn string) error {
 	db, err := sql.Open("sqlite", dsn)
 	if err != nil {
@@ -77,14 +80,14 @@ func createUndoTable(ctx context.Context, dsn string) error {
 	return errors.Join(datasource.CreateUndoTable(ctx, db, datasource.SQLite), db.Close())
 }
 
-// shop sells what the two services have.
+// shop runs global transactions over the order service and the stock service.
 type shop struct {
 	tm     *tm.Manager
 	orders orderService
 	stock  stockService
 }
 
-// prepare creates the tables, and rows to begin with.
+// prepare creates the tables and their initial rows.
 func (s *shop) prepare(ctx context.Context) error {
 	ctx = datasource.AllowLocal(ctx) // these writes belong to no global transaction
 	if err := s.orders.migrate(ctx); err != nil {
@@ -99,7 +102,8 @@ func (s *shop) prepare(ctx context.Context) error {
 	return s.stock.db.WithContext(ctx).Save(&[]Product{{"lamp", 30_00, 10}, {"chair", 25_00, 10}}).Error
 }
 
-// buy changes both databases or neither.
+// buy takes the basket from the stock and places the order, in one global transaction. It changes both databases or
+// neither.
 func (s *shop) buy(ctx context.Context, customer string, basket map[string]int) (order *Order, err error) {
 	err = s.tm.Run(ctx, tm.Options{Name: "buy"}, func(ctx context.Context) error {
 		var items []Item

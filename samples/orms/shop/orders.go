@@ -27,20 +27,20 @@ type Item struct {
 	Cents    int64
 }
 
-// Payment is what was taken from the account for an order.
+// Payment records the amount that was taken from the account for an order.
 type Payment struct {
 	ID      uint
 	OrderID uint `gorm:"uniqueIndex"`
 	Cents   int64
 }
 
-// Account is a customer's money.
+// Account holds a customer's balance.
 type Account struct {
 	Customer string `gorm:"primaryKey;size:50"`
 	Cents    int64
 }
 
-// errNoMoney refuses an order.
+// errNoMoney means that the customer's balance does not cover the order.
 var errNoMoney = errors.New("the account does not have enough money")
 
 // orderService owns the database of orders and accounts.
@@ -50,7 +50,7 @@ func (s orderService) migrate(ctx context.Context) error {
 	return s.db.WithContext(ctx).AutoMigrate(&Order{}, &Item{}, &Payment{}, &Account{})
 }
 
-// deposit creates the account or adds to it.
+// deposit adds cents to a customer's account, and creates the account if necessary.
 func (s orderService) deposit(ctx context.Context, customer string, cents int64) error {
 	return s.db.WithContext(ctx).Clauses(clause.OnConflict{
 		Columns:   []clause.Column{{Name: "customer"}},
@@ -58,7 +58,7 @@ func (s orderService) deposit(ctx context.Context, customer string, cents int64)
 	}).Create(&Account{Customer: customer, Cents: cents}).Error
 }
 
-// place writes the order and pays it.
+// place stores the order and debits the customer's account, in one local transaction.
 func (s orderService) place(ctx context.Context, customer string, items []Item) (*Order, error) {
 	order := &Order{Customer: customer, Items: items}
 	for _, item := range items {
@@ -77,7 +77,7 @@ func (s orderService) place(ctx context.Context, customer string, items []Item) 
 	})
 }
 
-// cancel pays the money back and returns the order with its items.
+// cancel refunds and deletes an order, and returns the order with its items.
 func (s orderService) cancel(ctx context.Context, id uint) (*Order, error) {
 	var order Order
 	return &order, s.db.WithContext(ctx).Transaction(func(tx *gorm.DB) error {

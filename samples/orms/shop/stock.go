@@ -9,7 +9,7 @@ import (
 	"gorm.io/gorm/clause"
 )
 
-// Product is what the shop sells.
+// Product holds the price of a product and the quantity in stock.
 type Product struct {
 	Code     string `gorm:"primaryKey;size:50"`
 	Cents    int64
@@ -24,7 +24,7 @@ type Movement struct {
 	Quantity    int
 }
 
-// errSoldOut refuses an order.
+// errSoldOut means that the stock does not cover the order.
 var errSoldOut = errors.New("sold out")
 
 // stockService owns the database of products.
@@ -34,7 +34,7 @@ func (s stockService) migrate(ctx context.Context) error {
 	return s.db.WithContext(ctx).AutoMigrate(&Product{}, &Movement{})
 }
 
-// take removes products from the stock and returns what they cost.
+// take removes a quantity of a product from the stock, and returns an order item with the product's unit price.
 func (s stockService) take(ctx context.Context, code string, quantity int) (item Item, err error) {
 	err = s.db.WithContext(ctx).Transaction(func(tx *gorm.DB) error {
 		var p Product

@@ -13,7 +13,8 @@ import (
 	"github.com/uptrace/bun/dialect/sqlitedialect"
 )
 
-// Open gives bun a database that datasource.Open opened.
+// Open returns a bun handle for db, which must come from datasource.Open. server is "MySQL", "MariaDB", "PostgreSQL" or
+// "SQLite".
 func Open(db *sql.DB, server string) (*bun.DB, error) {
 	switch server {
 	case "MySQL", "MariaDB":
@@ -43,7 +44,7 @@ type Customer struct {
 
 var _ bun.BeforeAppendModelHook = (*Customer)(nil)
 
-// BeforeAppendModel is one of bun's hooks.
+// BeforeAppendModel is a bun hook that increments Visits in every update.
 func (c *Customer) BeforeAppendModel(_ context.Context, query bun.Query) error {
 	if _, ok := query.(*bun.UpdateQuery); ok {
 		c.Visits++
@@ -72,7 +73,7 @@ type Tag struct {
 	Name string `bun:"type:varchar(50),unique"`
 }
 
-// CustomerTag is the table between them.
+// CustomerTag is the join table between customers and tags.
 type CustomerTag struct {
 	CustomerID int64     `bun:",pk"`
 	Customer   *Customer `bun:"rel:belongs-to,join:customer_id=id"`

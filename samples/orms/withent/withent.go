@@ -11,12 +11,12 @@ import (
 	"github.com/qiao-tx/qiao/samples/orms/withent/entgen"
 )
 
-// The package entgen is not kept in the tree. make lint and make integration generate it, and so does
-// go generate ./withent in samples/orms.
-//
+// The generated package entgen is not committed. Both "make lint" and "make integration" generate it. To do so by hand,
+// run "go generate ./withent" in samples/orms.
 //go:generate go run entgo.io/ent/cmd/ent@v0.14.6 generate --feature sql/upsert,sql/lock,sql/execquery --target entgen ./schema
 
-// Open gives ent a database that datasource.Open opened.
+// Open returns an ent client for db, which must come from datasource.Open. server is "MySQL", "MariaDB", "PostgreSQL"
+// or "SQLite".
 func Open(db *sql.DB, server string) (*entgen.Client, error) {
 	name := map[string]string{"MySQL": dialect.MySQL, "MariaDB": dialect.MySQL, "PostgreSQL": dialect.Postgres, "SQLite": dialect.SQLite}[server]
 	if name == "" {

@@ -9,8 +9,8 @@ import (
 	"github.com/jmoiron/sqlx"
 )
 
-// Open gives sqlx a database that datasource.Open opened. The name says which placeholders
-// the database has: "mysql", "postgres" or "sqlite3".
+// Open returns a sqlx handle for db, which must come from datasource.Open. placeholders is the driver name from which
+// sqlx derives the placeholder style: "mysql", "postgres" or "sqlite3".
 func Open(db *sql.DB, placeholders string) *sqlx.DB {
 	return sqlx.NewDb(db, placeholders)
 }
@@ -39,6 +39,7 @@ CREATE TABLE orders (id KEY, customer_id BIGINT NOT NULL, product VARCHAR(50) NO
 	FOREIGN KEY (customer_id) REFERENCES customer (id));
 CREATE TABLE stock (product VARCHAR(50) PRIMARY KEY, amount INT NOT NULL, CHECK (amount >= 0))`
 
+// keys holds each database's syntax for a generated primary key. Migrate substitutes it for KEY in "id KEY".
 var keys = map[string]string{
 	"mysql":    "BIGINT AUTO_INCREMENT PRIMARY KEY",
 	"postgres": "BIGSERIAL PRIMARY KEY",

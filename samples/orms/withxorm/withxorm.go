@@ -11,7 +11,8 @@ import (
 	"xorm.io/xorm/names"
 )
 
-// Open gives xorm a database that datasource.Open opened, with the same driver and DSN.
+// Open returns an xorm engine for db, which must come from datasource.Open. Pass the same driver and DSN as to
+// datasource.Open.
 func Open(db *sql.DB, driver, dsn string) (*xorm.Engine, error) {
 	engine, err := xorm.NewEngineWithDB(driver, dsn, core.FromDB(db))
 	if err != nil {
@@ -21,11 +22,11 @@ func Open(db *sql.DB, driver, dsn string) (*xorm.Engine, error) {
 	return engine, nil
 }
 
-// Transaction is engine.Transaction with a context: xorm's own begins the local transaction
-// without one.
+// Transaction runs do in a local transaction, like engine.Transaction, but begins the transaction with ctx. xorm's own
+// method begins it without a context, so it could not join the global transaction.
 func Transaction(ctx context.Context, engine *xorm.Engine, do func(*xorm.Session) error) error {
 	session := engine.NewSession().Context(ctx)
-	defer session.Close() // rolls back what Commit did not end
+	defer session.Close() // rolls back unless Commit has ended the transaction
 	if err := session.Begin(); err != nil {
 		return err
 	}
@@ -48,7 +49,7 @@ type Customer struct {
 	Deleted time.Time `xorm:"deleted"`
 }
 
-// BeforeInsert is one of xorm's hooks.
+// BeforeInsert is an xorm hook that adds a note to each new customer.
 func (c *Customer) BeforeInsert() { c.Notes = append(c.Notes, "inserted") }
 
 // Order belongs to a customer.
@@ -59,10 +60,10 @@ type Order struct {
 	Price      float64 `xorm:"decimal(10,2)"`
 }
 
-// TableName avoids the keyword.
+// TableName returns "orders", because ORDER is an SQL keyword.
 func (Order) TableName() string { return "orders" }
 
-// Tagged has a key of two columns, which the program chooses.
+// Tagged is a model with a two-column primary key that the program chooses.
 type Tagged struct {
 	CustomerID int64  `xorm:"pk"`
 	Tag        string `xorm:"pk varchar(50)"`

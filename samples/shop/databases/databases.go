@@ -14,8 +14,10 @@ import (
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
-// Open opens a database. Under AT and XA its statements take part in global transactions by
-// themselves, under TCC and in a saga it is a plain one.
+// Open opens a service's database for the given mode. Under AT and XA, it returns a Qiao data source, whose statements
+// join global transactions automatically. Under TCC and in a saga, it returns a plain database.
+//
+// A DSN that starts with "file:" is a SQLite file. Any other DSN is for MySQL or MariaDB.
 func Open(ctx context.Context, c rm.Coordinator, mode service.Mode, dsn string) (*sql.DB, error) {
 	driver := "mysql"
 	if strings.HasPrefix(dsn, "file:") {

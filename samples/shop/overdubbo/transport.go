@@ -29,17 +29,17 @@ import (
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
-// callTimeout bounds each call; an order has 10 s in all.
+// callTimeout is the timeout of each call. A whole order may take 10 s.
 const callTimeout = 3 * time.Second
 
-// The Java interfaces that services of either language provide.
+// The names of the Java interfaces. The Go and the Java services are published under the same names.
 const (
 	stockInterface   = "shop.dubbo.StockService"
 	accountInterface = "shop.dubbo.AccountService"
 	pointsInterface  = "shop.dubbo.PointsService"
 )
 
-// dialect is how dubbo-go is told which protocol to speak.
+// dialect holds the dubbo-go options that select a protocol, Dubbo or Triple.
 type dialect struct {
 	scheme   string
 	provider protocol.Option
@@ -61,7 +61,8 @@ var (
 // transport carries calls over Dubbo or Triple. It is a service.Transport.
 type transport struct{ dialect }
 
-// application keeps dubbo-go's metadata service from listening on every interface.
+// application returns the dubbo-go application settings. The remote metadata type keeps dubbo-go's metadata service
+// from listening on every network interface.
 func application() *global.ApplicationConfig {
 	return &global.ApplicationConfig{Name: "shop", MetadataType: constant.RemoteMetadataStorageType}
 }
@@ -98,7 +99,8 @@ func (t transport) Serve(ctx context.Context, address string, own service.Calls)
 		return err
 	}
 	failed := make(chan error, 1)
-	go func() { failed <- s.Serve() }() // ends with the process: dubbo-go's servers do not before
+	// The goroutine runs until the process exits, because a dubbo-go server does not stop earlier.
+	go func() { failed <- s.Serve() }()
 	select {
 	case <-ctx.Done():
 		return nil
@@ -149,10 +151,11 @@ func (t transport) Dial(_ context.Context, to service.Addresses) (service.Calls,
 	}, func() error { return nil }, nil
 }
 
-// call calls the methods of one service.
+// call is the client of one remote service.
 type call struct{ conn *client.Connection }
 
-// do calls a method whose result is empty, or the reason of a refusal.
+// do calls a remote method, and converts its result to an error. The result is empty on success, or else the reason for
+// a refusal.
 func (c call) do(ctx context.Context, method string, arguments ...any) error {
 	var reason string
 	if err := c.conn.CallUnary(ctx, arguments, &reason, method, client.WithCallRequestTimeout(callTimeout)); err != nil {

@@ -18,7 +18,7 @@ import (
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
-// callTimeout bounds each call; an order has 10 s in all.
+// callTimeout is the timeout of each call. A whole order may take 10 s.
 const callTimeout = 3 * time.Second
 
 // Transport carries calls over gRPC. It is a service.Transport.
@@ -48,8 +48,8 @@ func (Transport) Serve(ctx context.Context, address string, own service.Calls) e
 
 // Dial implements service.Transport.
 func (Transport) Dial(_ context.Context, to service.Addresses) (service.Calls, func() error, error) {
-	// The first options take the transaction along to the services called. A service
-	// that is just starting again is waited for, until a call's deadline.
+	// Qiao's dial options send the global transaction along with each call. WaitForReady makes a call wait for a
+	// service that is restarting, until the call's deadline.
 	options := append(qiaogrpc.DialOptions(), grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(grpc.WaitForReady(true)))
 	var conns [3]*grpc.ClientConn
@@ -88,7 +88,8 @@ func awarding(a service.Award) *shoppb.Awarding {
 	return &shoppb.Awarding{Order: a.Order, Customer: a.Customer, Points: a.Points}
 }
 
-// calling makes a method of a stub a call of the shop.
+// calling adapts a method of a gRPC client stub to a function of service.Calls. message converts the argument to its
+// protobuf message.
 func calling[T, M any](method func(context.Context, *M, ...grpc.CallOption) (*shoppb.Done, error), message func(T) *M) func(context.Context, T) error {
 	return func(ctx context.Context, argument T) error {
 		ctx, cancel := context.WithTimeout(ctx, callTimeout)
@@ -98,8 +99,9 @@ func calling[T, M any](method func(context.Context, *M, ...grpc.CallOption) (*sh
 	}
 }
 
-// The services embed what protoc-gen-go-grpc calls unsafe: both sides are built together, so
-// a method of shop.proto that nobody has written is to fail here, and not at a caller.
+// The servers below embed the Unsafe…Server interfaces of protoc-gen-go-grpc instead of the Unimplemented…Server
+// structs. Clients and servers are built together, so a missing method of shop.proto should be a compile error here,
+// and not a runtime error at a caller.
 
 type stock struct {
 	shoppb.UnsafeStockServer
@@ -140,7 +142,8 @@ func (s *points) Revoke(ctx context.Context, a *shoppb.Awarding) (*shoppb.Done, 
 	return serving(ctx, s.revoke, service.Award{Order: a.Order, Customer: a.Customer, Points: a.Points})
 }
 
-// serving answers a call; one that undoes another is there in mode saga only.
+// serving calls do, and converts its error to a gRPC status. do is nil for a compensation such as PutBack, unless the
+// mode is saga.
 func serving[T any](ctx context.Context, do func(context.Context, T) error, argument T) (*shoppb.Done, error) {
 	if do == nil {
 		return nil, status.Error(codes.Unimplemented, "only in mode saga")
@@ -148,7 +151,8 @@ func serving[T any](ctx context.Context, do func(context.Context, T) error, argu
 	return &shoppb.Done{}, toStatus(do(ctx, argument))
 }
 
-// toStatus makes an error a status: a refusal has a code of its own.
+// toStatus converts an error to a gRPC status. A refusal becomes FailedPrecondition, and any other error becomes
+// Internal.
 func toStatus(err error) error {
 	if err == nil {
 		return nil
@@ -159,7 +163,7 @@ func toStatus(err error) error {
 	return status.Error(codes.Internal, err.Error())
 }
 
-// fromStatus is the other end of toStatus.
+// fromStatus converts a status from toStatus back to the refusal that it carries. Other errors are returned unchanged.
 func fromStatus(err error) error {
 	if s := status.Convert(err); s.Code() == codes.FailedPrecondition {
 		if refusal := service.Refusal(s.Message()); refusal != nil {

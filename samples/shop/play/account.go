@@ -7,14 +7,15 @@ import (
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
-// The refusals of a crowd's orders.
+// noStock and noMoney are the two responses with which the shop refuses a crowd's order.
 var noStock, noMoney = refused + service.ErrNoStock.Error(), refused + service.ErrNoMoney.Error()
 
+// timedOut returns the number of timed-out transactions from the coordinator's metrics.
 func timedOut(values scrape.Values) int64 {
 	return int64(values["qiao_transactions_timed_out_total"])
 }
 
-// printAccount writes what came of the crowd's orders, and the verdict.
+// printAccount prints the outcomes of the crowd's orders, and whether the books are consistent.
 func (c *crowd) printAccount(b Books, timedOut int64) {
 	line := func(name string, n int64, note string) { fmt.Fprintf(c.out, "  %-28s %10d  %s\n", name, n, note) }
 	conserved := func(same bool) string {
@@ -24,7 +25,7 @@ func (c *crowd) printAccount(b Books, timedOut int64) {
 		return "NOT conserved"
 	}
 	told := func(answer string) int64 { return int64(c.counts[answer]) }
-	lost := max(0, b.Placed-told(placed)) // orders that stand, and whose customers had no answer
+	lost := max(0, b.Placed-told(placed)) // committed orders whose customers got no response
 	fmt.Fprintln(c.out)
 	line("orders", int64(c.total), "")
 	line("committed", b.Placed, fmt.Sprintf("%d of them with their answer lost in a crash", lost))

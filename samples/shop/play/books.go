@@ -14,18 +14,19 @@ import (
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
-// goods are what a shop has before the first order: pieces by item, money by customer.
+// goods is the shop's initial data: the stock of each item, and the balance of each customer.
 type goods struct{ stock, balance map[string]int64 }
 
-// answered is an order and what its customer was told.
+// answered is an order together with the response that its customer received.
 type answered struct {
 	order  service.Order
 	answer string
-	// outcome is that of its transaction, or empty where nobody has watched it.
+	// outcome is the outcome of the order's global transaction, such as Committed. It is empty if the transaction was
+	// not watched.
 	outcome string
 }
 
-// Books is the final account.
+// Books is the result of the final audit: the totals of the shop's databases, and the inconsistencies found in them.
 type Books struct {
 	Placed       int64 `json:"orders_placed"`
 	PiecesBefore int64 `json:"lamps_before"`
@@ -35,17 +36,18 @@ type Books struct {
 	MoneyLeft    int64 `json:"money_left"`
 	MoneyPaid    int64 `json:"money_paid"`
 	Points       int64 `json:"points_given"`
-	// Differences say what does not fit; none means consistent.
+	// Differences describes each inconsistency. It is empty if the books are consistent.
 	Differences []string `json:"differences"`
 
 	left leftovers
 }
 
+// differ records an inconsistency.
 func (b *Books) differ(format string, args ...any) {
 	b.Differences = append(b.Differences, fmt.Sprintf(format, args...))
 }
 
-// seed fills the shelves and the accounts.
+// seed inserts the initial stock and balances, and gives each customer zero points.
 func (d *databases) seed(ctx context.Context, first goods) error {
 	for _, fill := range []struct {
 		service, columns string
@@ -67,6 +69,7 @@ func (d *databases) seed(ctx context.Context, first goods) error {
 	return nil
 }
 
+// noneOf returns a map with the same keys as amounts, and zero for each value.
 func noneOf(amounts map[string]int64) map[string]int64 {
 	none := map[string]int64{}
 	for name := range amounts {
@@ -75,8 +78,8 @@ func noneOf(amounts map[string]int64) map[string]int64 {
 	return none
 }
 
-// audit waits until nothing is under way and compares what the customers were told with
-// what the databases say.
+// audit waits until all transactions have ended, and then compares the responses to the customers with the contents of
+// the databases.
 func (s *shop) audit(ctx context.Context, first goods, orders []answered) (Books, error) {
 	left, err := s.settle(ctx)
 	if err != nil {
@@ -88,8 +91,12 @@ func (s *shop) audit(ctx context.Context, first goods, orders []answered) (Books
 	return b, err
 }
 
-// compare takes every order that stands back, and wants every shelf and account to be what
-// it was then.
+// compare checks the databases against the customers' responses. An order "stands" if it has a row in the order
+// service's database.
+//
+// First compare checks that an order stands if it was confirmed to its customer, and does not stand if it was refused
+// or has failed. Then it applies the standing orders to the initial goods, and checks that every stock level, balance
+// and points total has the resulting value.
 func (d *databases) compare(ctx context.Context, first goods, orders []answered) (Books, error) {
 	b := Books{}
 	stand, err := d.orders(ctx)
@@ -156,10 +163,11 @@ func total(amounts map[string]int64) (sum int64) {
 	return sum
 }
 
-// leftovers are what a transaction that has ended does not leave, by name.
+// leftovers counts, by kind, the things that must be gone once all transactions have ended, such as row locks and undo
+// records.
 type leftovers map[string]int64
 
-// Those that the coordinator counts.
+// Kinds of leftovers. The coordinator's metrics count the first two, and the undo records are counted in the databases.
 const (
 	openTransactions = "open transactions"
 	rowLocks         = "row locks"
@@ -175,11 +183,12 @@ func (l leftovers) differences() (all []string) {
 	return all
 }
 
-// settleTimeout is how long the second phases and what follows may take: long enough for
-// the transactions of a dead service to time out.
+// settleTimeout is how long phase two and the cleanup after it may take. It is long enough for the transactions of a
+// dead service to time out.
 const settleTimeout = 3 * time.Minute
 
-// settle waits until nothing is left, or not for ever: undo records are deleted in batches.
+// settle polls until there are no leftovers or settleTimeout has passed, and returns the last counts. Some waiting is
+// normal, because undo records are deleted in batches.
 func (s *shop) settle(ctx context.Context) (leftovers, error) {
 	deadline := time.Now().Add(settleTimeout)
 	for n := 0; ; n++ {
@@ -202,12 +211,11 @@ func (s *shop) settle(ctx context.Context) (leftovers, error) {
 	}
 }
 
-// countUndo counts the undo records that wait for phase two. A rollback that found nothing
-// to undo leaves a mark against a late first phase: those are of status 1, stay for days by
-// design, and are not counted.
+// countUndo counts the undo records that wait for phase two. It skips markers, which are the rows with status 1. A
+// rollback that finds nothing to undo writes a marker to block a late phase one, and markers stay for days by design.
 const countUndo = "SELECT COUNT(*) FROM undo_log WHERE log_status = 0"
 
-// left says what the databases hold at this moment.
+// left counts the leftovers that are currently in the databases.
 func (d *databases) left(ctx context.Context) (leftovers, error) {
 	left := leftovers{}
 	for name, db := range d.of {
@@ -231,7 +239,7 @@ func (d *databases) left(ctx context.Context) (leftovers, error) {
 	return left, nil
 }
 
-// amounts reads a table of names and numbers.
+// amounts runs a query whose rows have a name and a number, and returns the rows as a map.
 func amounts(ctx context.Context, db *sql.DB, query string) (map[string]int64, error) {
 	found := map[string]int64{}
 	return found, each(ctx, db, query, func(rows *sql.Rows) error {
@@ -243,13 +251,13 @@ func amounts(ctx context.Context, db *sql.DB, query string) (map[string]int64, e
 	})
 }
 
-// orderRow is an order that stands; pending is one between try and confirm.
+// orderRow is a row of the orders table. pending is true between the order's TCC try and its confirm.
 type orderRow struct {
 	service.Order
 	pending bool
 }
 
-// orders reads what stands in the order service's database.
+// orders returns the rows of the orders table, by order number.
 func (d *databases) orders(ctx context.Context) (map[int64]orderRow, error) {
 	found := map[int64]orderRow{}
 	return found, each(ctx, d.of["order"], "SELECT number, customer, item, quantity, price, pending FROM orders", func(rows *sql.Rows) error {
@@ -260,6 +268,7 @@ func (d *databases) orders(ctx context.Context) (map[int64]orderRow, error) {
 	})
 }
 
+// each runs a query and calls scan for each row.
 func each(ctx context.Context, db *sql.DB, query string, scan func(*sql.Rows) error) error {
 	rows, err := db.QueryContext(ctx, query)
 	if err != nil {

@@ -12,22 +12,24 @@ import (
 	"time"
 )
 
-// Programs are the commands that run what the shop consists of; arguments follow.
+// Programs holds the command lines that start the shop's processes. The flags of each process are appended to them.
 type Programs struct {
-	// Coordinator runs `qiao` as a child.
+	// Coordinator runs the qiao server as a child process.
 	Coordinator []string
-	// Go, GoOverDubbo and Java run a service.
+	// Go, GoOverDubbo and Java each run one service, which a flag selects. GoOverDubbo is the Go program for Dubbo and
+	// Triple.
 	Go, GoOverDubbo, Java []string
-	// Spring, if set, runs the order and the stock service of a Crowd: see BuildSpring.
+	// Spring, if set, runs the order and stock services of a Crowd. See BuildSpring.
 	Spring []string
-	// OverHTTP run some services instead, by their names: see BuildPolyglot.
+	// OverHTTP maps a service's name to a command that replaces its usual program. These services join transactions
+	// through the coordinator's HTTP API. See BuildPolyglot.
 	OverHTTP map[string][]string
-	// StartTimeout is how long a service may take to get ready. Zero: three minutes.
+	// StartTimeout is how long a service may take to become ready. Zero means three minutes.
 	StartTimeout time.Duration
 }
 
-// Build compiles into dir what the shop needs and cfg.Programs lacks. The Go tools are
-// required, and for Java a JDK and Maven.
+// Build compiles the programs that cfg needs, except for those already set in cfg.Programs. Go binaries are written to
+// dir. Build requires the Go tools, and for Java services also a JDK and Maven.
 func Build(ctx context.Context, dir string, cfg Config) (Programs, error) {
 	root, err := findRoot(ctx)
 	if err != nil {
@@ -62,7 +64,7 @@ func findRoot(ctx context.Context) (string, error) {
 	return strings.TrimSpace(string(out)), nil
 }
 
-// buildJava returns the command of the services on Seata's plain client.
+// buildJava compiles the Java services that use Seata's plain client, and returns their command line.
 func buildJava(ctx context.Context, root string) ([]string, error) {
 	classpath, err := compile(ctx, root, "java")
 	if err != nil {
@@ -74,23 +76,26 @@ func buildJava(ctx context.Context, root string) ([]string, error) {
 func javaCommand(classpath, main string) []string {
 	return []string{
 		"java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
-		"-Dtransport.enableTmClientChannelCheckFailFast=false", // one that is slow to connect does so with its first transaction
+		// A client that is slow to connect should not fail at startup. It connects with its first transaction instead.
+		"-Dtransport.enableTmClientChannelCheckFailFast=false",
 		"-cp", classpath, main,
 	}
 }
 
-// compile has Maven compile a project of the shop and fetch its libraries, and returns its class path.
+// compile runs Maven to compile one of the shop's Java projects and download its libraries. It returns the project's
+// class path.
 func compile(ctx context.Context, root, project string) (string, error) {
 	for _, tool := range []string{"java", "javac", "mvn"} {
 		if _, err := exec.LookPath(tool); err != nil {
 			return "", fmt.Errorf("services in Java need a JDK (17 or later) and Maven: %w (apt-get install openjdk-17-jdk-headless maven)", err)
 		}
 	}
-	built := filepath.Join(root, ".cache", "samples-shop-"+project) // as the pom.xml says
+	built := filepath.Join(root, ".cache", "samples-shop-"+project) // must match the directory in pom.xml
 	list := filepath.Join(built, "classpath")
 	shop := filepath.Join(root, "samples", "shop")
 	sources := filepath.Join(shop, project)
-	if !upToDate(list, sources) || !upToDate(list, filepath.Join(shop, "java")) { // which has the business code of all
+	if !upToDate(list, sources) || !upToDate(list, filepath.Join(shop, "java")) {
+		// The java directory counts too, because every project uses its business code.
 		if err := run(ctx, sources, "mvn", "-q", "-B", "compile", "dependency:build-classpath", "-Dmdep.outputFile="+list); err != nil {
 			return "", err
 		}
@@ -102,8 +107,8 @@ func compile(ctx context.Context, root, project string) (string, error) {
 	return filepath.Join(built, "classes") + ":" + string(libraries), nil
 }
 
-// upToDate reports whether Maven, which takes seconds, has nothing to do: it wrote the list of libraries after the
-// last change of the sources, and all of them are still there.
+// upToDate reports whether Maven, which takes seconds, can be skipped. list is the file in which Maven lists the
+// libraries. It must be newer than all sources, and all listed libraries must still exist.
 func upToDate(list, sources string) bool {
 	written, err := os.Stat(list)
 	if err != nil {

@@ -9,38 +9,40 @@ import (
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
-// RPCs are what may carry the calls between the services.
+// RPCs lists the protocols over which the services can call each other.
 var RPCs = []string{"http", "grpc", "dubbo", "triple"}
 
-// Config says which shop is wanted.
+// Config holds the settings of a shop for Run.
 type Config struct {
 	// RPC is one of RPCs.
 	RPC string
 	// Mode is one of service.Modes.
 	Mode service.Mode
-	// Java are the services that run in Java; the others run in Go.
+	// Java lists the services that run in Java. All other services run in Go.
 	Java []string
-	// MySQL is the DSN of a MySQL or MariaDB server on which the services'
-	// databases are made, user:password@tcp(host:port)/. Empty: a MariaDB server of
-	// this machine is started where Java takes part or the mode is XA, which files
-	// cannot do; else the databases are files.
+	// MySQL is the DSN of the MySQL or MariaDB server on which the services' databases are created, in the form
+	// user:password@tcp(host:port)/.
+	//
+	// If it is empty, the databases are SQLite files. Java services and XA mode cannot use SQLite, so for them a
+	// locally installed MariaDB server is started.
 	MySQL string
 	// NoKill leaves out the orders during which a service is killed.
 	NoKill bool
-	// Host is where the services listen. Default 127.0.0.1.
+	// Host is the address on which the services listen. The default is 127.0.0.1.
 	Host string
-	// Programs are what Build made.
+	// Programs holds the commands that Build has returned.
 	Programs Programs
-	// Out receives the story as it goes on.
+	// Out receives a description of each order as it ends.
 	Out io.Writer
 
-	// coordinators are servers that run already; none: the shop starts one.
+	// coordinators lists the addresses of coordinators that are already running. If it is empty, the shop starts its
+	// own.
 	coordinators []string
-	// via is Crowd.Via.
+	// via has the same meaning as Crowd.Via.
 	via func(address string) string
 }
 
-// Check returns an error that names the flag, what is wrong and the remedy.
+// Check validates the settings. Its error wraps ErrUsage, names the flag, and says how to correct it.
 func (c Config) Check() error {
 	if !slices.Contains(RPCs, c.RPC) {
 		return fmt.Errorf("%w: --rpc %q: want one of %s", ErrUsage, c.RPC, strings.Join(RPCs, ", "))
@@ -65,16 +67,18 @@ func (c Config) Check() error {
 	return nil
 }
 
-// needsServer: files will not do.
+// needsServer reports whether the shop needs a database server instead of SQLite files.
 func (c Config) needsServer() bool { return len(c.Java) > 0 || c.Mode == service.XA }
 
-// overDubbo: the services in Go are those of samples/shop/overdubbo.
+// overDubbo reports whether the calls use Dubbo or Triple. The Go services then run the program samples/shop/overdubbo.
 func (c Config) overDubbo() bool { return c.RPC == "dubbo" || c.RPC == "triple" }
 
-// NeedsIsolation reports whether the shop runs only in a network namespace, with Host a child.IsolatedAddress: Dubbo
-// in Java refuses to listen on a loopback address, and on any other one it would be open to the neighbourhood.
+// NeedsIsolation reports whether the shop must run in a network namespace, with Host set to child.IsolatedAddress.
+// Dubbo in Java refuses to listen on a loopback address. Without a namespace, any other address would expose the
+// services to the local network.
 func (c Config) NeedsIsolation() bool { return c.overDubbo() && len(c.Java) > 0 }
 
+// language returns the language of the named service, "java" or "go".
 func (c Config) language(name string) string {
 	if slices.Contains(c.Java, name) {
 		return "java"

@@ -18,25 +18,28 @@ import (
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
-// Crowd says how many orders are placed while every process is killed once.
+// Crowd holds the settings for RunCrowd, in which many concurrent customers place orders while every process is killed
+// once.
 type Crowd struct {
-	// Orders to place, and Customers who order at once. Both are positive.
+	// Orders is the total number of orders, and Customers is the number of customers who order concurrently. Both must
+	// be positive.
 	Orders, Customers int
-	// MySQL is the DSN of a MySQL or MariaDB server on which the services' databases are
-	// made; empty: they are files.
+	// MySQL is the DSN of the MySQL or MariaDB server on which the services' databases are created. If it is empty, the
+	// databases are SQLite files.
 	MySQL string
-	// Mode is how the services take part; empty is AT. XA takes a database server, which is started if MySQL is empty.
+	// Mode is the transaction mode of the services. Empty means AT. XA needs a database server, which is started if
+	// MySQL is empty.
 	Mode service.Mode
-	// Coordinators are the addresses of servers that run already, and that the crowd does not kill. Empty: it starts
-	// and kills one.
+	// Coordinators lists the addresses of coordinators that are already running. RunCrowd does not kill them. If the
+	// list is empty, RunCrowd starts its own coordinator, and kills it like the other processes.
 	Coordinators []string
-	// Pause is how long a customer thinks between two orders.
+	// Pause is how long a customer waits between two orders.
 	Pause time.Duration
-	// FailurePause is how long a customer thinks after a failure. Zero: 300 ms.
+	// FailurePause is how long a customer waits after a failed order. Zero means 300 ms.
 	FailurePause time.Duration
 	// Opened, if set, is called when the customers begin to order.
 	Opened func()
-	// Until, when it is closed, ends the ordering before all orders are placed.
+	// Until can be closed to stop the customers before all orders are placed.
 	Until <-chan struct{}
 	// NoKill leaves all processes alive.
 	NoKill bool
@@ -45,23 +48,23 @@ type Crowd struct {
 	// Inspect, if set, is called before the crowd's own coordinator is killed, and at the end. It gets that
 	// coordinator's address, and the directory with the logs of all processes.
 	Inspect func(coordinator, dir string)
-	// Programs run the coordinator and the services.
+	// Programs holds the commands of the coordinator and the services.
 	Programs Programs
-	// Out receives progress and result.
+	// Out receives the progress and the result.
 	Out io.Writer
 }
 
 const (
 	orderWait = 60 * time.Second
-	// A customer who met a failure thinks before the next order; one who met no order
-	// service at all tries the same order again.
+	// After a failed order, a customer waits for failurePause before the next order. A customer who cannot connect to
+	// the order service waits for dialPause, and retries the same order. A killed process is restarted after downTime.
 	failurePause = 300 * time.Millisecond
 	dialPause    = 50 * time.Millisecond
 	downTime     = time.Second
 )
 
-// RunCrowd places the orders, kills and restarts every process meanwhile, and checks the
-// books. With ErrInconsistent, what was printed last says what differs.
+// RunCrowd starts a shop and places the orders, while it kills and restarts every process once. Then it audits the
+// books. If it returns ErrInconsistent, the end of its output lists the inconsistencies.
 func RunCrowd(ctx context.Context, cfg Crowd) (err error) {
 	if cfg.Orders <= 0 || cfg.Customers <= 0 {
 		return fmt.Errorf("%d orders by %d customers at once: want positive numbers", cfg.Orders, cfg.Customers)
@@ -86,22 +89,24 @@ func RunCrowd(ctx context.Context, cfg Crowd) (err error) {
 	return c.run(ctx, first)
 }
 
-// crowd is many customers in one shop.
+// crowd is the state of one call of RunCrowd.
 type crowd struct {
 	*shop
 	cfg       Crowd
 	began     time.Time
 	customers *http.Client
-	next      atomic.Int64
-	timedOut  int64 // transactions, over all runs of the coordinator
+	// next is the number of the next order to place.
+	next     atomic.Int64
+	timedOut int64 // timed-out transactions, summed over the coordinator's restarts
 
-	mu      sync.Mutex     // guards what follows: many tell what happens
-	answers []string       // by order number; each is written once
-	counts  map[string]int // of the answers
+	mu      sync.Mutex     // guards the fields below, which many goroutines write
+	answers []string       // responses by order number; each is written once
+	counts  map[string]int // number of orders for each response
 	total   int
 	out     io.Writer
 }
 
+// say prints a line of progress with the elapsed time.
 func (c *crowd) say(format string, args ...any) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -120,7 +125,7 @@ func (c *crowd) run(ctx context.Context, first goods) error {
 	beside.Go(func() { c.progress(done) })
 	beside.Go(func() {
 		if err := c.sabotage(ctx, done); err != nil {
-			cancel(err) // a process did not come back
+			cancel(err) // a killed process could not be restarted
 		}
 	})
 	for range c.cfg.Customers {
@@ -153,11 +158,11 @@ func (c *crowd) run(ctx context.Context, first goods) error {
 	return nil
 }
 
-// order is one customer, who goes on until all orders are placed.
+// order is the loop of one customer. It places orders until none are left.
 func (c *crowd) order(ctx context.Context) {
 	for ctx.Err() == nil {
 		select {
-		case <-c.cfg.Until: // nil: never
+		case <-c.cfg.Until: // a nil channel is never ready
 			return
 		default:
 		}
@@ -172,7 +177,7 @@ func (c *crowd) order(ctx context.Context) {
 		c.total++
 		c.mu.Unlock()
 		if answer == failed || answer == unknown {
-			_ = sleep.For(ctx, cmp.Or(c.cfg.FailurePause, failurePause)) // the loop looks at ctx
+			_ = sleep.For(ctx, cmp.Or(c.cfg.FailurePause, failurePause)) // the loop condition checks ctx
 		}
 		if c.cfg.Pause > 0 {
 			_ = sleep.For(ctx, c.cfg.Pause)
@@ -180,7 +185,8 @@ func (c *crowd) order(ctx context.Context) {
 	}
 }
 
-// place repeats only what was certainly not heard.
+// place posts an order and returns the response. It retries only if it could not connect, because then the order has
+// certainly not arrived. After any other error it returns unknown.
 func (c *crowd) place(ctx context.Context, o service.Order) string {
 	for ctx.Err() == nil {
 		answer, _, err := c.post(ctx, c.customers, o)
@@ -196,6 +202,7 @@ func (c *crowd) place(ctx context.Context, o service.Order) string {
 	return unknown
 }
 
+// answered returns the number of orders that have ended so far.
 func (c *crowd) answered() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -224,8 +231,7 @@ func (c *crowd) report() {
 	c.say("%s", text)
 }
 
-// sabotage kills each program once, when its share of the orders is answered, and starts it
-// again.
+// sabotage kills and restarts each process once, when a given percentage of the orders has ended.
 func (c *crowd) sabotage(ctx context.Context, done <-chan struct{}) error {
 	for _, act := range []struct {
 		percent int
@@ -241,7 +247,7 @@ func (c *crowd) sabotage(ctx context.Context, done <-chan struct{}) error {
 			default:
 			}
 			if sleep.For(ctx, 5*time.Millisecond) != nil {
-				return nil // run says why
+				return nil // run reports why ctx has ended
 			}
 		}
 		if err := c.crash(ctx, act.victim); err != nil {
@@ -251,7 +257,8 @@ func (c *crowd) sabotage(ctx context.Context, done <-chan struct{}) error {
 	return nil
 }
 
-// inspect reads what the coordinator forgets when it ends.
+// inspect calls Crowd.Inspect, and adds the coordinator's count of timed-out transactions to c.timedOut. It must run
+// before the coordinator is killed, because a restart resets the metrics.
 func (c *crowd) inspect(ctx context.Context) error {
 	if c.cfg.Inspect != nil && c.fleet.coordinator != nil {
 		c.cfg.Inspect(c.fleet.coordinator.Address, c.dir)
@@ -261,6 +268,7 @@ func (c *crowd) inspect(ctx context.Context) error {
 	return err
 }
 
+// crash kills the named process with SIGKILL, and restarts it after downTime.
 func (c *crowd) crash(ctx context.Context, name string) error {
 	victim := c.fleet.services[name]
 	if name == coordinator {
@@ -274,7 +282,7 @@ func (c *crowd) crash(ctx context.Context, name string) error {
 	}
 	c.say("kill -9 %s (pid %d)", name, victim.PID())
 	if sleep.For(ctx, downTime) != nil {
-		return nil // run says why
+		return nil // run reports why ctx has ended
 	}
 	if err := victim.Start(ctx); err != nil {
 		return fmt.Errorf("start again: %w", err)
@@ -283,10 +291,10 @@ func (c *crowd) crash(ctx context.Context, name string) error {
 	return nil
 }
 
-// The market is the shop of the crowd.
+// These constants define the market: the items and customers from which a crowd's orders are drawn.
 const (
 	items, buyers = 100, 400
-	// One item and one customer of each ten has too little.
+	// Every tenth item has little stock, and every tenth customer has little money, so that some orders are refused.
 	scarceEvery = 10
 	piecePrice  = 7
 	maxQuantity = 3
@@ -297,7 +305,8 @@ const (
 func itemName(i int) string  { return fmt.Sprintf("item-%03d", i) }
 func buyerName(i int) string { return fmt.Sprintf("customer-%03d", i) }
 
-// marketOf has enough for so many orders, were all for one item, but for what is scarce.
+// marketOf returns the initial goods for the given number of orders. Apart from the scarce items and customers, each
+// stock level and balance is large enough to cover all orders alone.
 func marketOf(orders int) goods {
 	first := goods{map[string]int64{}, map[string]int64{}}
 	plenty := int64(orders) * maxQuantity
@@ -316,7 +325,7 @@ func marketOf(orders int) goods {
 	return first
 }
 
-// orderOf is the n-th order, the same in every run.
+// orderOf returns the n-th order. It is pseudo-random, but the same in every run.
 func orderOf(n int64) service.Order {
 	random := rand.New(rand.NewPCG(uint64(n), 1))
 	quantity := 1 + random.Int64N(maxQuantity)

@@ -21,21 +21,22 @@ import (
 	"github.com/qiao-tx/qiao/script/ddl"
 )
 
-// databases are the services' databases, opened beside the services and without
-// the SDK.
+// databases holds this package's own connections to the services' databases, for seeding and auditing them. The
+// connections bypass the SDK.
 type databases struct {
-	of map[string]*sql.DB // by service
-	// forGo and forJava are the names that a service opens its own by.
+	of map[string]*sql.DB // by service name
+	// forGo and forJava map a service's name to the DSN or the JDBC URL with which the service opens its database.
 	forGo, forJava map[string]string
-	server         *sql.DB  // nil for files
-	made           []string // on the server
-	// leaveUndo are services whose undo records are not counted. Under load Seata's client leaves some of committed
-	// branches, harmlessly: it forgets a batch when it is killed, or when the deletion meets a deadlock.
+	server         *sql.DB  // nil if the databases are SQLite files
+	made           []string // names of the databases created on the server
+	// leaveUndo lists the services whose undo records do not count as leftovers. Under load, Seata's Java client leaves
+	// some undo records of committed branches behind, which is harmless. It forgets a batch of deletions when it is
+	// killed, or when the deletion runs into a deadlock.
 	leaveUndo []string
 }
 
-// openDatabases makes them, as files in dir or on the server of a DSN, with all
-// tables that a service may want.
+// openDatabases creates a database for each service, with the tables for all modes. The databases are created on the
+// server that dsn names, or as SQLite files in dir if dsn is empty.
 func openDatabases(ctx context.Context, dir, dsn string) (d *databases, err error) {
 	d = &databases{of: map[string]*sql.DB{}, forGo: map[string]string{}, forJava: map[string]string{}}
 	defer func() {
@@ -72,7 +73,8 @@ func openDatabases(ctx context.Context, dir, dsn string) (d *databases, err erro
 	return d, nil
 }
 
-// createOnServer makes a database for each service, under names of their own.
+// createOnServer creates a database for each service. The names have a random part, so that several shops can share a
+// server.
 func (d *databases) createOnServer(ctx context.Context, dsn string) error {
 	cfg, err := mysql.ParseDSN(dsn)
 	if err != nil {
@@ -97,7 +99,7 @@ func (d *databases) createOnServer(ctx context.Context, dsn string) error {
 	return nil
 }
 
-// close closes the databases and removes those on a server, unless they are to be kept.
+// close closes the connections. Unless keep is set, it also drops the databases that were created on a server.
 func (d *databases) close(keep bool) error {
 	var errs []error
 	for _, db := range d.of {

@@ -18,20 +18,21 @@ import (
 
 const (
 	loopback    = "127.0.0.1"
-	coordinator = "coordinator" // its name, beside those of the services
+	coordinator = "coordinator" // the process name of the coordinator, used like a service's name
 )
 
-// fleet is the coordinator and the services. Where there is a watch, each service reaches
-// the coordinator through a proxy of its own, which shows the watch what they say.
+// fleet holds the shop's processes: the coordinator and the services. If the shop has a watch, each service reaches the
+// coordinator through a separate proxy, which passes every message to the watch.
 type fleet struct {
-	coordinator *child.Process // nil where others run it, at elsewhere
-	elsewhere   []string
-	services    map[string]*child.Process
-	hangUp      func() // ends the proxies
-	ports       child.Ports
+	coordinator *child.Process // nil if the shop uses external coordinators
+	// elsewhere lists the addresses of the external coordinators.
+	elsewhere []string
+	services  map[string]*child.Process
+	hangUp    func() // stops the proxies
+	ports     child.Ports
 }
 
-// startFleet starts everything and returns when all answer.
+// startFleet starts the coordinator and the services, and returns when all of them are ready. w may be nil.
 func startFleet(ctx context.Context, cfg Config, dir string, d *databases, w *watch) (f *fleet, err error) {
 	f = &fleet{services: map[string]*child.Process{}, elsewhere: cfg.coordinators}
 	defer func() {
@@ -39,7 +40,7 @@ func startFleet(ctx context.Context, cfg Config, dir string, d *databases, w *wa
 			err = errors.Join(err, f.stop())
 		}
 	}()
-	at := map[string]string{} // addresses
+	at := map[string]string{} // listen addresses, by process name
 	if at[coordinator], err = f.ports.Free(loopback); err != nil {
 		return f, err
 	}
@@ -48,7 +49,7 @@ func startFleet(ctx context.Context, cfg Config, dir string, d *databases, w *wa
 			return f, err
 		}
 	}
-	through := map[string]string{} // where a service finds the coordinator
+	through := map[string]string{} // the coordinator address that each service is given
 	for _, name := range service.Names {
 		through[name] = cmp.Or(strings.Join(cfg.coordinators, ","), at[coordinator])
 	}
@@ -66,7 +67,8 @@ func startFleet(ctx context.Context, cfg Config, dir string, d *databases, w *wa
 			Name: coordinator, Address: at[coordinator], Health: "/health", Log: filepath.Join(dir, coordinator+".log"),
 			Command: slices.Concat(cfg.Programs.Coordinator, overHTTP, []string{
 				"--listen", at[coordinator], "--data", filepath.Join(dir, coordinator),
-				"--first-bytes-timeout", "1m", "--read-idle-timeout", "1m", // a JVM that is starting may say nothing for long
+				// a JVM that is starting may be silent for a long time
+				"--first-bytes-timeout", "1m", "--read-idle-timeout", "1m",
 			}),
 		}
 		if err := f.coordinator.Start(ctx); err != nil {
@@ -87,11 +89,12 @@ func startFleet(ctx context.Context, cfg Config, dir string, d *databases, w *wa
 	if err := f.startTogether(ctx, "stock", "account", "points"); err != nil {
 		return f, err
 	}
-	// Last the one that calls them: Dubbo in Java is slow to try again what was not there.
+	// Start the order service last, because it calls the other services. Dubbo in Java is slow to reconnect to a
+	// service that was down at the first attempt.
 	return f, f.startTogether(ctx, "order")
 }
 
-// serviceCommand returns the command line of a service. at has the addresses of all.
+// serviceCommand returns the command line of a service. at maps each process name to its listen address.
 func serviceCommand(cfg Config, name, coordinator string, d *databases, at map[string]string) []string {
 	program, dsn := cfg.Programs.Go, d.forGo[name]
 	if cfg.overDubbo() {
@@ -114,7 +117,8 @@ func serviceCommand(cfg Config, name, coordinator string, d *databases, at map[s
 	return command
 }
 
-// startTogether starts services at the same time: a JVM takes seconds.
+// startTogether starts the named services and waits until they are ready. They start in parallel, because a JVM takes
+// seconds.
 func (f *fleet) startTogether(ctx context.Context, names ...string) error {
 	for _, name := range names {
 		if err := f.services[name].Launch(); err != nil {
@@ -129,7 +133,8 @@ func (f *fleet) startTogether(ctx context.Context, names ...string) error {
 	return nil
 }
 
-// startProxies opens a way to the coordinator for each service.
+// startProxies starts one proxy to the coordinator at target for each service, and returns the proxies' addresses by
+// service name.
 func (f *fleet) startProxies(ctx context.Context, target string, w *watch) (addresses map[string]string, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
@@ -147,10 +152,10 @@ func (f *fleet) startProxies(ctx context.Context, target string, w *watch) (addr
 	return addresses, nil
 }
 
-// stop ends the services before the coordinator that they talk to.
+// stop stops the services first, because they still talk to the coordinator, and then the coordinator and the proxies.
 func (f *fleet) stop() error {
 	var errs []error
-	for _, name := range service.Names { // first the one that calls the others
+	for _, name := range service.Names { // the order service comes first, as it calls the rest
 		if s := f.services[name]; s != nil {
 			errs = append(errs, s.Stop())
 		}

@@ -15,14 +15,14 @@ import (
 	"github.com/qiao-tx/qiao/internal/child"
 )
 
-// errNoServer: the machine has no MariaDB.
+// errNoServer means that MariaDB is not installed on this machine.
 var errNoServer = errors.New("services in Java, and the mode xa, need a MySQL or MariaDB server: name one with --mysql 'user:password@tcp(host:port)/', or install one (apt-get install mariadb-server)")
 
-// mariaDBData is the directory of the server's data.
+// mariaDBData is the name of the server's data directory.
 const mariaDBData = "mariadb"
 
-// startMariaDB starts a server of its own, with its files in dir, and returns
-// the DSN of a user who may create databases.
+// startMariaDB starts a private MariaDB server with its files in dir. It returns the process, and the DSN of a user who
+// may create databases.
 func startMariaDB(ctx context.Context, dir string) (server *child.Process, dsn string, err error) {
 	daemon, errDaemon := find("mariadbd")
 	install, errInstall := find("mariadb-install-db")
@@ -37,7 +37,7 @@ func startMariaDB(ctx context.Context, dir string) (server *child.Process, dsn s
 		return nil, "", err
 	}
 	var ports child.Ports
-	defer ports.Release() // by then the server has it
+	defer ports.Release() // the server has bound the port by then
 	address, err := ports.Free(loopback)
 	if err != nil {
 		return nil, "", err
@@ -55,12 +55,13 @@ func startMariaDB(ctx context.Context, dir string) (server *child.Process, dsn s
 			"--bind-address="+loopback, "--port="+address[len(loopback)+1:],
 			"--socket="+filepath.Join(dir, "socket"), "--pid-file="+filepath.Join(dir, "pid"),
 			"--connect-timeout=600",         // for a Java service that starts on a busy machine
-			"--innodb-flush-method=nosync"), // a shop for minutes survives the machine no longer than that
+			"--innodb-flush-method=nosync"), // the data is temporary, and need not survive a crash of the machine
 	}
 	return server, cfg.FormatDSN(), server.Start(ctx)
 }
 
-// find also looks where Debian keeps servers, which a plain user's PATH lacks.
+// find returns the path of a program. Besides the PATH it searches /usr/sbin, where Debian installs servers, and which
+// is missing from an ordinary user's PATH.
 func find(program string) (string, error) {
 	path, err := exec.LookPath(program)
 	if err == nil {

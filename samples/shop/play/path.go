@@ -6,40 +6,39 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Path is what one global transaction did, as it was seen between the services
-// and the coordinator.
+// Path records the course of one global transaction, as seen in the messages between the services and the coordinator.
 type Path struct {
 	XID string `json:"xid"`
-	// Began is the service that began it.
+	// Began is the name of the service that began the transaction.
 	Began    string   `json:"began"`
 	Branches []Branch `json:"branches"`
-	// Asked is what that service asked for in the end, commit or rollback, and
-	// Answer the status that the coordinator answered. Empty: the coordinator
-	// decided by itself.
+	// Asked is the decision that the service requested, "commit" or "rollback", and Answer is the status in the
+	// coordinator's reply. Both are empty if the service made no request, and the coordinator decided by itself.
 	Asked  string `json:"asked,omitempty"`
 	Answer string `json:"answer,omitempty"`
-	// Reported are the statuses that a saga's engine reported of it, each once in a
-	// row. A saga asks for nothing: its steps have done their work when they end.
+	// Reported lists the statuses that the engine reported for a saga, without consecutive duplicates. A saga requests
+	// neither commit nor rollback, because each step has already committed its work when it ends.
 	Reported []string `json:"reported,omitempty"`
 
 	began time.Time
 }
 
-// Branch is one service's part in it: in a saga a step, whose branch the order
-// service registers.
+// Branch is one service's part of a global transaction. In a saga it is a step: the order service registers the branch,
+// but Service names the service that runs the step.
 type Branch struct {
 	Service  string `json:"service"`
 	Language string `json:"language"`
 	ID       int64  `json:"branch"`
-	// Mode is the branch's type: AT, TCC, ...
+	// Mode is the branch type, such as AT or TCC.
 	Mode string `json:"mode"`
-	// PhaseOne says what the branch registered or why it was refused; PhaseTwo how
-	// it ended: empty until it has.
+	// PhaseOne describes the branch's registration, such as "locks stock:lamp", or gives the reason why it was refused.
+	// PhaseTwo describes how the branch ended, and is empty until then.
 	PhaseOne string `json:"phase_one"`
 	PhaseTwo string `json:"phase_two"`
-	// Orders is how often the coordinator gave the order for phase two.
+	// Orders is the number of phase-two requests that the coordinator sent for the branch.
 	Orders int `json:"orders"`
-	// OneMillis and TwoMillis count from the begin of the transaction.
+	// OneMillis and TwoMillis are the times of the registration and of the end of phase two, in milliseconds since the
+	// transaction began.
 	OneMillis int64 `json:"phase_one_at_ms"`
 	TwoMillis int64 `json:"phase_two_at_ms"`
 }
@@ -52,7 +51,8 @@ const (
 	Open       = "open"
 )
 
-// Outcome is what all branches came to.
+// Outcome returns Committed or RolledBack if all branches ended that way. It returns Open if a branch has not ended
+// yet, and Mixed if the branches disagree.
 func (p Path) Outcome() string {
 	if len(p.Reported) > 0 {
 		return p.reportedOutcome()
@@ -60,7 +60,7 @@ func (p Path) Outcome() string {
 	outcome := ""
 	for _, b := range p.Branches {
 		switch {
-		case b.ID == 0: // was refused: there is no such branch
+		case b.ID == 0: // the registration was refused, so there is no branch
 		case b.PhaseTwo != Committed && b.PhaseTwo != RolledBack:
 			return Open
 		case outcome == "":
@@ -69,7 +69,7 @@ func (p Path) Outcome() string {
 			return Mixed
 		}
 	}
-	if outcome == "" { // without branches only the question is left
+	if outcome == "" { // without branches, the outcome is the requested decision
 		outcome = RolledBack
 		if p.Asked == "commit" {
 			outcome = Committed
@@ -78,7 +78,7 @@ func (p Path) Outcome() string {
 	return outcome
 }
 
-// reportedOutcome is what a saga came to: it is over when its engine says so.
+// reportedOutcome returns the outcome of a saga, according to the last status that its engine reported.
 func (p Path) reportedOutcome() string {
 	switch p.Reported[len(p.Reported)-1] {
 	case protocol.StatusCommitted.String():
@@ -89,5 +89,6 @@ func (p Path) reportedOutcome() string {
 	return Open
 }
 
-// Decided reports whether the service that began it has said what is to become of it.
+// Decided reports whether the service that began the transaction has requested a commit or rollback, or has reported a
+// saga's status.
 func (p Path) Decided() bool { return p.Asked != "" || len(p.Reported) > 0 }

@@ -13,7 +13,7 @@ import (
 // ErrUsage means that a setting is wrong.
 var ErrUsage = errors.New("wrong setting")
 
-// Report is everything that a shop did.
+// Report is the result of Run: the shop's settings, the course of each order, and the final audit.
 type Report struct {
 	RPC        string            `json:"rpc"`
 	Mode       service.Mode      `json:"mode"`
@@ -23,16 +23,19 @@ type Report struct {
 	Consistent bool              `json:"consistent"`
 }
 
-// show is a shop whose transactions are watched.
+// show is the state of one call of Run: a running shop, and the watch that follows its transactions.
 type show struct {
 	*shop
 	out    io.Writer
 	watch  *watch
-	number int64 // of the last order
+	number int64 // number of the latest order
 }
 
-// Run is the whole story of one shop. Its files are removed at the end unless
-// something went wrong: then the error names the directory that has the logs.
+// Run starts a shop, places the scripted orders of the story, and audits the books. It returns ErrInconsistent if the
+// audit fails.
+//
+// The shop's files are removed at the end. After a failure they are kept, and the error names the directory with the
+// logs.
 func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	if err := cfg.Check(); err != nil {
 		return report, err

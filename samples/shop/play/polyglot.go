@@ -14,8 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/child"
 )
 
-// BuildPolyglot adds to p the account service in Python and the points service in TypeScript. They join transactions
-// over HTTP, and are for a Crowd in mode TCC on SQLite files.
+// BuildPolyglot builds the account service in Python and the points service in TypeScript, and returns p with their
+// commands added. These services join transactions over HTTP. They work only for a Crowd in TCC mode on SQLite files.
 func BuildPolyglot(ctx context.Context, p Programs) (Programs, error) {
 	for _, tool := range []string{"python3", "node", "npm"} {
 		if _, err := exec.LookPath(tool); err != nil {
@@ -49,7 +49,8 @@ func BuildPolyglot(ctx context.Context, p Programs) (Programs, error) {
 	return p, run(ctx, typescript, "node", "node_modules/typescript/bin/tsc")
 }
 
-// installPython installs the packages of a requirements file below cache, once, and returns their directory.
+// installPython installs the packages of a requirements file into a directory below cache, and returns that directory.
+// It reuses an earlier installation of the same requirements.
 func installPython(ctx context.Context, requirements, cache string) (string, error) {
 	pinned, err := os.ReadFile(requirements)
 	if err != nil {
@@ -66,19 +67,22 @@ func installPython(ctx context.Context, requirements, cache string) (string, err
 	return dir, os.WriteFile(complete, nil, 0o600)
 }
 
-// setOverHTTP has a service run a command of Programs.OverHTTP.
+// setOverHTTP configures p to run a command from Programs.OverHTTP, and fills in the command's placeholders, such as
+// {listen}.
 func setOverHTTP(p *child.Process, command []string, dir, coordinator string) {
 	values := strings.NewReplacer("{listen}", p.Address, "{coordinator}", coordinator, "{dir}", dir,
 		"{database}", filepath.Join(dir, p.Name+".db"), "{secret}", filepath.Join(dir, secretFile))
 	for _, word := range command {
 		p.Command = append(p.Command, values.Replace(word))
 	}
-	p.Signal, p.Group = syscall.SIGTERM, true // gunicorn ignores its input, and forks a worker
+	// gunicorn does not exit when its standard input closes, and it forks a worker. So signal the whole process group.
+	p.Signal, p.Group = syscall.SIGTERM, true
 }
 
 const secretFile = "secret"
 
-// allowCalls returns the flags with which the coordinator may call the services that join over HTTP.
+// allowCalls returns the flags that allow the coordinator to call the services that join over HTTP. It also writes the
+// secret that the coordinator shares with these services.
 func allowCalls(p Programs, dir string, at map[string]string) ([]string, error) {
 	if len(p.OverHTTP) == 0 {
 		return nil, nil

@@ -7,7 +7,7 @@ import (
 	"text/tabwriter"
 )
 
-// printOrder shows an order and the path of its transaction.
+// printOrder prints an order and the course of its transaction.
 func printOrder(w io.Writer, o Order) {
 	fmt.Fprintf(w, "\norder %d  %s\n", o.Number, o.Tale)
 	fmt.Fprintf(w, "  transaction %s, begun by %s\n", o.Path.XID, o.Path.Began)
@@ -18,7 +18,7 @@ func printOrder(w io.Writer, o Order) {
 		if b.ID == 0 {
 			id, two = "-", "-"
 		}
-		if b.PhaseTwo == "" { // a saga's step that was registered when the service died
+		if b.PhaseTwo == "" { // a saga step that was registered just before the service died
 			two = "-"
 		}
 		if b.Orders > 1 {
@@ -26,7 +26,7 @@ func printOrder(w io.Writer, o Order) {
 		}
 		fmt.Fprintf(t, "  %s\t%s\t%s\t%s\t%s +%d ms\t%s\n", b.Service, b.Language, id, b.Mode, b.PhaseOne, b.OneMillis, two)
 	}
-	_ = t.Flush() // a write that fails shows in the next one
+	_ = t.Flush() // if writing fails, the next write fails too
 	answer := o.Answer
 	if o.Reason != "" {
 		answer += ": " + o.Reason
@@ -38,7 +38,7 @@ func printOrder(w io.Writer, o Order) {
 	fmt.Fprintf(w, "  %s %s: %s; the customer reads: %s\n", o.Path.Began, decision, o.Outcome, answer)
 }
 
-// printBooks shows the final account and the verdict.
+// printBooks prints the totals of the audit, and whether they are consistent.
 func printBooks(w io.Writer, b Books) {
 	fmt.Fprintf(w, "\nbooks\n")
 	fmt.Fprintf(w, "  lamps   %6d = %d left + %d sold\n", b.PiecesBefore, b.PiecesLeft, b.PiecesSold)
@@ -48,7 +48,7 @@ func printBooks(w io.Writer, b Books) {
 	printVerdict(w, b.Differences)
 }
 
-// printVerdict shows what differs, or the first of it, and the last line.
+// printVerdict prints the first 20 inconsistencies, followed by the line "consistent: yes" or "consistent: no".
 func printVerdict(w io.Writer, differences []string) {
 	const most = 20
 	for _, d := range differences[:min(len(differences), most)] {

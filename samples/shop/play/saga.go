@@ -9,10 +9,10 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// steps are the services whose part the states of the shop's state machine are.
+// steps maps each state of the shop's saga to the name of the service that the state calls.
 type steps map[string]string
 
-// readSteps reads them out of the state machine.
+// readSteps extracts the steps from the JSON definition of a state machine.
 func readSteps(machine []byte) (steps, error) {
 	var m struct {
 		States map[string]struct{ ServiceName string }
@@ -29,14 +29,14 @@ func readSteps(machine []byte) (steps, error) {
 	return s, nil
 }
 
-// stepName is the state in a branch's resource, <machine>#<state>.
+// stepName returns the state's name from the resource ID of a saga branch, which has the form <machine>#<state>.
 func stepName(resource string) string {
 	_, name, _ := strings.Cut(resource, "#")
 	return name
 }
 
-// executor is the service that does a branch's work: of a saga's step the one that the
-// engine calls, of any other branch the one that registers it.
+// executor returns the service that does a branch's work. Normally that is the service that registers the branch. For a
+// saga step, it is the service that the engine calls.
 func (w *watch) executor(service string, r *protocol.BranchRegister) string {
 	if doer := w.steps[stepName(r.ResourceID)]; r.Type == protocol.TypeSaga && doer != "" {
 		return doer
@@ -44,7 +44,7 @@ func (w *watch) executor(service string, r *protocol.BranchRegister) string {
 	return service
 }
 
-// reported hears how a saga stands.
+// reported records a status that the engine has reported for a saga.
 func (w *watch) reported(xid string, status protocol.GlobalStatus) {
 	p := w.path(xid)
 	if p == nil {
@@ -55,7 +55,7 @@ func (w *watch) reported(xid string, status protocol.GlobalStatus) {
 	}
 }
 
-// stepEnded hears of a saga's step: how it ended, or that it was undone.
+// stepEnded records the engine's report that a saga step has succeeded, has failed or was undone.
 func (w *watch) stepEnded(r *protocol.BranchReport, now time.Time) {
 	b, p := w.branch(r.XID, r.BranchID)
 	if b == nil || r.Type != protocol.TypeSaga {

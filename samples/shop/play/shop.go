@@ -17,19 +17,19 @@ import (
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
-// ErrInconsistent means that the report says what differs.
+// ErrInconsistent means that the final audit has found inconsistencies. The report and the printed output list them.
 var ErrInconsistent = errors.New("the shop's books do not agree")
 
-// Answers that a customer gets.
+// The responses that a customer can get to an order.
 const (
 	placed  = "placed"
-	failed  = "failed"  // nothing was changed, or it is being undone
-	unknown = "unknown" // nobody answered, or the answer does not tell
-	// A refusal is the answer that begins with this word.
+	failed  = "failed"  // nothing was changed, or the changes are being undone
+	unknown = "unknown" // there was no response, or it leaves the outcome open
+	// refused is the prefix of a refusal. The reason follows it, as in "refused: no stock".
 	refused = "refused: "
 )
 
-// shop is one that runs: its programs and their databases.
+// shop is a running shop, with its processes and their databases. Both Run and RunCrowd build on it.
 type shop struct {
 	dir       string
 	mariadb   *child.Process // nil unless it was started for this shop
@@ -37,8 +37,8 @@ type shop struct {
 	fleet     *fleet
 }
 
-// openShop makes the databases, with what the shop has at first, and starts the programs.
-// With a watch, the services reach the coordinator through it.
+// openShop creates the databases, fills them with the initial goods, and starts the processes. If w is not nil, it sees
+// all messages between the services and the coordinator.
 func openShop(ctx context.Context, cfg Config, first goods, w *watch) (s *shop, err error) {
 	s = &shop{}
 	defer func() {
@@ -67,8 +67,10 @@ func openShop(ctx context.Context, cfg Config, first goods, w *watch) (s *shop, 
 	return s, err
 }
 
-// close ends what runs and removes the shop's files. After a failure the logs stay, and the
-// databases where the books do not agree; the error says where they are.
+// close stops all processes and removes the shop's files. It returns failure, joined with any errors from stopping.
+//
+// After a failure the logs are kept, and the error names their directory. If the books are inconsistent, the databases
+// are kept too, except on a MariaDB server that the shop started itself.
 func (s *shop) close(failure error) error {
 	err := failure
 	if s.fleet != nil {
@@ -80,14 +82,15 @@ func (s *shop) close(failure error) error {
 	if s.mariadb != nil {
 		err = errors.Join(err, s.mariadb.Stop(), os.RemoveAll(filepath.Join(s.dir, mariaDBData)))
 	}
-	logs, _ := filepath.Glob(filepath.Join(s.dir, "*.log")) // the pattern is right
+	logs, _ := filepath.Glob(filepath.Join(s.dir, "*.log")) // the pattern is valid
 	if err == nil || errors.Is(err, context.Canceled) || len(logs) == 0 {
 		return errors.Join(err, os.RemoveAll(s.dir))
 	}
 	return fmt.Errorf("%w\n(what is left to look at is in %s)", err, s.dir)
 }
 
-// post places an order. The error is for what no shop answers.
+// post sends an order to the order service. It returns the response (placed, failed, unknown or a refusal) and the
+// reason for a failure. It returns an error only if no response arrived, or if the HTTP status is unexpected.
 func (s *shop) post(ctx context.Context, customer *http.Client, o service.Order) (answer, reason string, err error) {
 	body, err := json.Marshal(o)
 	if err != nil {
@@ -122,7 +125,8 @@ func (s *shop) post(ctx context.Context, customer *http.Client, o service.Order)
 	return "", "", fmt.Errorf("%s: %s: %s", url, resp.Status, reason)
 }
 
-// metrics are the coordinator's; of several the highest values, as a node of a cluster may know less than another.
+// metrics fetches the coordinator's metrics. With several coordinators it returns the highest value of each metric,
+// because one node of a cluster may know less than another.
 func (s *shop) metrics(ctx context.Context) (scrape.Values, error) {
 	if s.fleet.coordinator != nil {
 		return scrape.Fetch(ctx, "http://"+s.fleet.coordinator.Address+"/metrics")

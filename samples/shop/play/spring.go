@@ -10,11 +10,11 @@ import (
 	"github.com/qiao-tx/qiao/internal/child"
 )
 
-// inSpring are the services of samples/shop/spring.
+// inSpring lists the services that samples/shop/spring implements.
 var inSpring = []string{"order", "stock"}
 
-// BuildSpring returns the command for Programs.Spring, with more jars on its class path. A Crowd with it calls over
-// Dubbo, so it must run in mode AT and under child.Isolated.
+// BuildSpring compiles the Spring Boot services, and returns the command for Programs.Spring with jars added to its
+// class path. A Crowd that uses this command calls over Dubbo, so it must run in AT mode and under child.Isolated.
 func BuildSpring(ctx context.Context, jars ...string) ([]string, error) {
 	root, err := findRoot(ctx)
 	if err != nil {
@@ -27,12 +27,13 @@ func BuildSpring(ctx context.Context, jars ...string) ([]string, error) {
 	return javaCommand(strings.Join(append([]string{classpath}, jars...), ":"), "shop.Application"), nil
 }
 
-// setSpring has a service run the command of Programs.Spring. at has the addresses of all.
+// setSpring configures p to run the command from Programs.Spring. at maps each process name to its listen address.
 func setSpring(p *child.Process, command []string, coordinator, dsn string, at map[string]string) {
-	host, port, _ := net.SplitHostPort(p.Address) // it is a listener's
+	host, port, _ := net.SplitHostPort(p.Address) // cannot fail, as the address came from a listener
 	p.Command = slices.Concat(command, []string{
 		"--spring.profiles.active=" + p.Name, "--coordinator=" + coordinator, "--host=" + host, "--port=" + port, "--dsn=" + dsn,
 		"--stock=" + at["stock"], "--account=" + at["account"], "--points=" + at["points"],
 	})
-	p.Signal = syscall.SIGKILL // it ignores its input, and Dubbo's graceful shutdown takes ten seconds
+	// The application does not exit when its standard input closes, and Dubbo's graceful shutdown takes ten seconds.
+	p.Signal = syscall.SIGKILL
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
-// initialGoods is the shop before the first order.
+// initialGoods holds the stock and the balances before the story's first order.
 var initialGoods = goods{
 	stock:   map[string]int64{"lamp": 100},
 	balance: map[string]int64{"ann": 1000, "bob": 50_000, "carl": 5},
@@ -18,20 +18,22 @@ var initialGoods = goods{
 
 const lampPrice = 20
 
-// scene is one order of the story.
+// scene describes one order of the story, which is the fixed script that Run plays.
 type scene struct {
+	// tale is the description that is printed with the order.
 	tale     string
 	customer string
 	lamps    int64
-	// want is the answer that the customer should get.
+	// want is the response that the customer should get.
 	want string
-	// victim is a service that is killed: before the order, or else when the
-	// account service begins its part. It is started again after the answer.
+	// victim names a service to kill, if any. If before is set, the service is killed before the order. Otherwise it is
+	// killed when the account service's branch is about to be registered. It is restarted after the customer has the
+	// response.
 	victim string
 	before bool
 }
 
-// scenes are the whole story.
+// scenes returns the story for a mode. Scenes that kill a service are included only if kill is set.
 func scenes(mode service.Mode, kill bool) []scene {
 	story := []scene{
 		{tale: "ann orders two lamps", customer: "ann", lamps: 2, want: placed},
@@ -50,8 +52,9 @@ func scenes(mode service.Mode, kill bool) []scene {
 	return append(story, scene{tale: "ann orders once more", customer: "ann", lamps: 1, want: placed})
 }
 
-// theStockDies has the stock service killed when it has done its first part. In a
-// saga there is a second one only if the order fails: it waits for the service.
+// theStockDies returns the scene that kills the stock service between its two phases. In a saga, the stock service is
+// called a second time only if the order fails. So the saga's scene uses a failing order, whose compensation has to
+// wait for the restart.
 func theStockDies(mode service.Mode) scene {
 	if mode == service.Saga {
 		return scene{tale: "carl cannot pay; kill -9 of the stock service before it can put his lamp back", customer: "carl", lamps: 1, want: refused + service.ErrNoMoney.Error(), victim: "stock"}
@@ -59,28 +62,27 @@ func theStockDies(mode service.Mode) scene {
 	return scene{tale: "kill -9 of the stock service between its two phases", customer: "ann", lamps: 3, want: placed, victim: "stock"}
 }
 
-// Order is an order of the story and what came of it.
+// Order is an order of the story, together with its result.
 type Order struct {
 	Number int64  `json:"number"`
 	Tale   string `json:"tale"`
 	Answer string `json:"answer"`
-	// Reason is why it failed.
+	// Reason says why the order failed.
 	Reason  string `json:"reason,omitempty"`
-	Outcome string `json:"outcome"` // of its transaction
+	Outcome string `json:"outcome"` // outcome of the global transaction
 	Path    Path   `json:"transaction"`
 
 	order service.Order
 }
 
 const (
-	// A customer whose order fails although all that it needs runs orders again: a service is not
-	// connected again yet, or a call takes too long on a busy machine.
+	// An order can fail although all services are running: a restarted service may not have reconnected yet, or a call
+	// may time out on a busy machine. The customer then orders again after pause, up to attempts times in all.
 	attempts = 60
 	pause    = 500 * time.Millisecond
 )
 
-// perform plays a scene and returns its orders: one, or more when it had to be
-// repeated.
+// perform plays a scene and returns its orders. There is more than one order if the customer had to retry.
 func (s *show) perform(ctx context.Context, sc scene) ([]Order, error) {
 	var orders []Order
 	for {
@@ -104,7 +106,7 @@ func (s *show) perform(ctx context.Context, sc scene) ([]Order, error) {
 	}
 }
 
-// place places one order and waits until its transaction has ended.
+// place places one order, kills and restarts the scene's victim, and waits until the order's transaction has ended.
 func (s *show) place(ctx context.Context, sc scene) (Order, error) {
 	s.number++
 	o := Order{Number: s.number, Tale: sc.tale, order: service.Order{
@@ -129,9 +131,9 @@ func (s *show) place(ctx context.Context, sc scene) (Order, error) {
 		if sc.victim != "order" || ctx.Err() != nil {
 			return o, err
 		}
-		o.Answer, o.Reason = unknown, err.Error() // nobody is left to answer
+		o.Answer, o.Reason = unknown, err.Error() // the order service was killed before it could respond
 	}
-	early := s.watch.drop() // the victim was still to die
+	early := s.watch.drop() // true if the order ended before the victim was killed
 	if early && o.Answer != failed {
 		return o, fmt.Errorf("the %s service was not killed: order %d is %s (%s) before the account service had a part in it", sc.victim, o.Number, o.Answer, o.Reason)
 	}
@@ -148,9 +150,8 @@ func (s *show) place(ctx context.Context, sc scene) (Order, error) {
 	return o, err
 }
 
-// readyToDie waits until a service has deleted its undo records. A Java service
-// does so a second after it has said that a branch is committed: killed in
-// between it leaves the record behind, for Seata's daily clean-up.
+// readyToDie waits until the service victim has deleted its undo records. A Java service deletes them a second after it
+// has reported a branch as committed. If it is killed in between, the record stays until Seata's daily cleanup.
 func (s *show) readyToDie(ctx context.Context, victim string) error {
 	for victim != "" {
 		var n int64
@@ -164,8 +165,7 @@ func (s *show) readyToDie(ctx context.Context, victim string) error {
 	return nil
 }
 
-// settled waits until the transaction that began after the n-th has ended in all
-// its branches.
+// settled waits until the transaction with index n in the watch has ended in all its branches, and returns its path.
 func (s *show) settled(ctx context.Context, n int) (Path, error) {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()

@@ -12,23 +12,24 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// watch follows all transactions by the messages between the services and the
-// coordinator. It is what the proxies show their events to, each before it is
-// forwarded: so all are seen in the order of cause and effect.
+// watch reconstructs the Path of every global transaction from the messages between the services and the coordinator.
+// Each service's proxy passes a message to the watch before it forwards the message. So the watch always sees a cause
+// before its effect.
 type watch struct {
 	language func(service string) string
-	steps    steps // of the saga
+	steps    steps // maps the saga's states to services
 
 	mu      sync.Mutex
 	paths   []*Path
-	pending map[requestKey]protocol.Message // requests without an answer yet
+	pending map[requestKey]protocol.Message // requests that have no reply yet
+	// merged holds the requests inside each merged message. Their replies are matched to them by position.
 	merged  map[requestKey][]protocol.Message
-	onAsk   func(service string, m protocol.Message) // see at
+	onAsk   func(service string, m protocol.Message) // hook installed by at
 	errs    []error
 	changed chan struct{} // closed and replaced at each change
 }
 
-// requestKey identifies a request: ids count per connection.
+// requestKey identifies a request. The ID alone is not enough, because IDs are unique only within a connection.
 type requestKey struct {
 	service    string
 	connection int
@@ -42,8 +43,8 @@ func newWatch(language func(string) string, steps steps) *watch {
 	}
 }
 
-// at has do called, once, when a service's branch is about to be registered, before
-// the coordinator reads of it.
+// at arranges for do to be called once, when a branch of the named service is about to be registered. do runs with w.mu
+// held, before the coordinator receives the request.
 func (w *watch) at(service string, do func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -55,7 +56,7 @@ func (w *watch) at(service string, do func()) {
 	}
 }
 
-// drop takes back what at asked for, and reports whether it has not happened yet.
+// drop removes the hook that at installed, and reports whether the hook was still waiting to run.
 func (w *watch) drop() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -64,6 +65,7 @@ func (w *watch) drop() bool {
 	return waits
 }
 
+// failed records a proxy's error, which since returns later. It ignores nil.
 func (w *watch) failed(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -72,12 +74,12 @@ func (w *watch) failed(err error) {
 	}
 }
 
-// of returns what a service's proxy shows its events to.
+// of returns the callback to which the named service's proxy passes its events.
 func (w *watch) of(service string) func(wiretap.Event) {
-	var inspector rpc.Inspector // a proxy shows one event at a time
+	var inspector rpc.Inspector // needs no lock, as a proxy passes one event at a time
 	return func(e wiretap.Event) {
 		if e.Note != "" || e.Piece.Err != nil {
-			return // connections that break are part of the story
+			return // broken connections are expected, since services get killed
 		}
 		header, message, err := inspector.Decode(e.Piece.Frame)
 		w.mu.Lock()
@@ -97,7 +99,7 @@ func (w *watch) of(service string) func(wiretap.Event) {
 	}
 }
 
-// fromService sees requests, and the answers to phase-two requests.
+// fromService handles a message from a service: a request, or the reply to a phase-two request. w.mu must be held.
 func (w *watch) fromService(q requestKey, m protocol.Message, now time.Time) {
 	switch m := m.(type) {
 	case *protocol.Merged:
@@ -123,7 +125,7 @@ func (w *watch) fromService(q requestKey, m protocol.Message, now time.Time) {
 	}
 }
 
-// fromCoordinator sees answers, and phase-two requests.
+// fromCoordinator handles a message from the coordinator: a reply, or a phase-two request. w.mu must be held.
 func (w *watch) fromCoordinator(q requestKey, m protocol.Message, now time.Time) {
 	switch m := m.(type) {
 	case *protocol.MergedResult:
@@ -149,6 +151,7 @@ func (w *watch) fromCoordinator(q requestKey, m protocol.Message, now time.Time)
 	}
 }
 
+// answered updates the paths with a service's request and the coordinator's reply to it.
 func (w *watch) answered(service string, request, answer protocol.Message, now time.Time) {
 	switch answer := answer.(type) {
 	case *protocol.GlobalBeginResult:
@@ -181,7 +184,7 @@ func (w *watch) answered(service string, request, answer protocol.Message, now t
 func (w *watch) registered(service string, r *protocol.BranchRegister, answer *protocol.BranchRegisterResult, now time.Time) {
 	p := w.path(r.XID)
 	if p == nil {
-		return // not of this shop
+		return // the transaction did not begin in this shop
 	}
 	service = w.executor(service, r)
 	b := Branch{Service: service, Language: w.language(service), Mode: r.Type.String(), ID: answer.BranchID, OneMillis: now.Sub(p.began).Milliseconds()}
@@ -213,6 +216,7 @@ func (w *watch) phaseTwoRequested(o protocol.BranchOrder) {
 	}
 }
 
+// ended records a service's reply to a phase-two request.
 func (w *watch) ended(o protocol.BranchOutcome, now time.Time) {
 	b, p := w.branch(o.XID, o.BranchID)
 	if b == nil {
@@ -229,7 +233,7 @@ func (w *watch) ended(o protocol.BranchOutcome, now time.Time) {
 	b.TwoMillis = now.Sub(p.began).Milliseconds()
 }
 
-// path finds a transaction, or nil.
+// path returns the transaction with the given XID, or nil.
 func (w *watch) path(xid string) *Path {
 	for _, p := range slices.Backward(w.paths) {
 		if p.XID == xid {
@@ -239,7 +243,7 @@ func (w *watch) path(xid string) *Path {
 	return nil
 }
 
-// branch finds a branch, or nil.
+// branch returns a branch and its transaction. Either is nil if it is unknown.
 func (w *watch) branch(xid string, id int64) (*Branch, *Path) {
 	p := w.path(xid)
 	if p == nil {
@@ -253,8 +257,8 @@ func (w *watch) branch(xid string, id int64) (*Branch, *Path) {
 	return nil, p
 }
 
-// since returns copies of the paths from the n-th on, and what is closed when
-// they change.
+// since returns copies of the paths from index n on, a channel that is closed at the next change, and the errors
+// recorded so far.
 func (w *watch) since(n int) ([]Path, <-chan struct{}, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

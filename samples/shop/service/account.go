@@ -7,14 +7,14 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/fence"
 )
 
-// debitAccount takes a customer's money.
+// debitAccount subtracts an amount from a customer's balance. It returns ErrNoMoney if the balance is too low.
 func debitAccount(ctx context.Context, db statements, d Debit) error {
 	result, err := db.ExecContext(ctx,
 		"UPDATE account SET balance = balance - ? WHERE customer = ? AND balance >= ?", d.Amount, d.Customer, d.Amount)
 	return changedOne(result, err, ErrNoMoney)
 }
 
-// accountStep is debitAccount in a saga.
+// accountStep returns the saga step for debitAccount, whose compensation refunds the amount.
 func accountStep() step[Debit] {
 	return step[Debit]{
 		operation: "debit", order: func(d Debit) int64 { return d.Order }, do: debitAccount,
@@ -25,7 +25,8 @@ func accountStep() step[Debit] {
 	}
 }
 
-// accountAction is debitAccount under TCC.
+// accountAction returns the TCC version of debitAccount. Try moves the amount from the balance to the reserved column,
+// Confirm removes it from there, and Cancel moves it back.
 func accountAction() fence.Action[Debit] {
 	return fence.Action[Debit]{
 		Name: "account-debit",

@@ -9,25 +9,30 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/fence"
 )
 
-// database is a service's own.
+// database holds a service's database, its transaction mode, and the resource manager with which its TCC actions
+// register.
 type database struct {
 	db   *sql.DB
 	mode Mode
 	rm   rm.Coordinator
 }
 
-// OpenDatabase opens a service's database as the mode wants it. That of package databases
-// knows all modes.
+// OpenDatabase opens a service's database in the way that the mode requires. The function Open of package databases
+// implements it for all modes.
 type OpenDatabase func(ctx context.Context, c rm.Coordinator, mode Mode, dsn string) (*sql.DB, error)
 
-// statements is what *sql.DB and *sql.Tx have in common here.
+// statements is the part of *sql.DB and *sql.Tx that the services use, so that the same code runs on either.
 type statements interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }
 
-// change returns a change of the database as part of its caller's global
-// transaction: the plain one under AT and XA, the action's first phase under TCC,
-// the step in a saga. Only a step has an undo that others call.
+// change returns the function do, which changes the service's database as part of the caller's global transaction. The
+// mode decides which implementation is used:
+//   - Under AT and XA, do runs the plain SQL of s.do.
+//   - Under TCC, change registers the action, and do runs its Try.
+//   - In a saga, do runs the step s, and undo runs its compensation.
+//
+// undo is nil except in a saga, because in the other modes the coordinator drives the rollback.
 func change[T any](ctx context.Context, own database, s step[T], action fence.Action[T]) (do, undo func(context.Context, T) error, err error) {
 	switch own.mode {
 	case TCC:

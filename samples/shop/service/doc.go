@@ -1,6 +1,6 @@
-// Package service is the shop in Go: an order changes the databases of four
-// services, and either all of them or none.
+// Package service implements the four services of the sample shop in Go. An order changes either all four of their
+// databases or none.
 //
-// The service order begins the global transaction; stock, account and points take part in it. Each has its own
-// database and works in every mode. Read order.go first, then stock.go.
+// The order service begins the global transaction, and the stock, account and points services take part in it. Each
+// service has its own database and works in every [Mode]. Read order.go first, then stock.go.
 package service

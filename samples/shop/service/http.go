@@ -15,14 +15,15 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// How the services answer over HTTP, beside 200.
+// The HTTP statuses with which a service reports an error. Success is 200.
 const (
-	// StatusRefused: the reason is in the body; nothing has changed, or it is being
-	// undone.
+	// StatusRefused means that the request was refused for a business reason, which is in the body. Nothing has
+	// changed, or the changes are being undone.
 	StatusRefused = http.StatusConflict
-	// StatusFailed means that nothing has changed, or it is being undone; it may work at another time.
+	// StatusFailed means that the request has failed, but may succeed later. Nothing has changed, or the changes are
+	// being undone.
 	StatusFailed = http.StatusServiceUnavailable
-	// StatusUnknown: it may have worked.
+	// StatusUnknown means that the outcome is unknown. The request may have succeeded.
 	StatusUnknown = http.StatusInternalServerError
 
 	maxBody = 1 << 16
@@ -48,7 +49,7 @@ func (HTTP) Serve(ctx context.Context, address string, own Calls) error {
 func (HTTP) Dial(_ context.Context, to Addresses) (Calls, func() error, error) {
 	base := http.DefaultTransport.(*http.Transport).Clone()
 	base.MaxIdleConnsPerHost = 256 // for many orders at once
-	// The Transport takes the transaction along to the services called.
+	// The Transport sends the global transaction along with each call.
 	web := &http.Client{Transport: &qiaohttp.Transport{Base: base}}
 	hangUp := func() error { base.CloseIdleConnections(); return nil }
 	return Calls{
@@ -61,7 +62,8 @@ func (HTTP) Dial(_ context.Context, to Addresses) (Calls, func() error, error) {
 	}, hangUp, nil
 }
 
-// serveCustomers takes orders over HTTP, whatever carries the calls that follow.
+// serveCustomers accepts orders from customers. It always uses HTTP, whichever transport the services use between
+// themselves.
 func serveCustomers(ctx context.Context, address string, place func(context.Context, Order) error) error {
 	mux := http.NewServeMux()
 	publish(mux, "/orders", func(ctx context.Context, o Order) error {
@@ -73,7 +75,7 @@ func serveCustomers(ctx context.Context, address string, place func(context.Cont
 	return serve(ctx, address, mux)
 }
 
-// publish makes a function with one argument, sent as JSON, an HTTP handler.
+// publish registers an HTTP handler that decodes the JSON body and passes it to do. It registers nothing if do is nil.
 func publish[T any](mux *http.ServeMux, path string, do func(context.Context, T) error) {
 	if do == nil {
 		return
@@ -90,9 +92,12 @@ func publish[T any](mux *http.ServeMux, path string, do func(context.Context, T)
 	})
 }
 
+// answer writes the HTTP response for an error.
 func answer(w http.ResponseWriter, err error) {
 	text, status := err.Error(), StatusFailed
-	if refusal := RefusalIn(err); refusal != nil && !errors.Is(err, tm.ErrHeuristic) { // which left a part of the order
+	if refusal := RefusalIn(err); refusal != nil && !errors.Is(err, tm.ErrHeuristic) {
+		// A refusal promises that the order is undone. The condition excludes ErrHeuristic, which means that a part of
+		// the order remains.
 		text, status = refusal.Error(), StatusRefused
 	} else if unknown(err) {
 		status = StatusUnknown
@@ -100,7 +105,8 @@ func answer(w http.ResponseWriter, err error) {
 	http.Error(w, text, status)
 }
 
-// post is the other end of publish.
+// post returns a function that calls a handler registered by publish. A refusal in the response is converted back to
+// its error value.
 func post[T any](web *http.Client, url string) func(context.Context, T) error {
 	return func(ctx context.Context, argument T) error {
 		body, err := json.Marshal(argument)
@@ -131,7 +137,7 @@ func post[T any](web *http.Client, url string) func(context.Context, T) error {
 	}
 }
 
-// serve answers on the address until ctx ends and requests under way are done.
+// serve runs an HTTP server on address until ctx ends, and then waits for the running requests.
 func serve(ctx context.Context, address string, handler http.Handler) error {
 	listener, err := net.Listen("tcp", address)
 	if err != nil {

@@ -13,13 +13,14 @@ import (
 // ErrUsage means that an argument is wrong.
 var ErrUsage = errors.New("wrong argument")
 
-// Main runs the service that the arguments describe until ctx ends, or the input,
-// if there is one: its other end is held by a parent, who may die. Transports are
-// those to choose from by --rpc.
+// Main parses args and runs the service that they describe. The flag --rpc selects one of transports.
+//
+// The service stops when ctx ends. Unless in is nil or --standalone is given, it also stops at the end of in. The
+// parent process holds the other end of that pipe, so the service does not outlive a parent that dies.
 func Main(ctx context.Context, args []string, in io.Reader, transports map[string]Transport, open OpenDatabase) error {
 	cfg := Config{Open: open}
 	flags := flag.NewFlagSet("service", flag.ContinueOnError)
-	flags.SetOutput(io.Discard) // the error says it
+	flags.SetOutput(io.Discard) // the returned error has the message
 	flags.StringVar(&cfg.Name, "service", "", "order, stock, account or points")
 	rpc := flags.String("rpc", "http", "what carries the calls")
 	mode := flags.String("mode", string(AT), "how changes can be undone")
@@ -49,7 +50,7 @@ func Main(ctx context.Context, args []string, in io.Reader, transports map[strin
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if in != nil && !*standalone {
-		go func() { // ends with the process
+		go func() { // blocks until the input ends or the process exits
 			_, _ = io.Copy(io.Discard, in)
 			cancel()
 		}()

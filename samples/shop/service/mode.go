@@ -2,25 +2,25 @@ package service
 
 import "fmt"
 
-// Mode is how a change of a database can be undone.
+// Mode is a transaction mode. It decides how a service's change to its database is committed or undone.
 type Mode string
 
 // The modes of this shop.
 const (
-	// AT: plain SQL. What was changed is written down and put back.
+	// AT runs plain SQL. Qiao saves the changed rows in an undo record, and restores them on a rollback.
 	AT Mode = "at"
-	// XA: plain SQL. The database itself holds the change until the decision.
+	// XA runs plain SQL. The database keeps the change prepared until the global transaction is decided.
 	XA Mode = "xa"
-	// TCC: the service reserves first, and then confirms or cancels.
+	// TCC (try, confirm, cancel) has the service make a reservation first, and confirm or cancel it later.
 	TCC Mode = "tcc"
-	// Saga: the service changes at once, and takes it back if the order fails.
+	// Saga has the service commit its change at once, and undo it with a second call if the order fails.
 	Saga Mode = "saga"
 )
 
-// Modes are all of them.
+// Modes lists all modes.
 var Modes = []Mode{AT, XA, TCC, Saga}
 
-// ParseMode reads a mode's name.
+// ParseMode returns the mode with the given name, such as "tcc".
 func ParseMode(name string) (Mode, error) {
 	for _, m := range Modes {
 		if string(m) == name {

@@ -11,25 +11,26 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// orderTimeout is after how long an order that is not decided, perhaps because
-// this service has died, is rolled back by the coordinator.
+// orderTimeout is the timeout of an order's global transaction. The coordinator rolls back an order that is still
+// undecided by then, for example because this service has died.
 const orderTimeout = 10 * time.Second
 
-// orderService takes orders.
+// orderService places orders in the modes AT, XA and TCC. Sagas use orderSaga instead.
 type orderService struct {
 	tm *tm.Manager
-	// write notes the order in this service's own database.
+	// write stores the order in this service's own database.
 	write func(context.Context, Order) error
-	// calls are the other services.
+	// calls holds the clients of the stock, account and points services.
 	calls Calls
 }
 
-// place is the whole business: four changes in four databases, of which this
-// service sees only its own. An error at any step undoes those before it.
+// place runs an order as one global transaction. It changes four databases, although this service has direct access
+// only to its own. An error in any step rolls back the earlier steps.
 func (s *orderService) place(ctx context.Context, o Order) error {
 	options := tm.Options{
 		Name: "place-order", BusinessKey: strconv.FormatInt(o.Number, 10), Timeout: orderTimeout,
-		// If a proxy has repeated a call, the checked transaction rolls back, and the order is tried again.
+		// Qiao checks at the commit that no call has done its work twice. If a proxy has repeated a call, the
+		// transaction rolls back with ErrMismatch, and the order is retried.
 		Retries: 3, RetryFor: []tm.ErrorRule{tm.Is(tm.ErrMismatch)},
 	}
 	return s.tm.Run(ctx, options, func(ctx context.Context) error {
@@ -52,8 +53,8 @@ func unknown(err error) bool {
 	return errors.Is(err, tm.ErrOutcomeUnknown) || errors.Is(err, tm.ErrHeuristic) || errors.Is(err, errOpen) || (errors.As(err, &away) && away.Op == "commit" && !away.SafeToRetry)
 }
 
-// writeOrder, under AT and XA, is plain SQL: that it is part of the global transaction
-// comes with the context.
+// writeOrder inserts the order with plain SQL. Under AT and XA, the statement joins the global transaction that ctx
+// carries.
 func writeOrder(ctx context.Context, db statements, o Order) error {
 	_, err := db.ExecContext(ctx,
 		"INSERT INTO orders (number, customer, item, quantity, price) VALUES (?, ?, ?, ?, ?)",
@@ -61,7 +62,7 @@ func writeOrder(ctx context.Context, db statements, o Order) error {
 	return err
 }
 
-// orderStep is writeOrder in a saga.
+// orderStep returns the saga step for writeOrder, whose compensation deletes the order.
 func orderStep() step[Order] {
 	return step[Order]{
 		operation: "write", order: func(o Order) int64 { return o.Number }, do: writeOrder,
@@ -72,7 +73,8 @@ func orderStep() step[Order] {
 	}
 }
 
-// orderAction is writeOrder under TCC: the order is pending until it is confirmed.
+// orderAction returns the TCC version of writeOrder. Try inserts the order as pending, Confirm clears that flag, and
+// Cancel deletes the order.
 func orderAction() fence.Action[Order] {
 	return fence.Action[Order]{
 		Name: "order-write",

@@ -8,8 +8,8 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/fence"
 )
 
-// errStranger: points are for customers who are known. It is a failure: the
-// account service has known the customer.
+// errStranger means that the points table has no row for the customer. This is a failure and not a refusal, because the
+// account service has already found the same customer.
 var errStranger = errors.New("the points service does not know the customer")
 
 // awardPoints gives a customer points.
@@ -18,7 +18,7 @@ func awardPoints(ctx context.Context, db statements, a Award) error {
 	return changedOne(result, err, errStranger)
 }
 
-// pointsStep is awardPoints in a saga.
+// pointsStep returns the saga step for awardPoints, whose compensation takes the points back.
 func pointsStep() step[Award] {
 	return step[Award]{
 		operation: "award", order: func(a Award) int64 { return a.Order }, do: awardPoints,
@@ -29,7 +29,8 @@ func pointsStep() step[Award] {
 	}
 }
 
-// pointsAction is awardPoints under TCC: points that are reserved cannot be spent yet.
+// pointsAction returns the TCC version of awardPoints. Try only reserves the points, so the customer cannot spend them
+// before Confirm.
 func pointsAction() fence.Action[Award] {
 	return fence.Action[Award]{
 		Name: "points-award",

@@ -9,35 +9,36 @@ import (
 	"github.com/qiao-tx/qiao/client"
 )
 
-// Names are the services.
+// Names lists the shop's services.
 var Names = []string{"order", "stock", "account", "points"}
 
 // Config describes one service.
 type Config struct {
 	// Name is one of Names.
 	Name string
-	// Mode is AT unless set.
+	// Mode is the transaction mode. Empty means AT.
 	Mode Mode
-	// Coordinator is the transaction coordinator's host:port, or a list of these with commas.
+	// Coordinator is the transaction coordinator's host:port. Separate several addresses with commas.
 	Coordinator string
 	// Listen is the service's own host:port.
 	Listen string
 	// DSN is the service's own database: a MySQL DSN, or "file:" and the path of
 	// a SQLite file.
 	DSN string
-	// Open opens it.
+	// Open opens the database at DSN.
 	Open OpenDatabase
-	// Peers are where the order service finds the others.
+	// Peers holds the addresses of the services that the order service calls.
 	Peers Addresses
-	// Unchecked turns the preset's checked commits off, as Seata's coordinator and older ones of Qiao require.
+	// Unchecked turns off the preset's checked commits. Seata's coordinator and older Qiao coordinators cannot check
+	// commits, so they require this setting.
 	Unchecked bool
 }
 
-// shutdownTimeout bounds the wait for requests and orders under way.
+// shutdownTimeout is how long a stopping service waits for running requests and orders.
 const shutdownTimeout = 10 * time.Second
 
-// Run is one service's whole life: connect, open the database, serve until ctx
-// ends. Only the order service calls others; customers reach it over HTTP.
+// Run runs one service. It connects to the coordinator, opens the database, and serves requests until ctx ends. Only
+// the order service calls other services, and customers reach it over HTTP.
 func Run(ctx context.Context, cfg Config, transport Transport) error {
 	if _, ok := Tables()[cfg.Name]; !ok {
 		return fmt.Errorf("%w: there is no service %q: want one of %v", ErrUsage, cfg.Name, Names)
@@ -87,7 +88,7 @@ func Run(ctx context.Context, cfg Config, transport Transport) error {
 	}
 }
 
-// runOrder is the life of the service that begins the transactions.
+// runOrder runs the order service, which begins the global transactions.
 func runOrder(ctx context.Context, cfg Config, c *client.Client, own database, transport Transport) error {
 	calls, hangUp, err := transport.Dial(ctx, cfg.Peers)
 	if err != nil {
@@ -110,8 +111,9 @@ func runOrder(ctx context.Context, cfg Config, c *client.Client, own database, t
 	return serveCustomers(ctx, cfg.Listen, s.place)
 }
 
+// closing calls close with a timeout of shutdownTimeout.
 func closing(close func(context.Context) error) {
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()
-	_ = close(ctx) // what is still open the coordinator finishes with another process
+	_ = close(ctx) // the coordinator finishes any open branches through another process
 }

@@ -14,33 +14,32 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// SagaMachine is the order as a saga, in Seata's language of state machines: what
-// `qiao saga validate` checks and `qiao saga graph` draws.
+// SagaMachine defines the order's saga in Seata's JSON language for state machines. You can check the file with `qiao
+// saga validate`, and draw it with `qiao saga graph`.
 //
 //go:embed saga.json
 var SagaMachine []byte
 
 const (
 	sagaName = "place-order"
-	// sagaTimeout is after how long a saga that is not heard of, perhaps because this
-	// service has died, is ordered back by the coordinator. One that runs has time to
-	// wait for services that are away.
+	// sagaTimeout is how long the coordinator waits for a saga before it requests a rollback, for example because this
+	// service has died. It is long enough for a running saga to wait for a service that is down.
 	sagaTimeout = time.Minute
-	// The names that the state machine has for refusals.
+	// The names by which the state machine refers to ErrNoStock and ErrNoMoney.
 	noStock, noMoney = "NoStock", "NoMoney"
 )
 
-// errOpen: the saga has begun and its end is not known here.
+// errOpen means that the order's saga has begun, but this process does not know its outcome.
 var errOpen = errors.New("the order's saga has not ended yet")
 
-// orderSaga takes orders in mode saga.
+// orderSaga places orders in saga mode. The other modes use orderService.
 type orderSaga struct {
 	engine *saga.Engine
 	store  *sagalog.SQL
 }
 
-// openSaga opens the engine, with its log beside the orders, and goes on with what
-// this service left when it stopped.
+// openSaga starts the saga engine, with its log in the order service's database. It resumes the sagas that were
+// unfinished when this service last stopped.
 func openSaga(ctx context.Context, c *client.Client, own database, write, drop func(context.Context, Order) error, calls Calls) (*orderSaga, error) {
 	store, err := sagalog.OpenSQL(ctx, sagalog.Config{DB: own.db, Node: "order"})
 	if err != nil {
@@ -48,7 +47,7 @@ func openSaga(ctx context.Context, c *client.Client, own database, write, drop f
 	}
 	engine, err := saga.Open(ctx, saga.Config{
 		Store: store, Coordinator: c.Saga(), Timeout: sagaTimeout,
-		ReportSuccess: true, // the coordinator's console, and play, see each step's end
+		ReportSuccess: true, // so that the coordinator's console and package play see each step end
 		ErrorNames:    map[string]error{noStock: ErrNoStock, noMoney: ErrNoMoney},
 	})
 	if err != nil {
@@ -62,7 +61,7 @@ func openSaga(ctx context.Context, c *client.Client, own database, write, drop f
 	return s, nil
 }
 
-// start gives the engine what the state machine calls, and the machine.
+// start registers the functions that the state machine calls, defines the machine, and resumes unfinished sagas.
 func (s *orderSaga) start(ctx context.Context, write, drop func(context.Context, Order) error, calls Calls) error {
 	err := errors.Join(
 		s.engine.Func("order", "write", write), s.engine.Func("order", "drop", drop),
@@ -82,11 +81,11 @@ func (s *orderSaga) start(ctx context.Context, write, drop func(context.Context,
 
 func (s *orderSaga) close() {
 	closing(s.engine.Close)
-	_ = s.store.Close() // what it does not know, the log's next reader finds out
+	_ = s.store.Close() // the error can be ignored, as the next process recovers from the log
 }
 
-// place runs the saga. The order's number is its business key: the same order placed
-// twice is refused.
+// place runs the saga of an order. The order number is the saga's business key, so a second order with the same number
+// is rejected.
 func (s *orderSaga) place(ctx context.Context, o Order) error {
 	ended, err := s.engine.Start(ctx, sagaName, map[string]any{
 		"number": o.Number, "customer": o.Customer, "item": o.Item, "quantity": o.Quantity, "price": o.Price,
@@ -100,7 +99,7 @@ func (s *orderSaga) place(ctx context.Context, o Order) error {
 	return outcome(ended)
 }
 
-// outcome is what the customer is told of a saga that has ended.
+// outcome converts the final state of a saga to the error for the customer. It returns nil if the order was placed.
 func outcome(s *saga.Saga) error {
 	if s.Status == machine.Succeeded && s.Compensation == "" {
 		return nil
@@ -122,7 +121,7 @@ func outcome(s *saga.Saga) error {
 	switch {
 	case s.Compensation == machine.Succeeded, s.Compensation == "" && s.Status == machine.Failed:
 		return reason
-	case s.Compensation != "": // the coordinator sees to it
+	case s.Compensation != "": // the coordinator will have the compensation completed
 		return fmt.Errorf("the order is being undone: %w", reason)
 	}
 	return fmt.Errorf("%w: %w", errOpen, reason)

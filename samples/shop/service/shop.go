@@ -5,17 +5,18 @@ import (
 	"errors"
 )
 
-// Order is what a customer asks for.
+// Order is a customer's request to buy a quantity of one item.
 type Order struct {
-	// Number is the customer's own: the same order placed twice is refused.
+	// Number is chosen by the customer. A second order with the same number is rejected.
 	Number   int64  `json:"number"`
 	Customer string `json:"customer"`
 	Item     string `json:"item"`
 	Quantity int64  `json:"quantity"`
-	Price    int64  `json:"price"` // of all pieces together
+	Price    int64  `json:"price"` // total for the whole quantity
 }
 
-// check refuses an order that would fill the stock, or the customer's account.
+// check rejects an order without a positive quantity, or with a negative price. Negative values would add to the stock
+// or to the customer's balance.
 func (o *Order) check() error {
 	if o.Quantity < 1 || o.Price < 0 {
 		return ErrNoOrder
@@ -23,29 +24,29 @@ func (o *Order) check() error {
 	return nil
 }
 
-// Taking asks the stock service for so many pieces of an item.
+// Taking is a request to the stock service to remove a quantity of an item.
 type Taking struct {
-	Order    int64  `json:"order"` // its number, by which a saga's services know repetitions
+	Order    int64  `json:"order"` // Order is the order number. In a saga, the service uses it to detect repeated calls.
 	Item     string `json:"item"`
 	Quantity int64  `json:"quantity"`
 }
 
-// Debit asks the account service for a customer's money.
+// Debit is a request to the account service to subtract an amount from a customer's balance.
 type Debit struct {
 	Order    int64  `json:"order"`
 	Customer string `json:"customer"`
 	Amount   int64  `json:"amount"`
 }
 
-// Award asks the points service to thank a customer.
+// Award is a request to the points service to give a customer loyalty points.
 type Award struct {
 	Order    int64  `json:"order"`
 	Customer string `json:"customer"`
 	Points   int64  `json:"points"`
 }
 
-// Refusals are answers, not failures. Their texts travel between services of
-// either language.
+// These errors are refusals: normal business responses, as opposed to technical failures. The Go and Java services
+// exchange them as text, so the messages must be the same in both languages.
 var (
 	ErrNoStock = errors.New("no stock")
 	ErrNoMoney = errors.New("no money")
@@ -54,7 +55,7 @@ var (
 	refusals = []error{ErrNoStock, ErrNoMoney, ErrNoOrder}
 )
 
-// Refusal returns the error of a refusal that arrived as its text, or nil.
+// Refusal returns the refusal error whose message is text, or nil if there is none.
 func Refusal(text string) error {
 	for _, refusal := range refusals {
 		if text == refusal.Error() {
@@ -74,26 +75,26 @@ func RefusalIn(err error) error {
 	return nil
 }
 
-// Calls are what services ask of each other. Stock publishes Take, account Debit
-// and points Award; the order service calls all three. In mode saga each has one
-// that undoes it: PutBack, Refund and Revoke. They may be called for calls that have
-// not arrived, and any number of times.
+// Calls holds the remote operations of the services. The stock service publishes Take, the account service Debit, and
+// the points service Award. The order service calls all three.
+//
+// In saga mode each service also publishes a compensation: PutBack, Refund or Revoke. A compensation may be called any
+// number of times, and even if the call that it undoes never arrived.
 type Calls struct {
 	Take, PutBack func(context.Context, Taking) error
 	Debit, Refund func(context.Context, Debit) error
 	Award, Revoke func(context.Context, Award) error
 }
 
-// Transport carries calls from service to service, and the global transaction
-// with them.
+// Transport is an RPC protocol between the services, such as HTTP or gRPC. It passes the global transaction along with
+// each call.
 type Transport interface {
-	// Serve answers calls at host:port until ctx ends. Calls that the service
-	// does not publish are nil.
+	// Serve handles calls on address, a host:port, until ctx ends. The functions in own that this service does not
+	// publish are nil.
 	Serve(ctx context.Context, address string, own Calls) error
-	// Dial returns the calls of the services at these addresses, and what
-	// releases their connections.
+	// Dial returns functions that call the services at the given addresses, and a function that closes the connections.
 	Dial(ctx context.Context, to Addresses) (Calls, func() error, error)
 }
 
-// Addresses are where the services are, host:port.
+// Addresses holds the host:port of each service that the order service calls.
 type Addresses struct{ Stock, Account, Points string }

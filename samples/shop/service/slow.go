@@ -9,15 +9,16 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// slowReply is well beyond the second after which Dubbo in Java repeats a call.
+// slowReply is the delay of a slow reply. It is well above the one second after which Dubbo in Java retries a call.
 const slowReply = 3 * time.Second
 
-// slowTransport delays some replies after their work is done, to show what a caller's retry does.
+// slowTransport delays some replies after their work is done, to show the effect of a caller's retry. The flag
+// --slow-every turns it on.
 type slowTransport struct {
 	Transport
 	every   uint64
 	replies atomic.Uint64
-	delayed sync.Map // by XID: the repetition is answered in time
+	delayed sync.Map // XIDs that were delayed once, so that the retry gets a timely reply
 }
 
 // Serve implements Transport.
@@ -36,6 +37,7 @@ func slowed[T any](s *slowTransport, do func(context.Context, T) error) func(con
 	}
 }
 
+// delay sleeps before every s.every-th reply, but at most once in a global transaction.
 func (s *slowTransport) delay(ctx context.Context) {
 	if s.replies.Add(1)%s.every != 0 {
 		return

@@ -7,24 +7,24 @@ import (
 	"fmt"
 )
 
-// A saga's log calls a service again whenever it does not know how a call ended, and
-// it may undo a call that has never arrived. The table saga_step is what makes a
-// service fit for that: a row for each order and operation, done or undone, written
-// in the same local transaction as the change itself.
+// The saga engine calls a service again whenever it does not know the outcome of a call. It may also compensate a call
+// that never arrived. The table saga_step makes both cases safe. It has one row for each order and operation, in the
+// state "done" or "undone". The row is written in the same local transaction as the change itself.
 
-// errUndone: the call was overtaken by the one that undoes it, for good.
+// errUndone means that a call arrived after its own compensation. The call must then never run.
 var errUndone = errors.New("this step of the order was undone before it came")
 
-// step is a service's change under a saga, and the one that undoes it.
+// step is a service's part of the saga: a change to its database, and the compensation that undoes the change.
 type step[T any] struct {
+	// operation is the step's name. Together with the order number, it forms the step's key in saga_step.
 	operation string
-	order     func(T) int64
-	do, undo  func(context.Context, statements, T) error
+	// order returns the order number in the step's argument.
+	order    func(T) int64
+	do, undo func(context.Context, statements, T) error
 }
 
-// in returns both in a database. Either may be called any number of times, undo also
-// first, and at the same time: two that collide fail, one of them, and it is called
-// again.
+// in returns idempotent versions of s.do and s.undo that run on db. Both may be called any number of times, in any
+// order, and concurrently. If two concurrent calls conflict, one call fails, and the engine retries it.
 func (s step[T]) in(db *sql.DB) (do, undo func(context.Context, T) error) {
 	return func(ctx context.Context, arg T) error {
 			return locally(ctx, db, func(tx *sql.Tx) error { return s.doOnce(ctx, tx, arg) })
@@ -43,13 +43,15 @@ func (s step[T]) doOnce(ctx context.Context, tx *sql.Tx, arg T) error {
 	case state == "undone":
 		return errUndone
 	}
-	return s.do(ctx, tx, arg) // a refusal takes the row back
+	return s.do(ctx, tx, arg) // a refusal also rolls back the row in saga_step
 }
 
 func (s step[T]) undoOnce(ctx context.Context, tx *sql.Tx, arg T) error {
 	state, err := s.note(ctx, tx, arg, "undone")
 	if err != nil || state != "done" {
-		return err // nothing to undo, now and later; or undone already
+		// Either the step is already undone, or it never ran. In the second case, the new row keeps it from running
+		// later.
+		return err
 	}
 	result, err := tx.ExecContext(ctx,
 		"UPDATE saga_step SET state = 'undone' WHERE order_number = ? AND operation = ? AND state = 'done'", s.order(arg), s.operation)
@@ -57,12 +59,13 @@ func (s step[T]) undoOnce(ctx context.Context, tx *sql.Tx, arg T) error {
 		return err
 	}
 	if n, err := result.RowsAffected(); err != nil || n == 0 {
-		return err // another call was quicker
+		return err // a concurrent call has undone the step
 	}
 	return s.undo(ctx, tx, arg)
 }
 
-// note writes the step's row, or returns the state of the one that is there.
+// note inserts the step's row with the given state, and returns "". If the row already exists, note returns its state
+// instead.
 func (s step[T]) note(ctx context.Context, tx *sql.Tx, arg T, state string) (string, error) {
 	_, failure := tx.ExecContext(ctx,
 		"INSERT INTO saga_step (order_number, operation, state) VALUES (?, ?, ?)", s.order(arg), s.operation, state)
@@ -78,7 +81,7 @@ func (s step[T]) note(ctx context.Context, tx *sql.Tx, arg T, state string) (str
 	return there, err
 }
 
-// locally runs work in a transaction of this database alone.
+// locally runs work in a local transaction of db, and commits if work succeeds.
 func locally(ctx context.Context, db *sql.DB, work func(*sql.Tx) error) error {
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {

@@ -7,15 +7,15 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/fence"
 )
 
-// takeStock, under AT and XA, is plain SQL: that it is part of the caller's global
-// transaction comes with the context.
+// takeStock reduces the stock with plain SQL, and returns ErrNoStock if there is too little. Under AT and XA, the
+// statement joins the caller's global transaction, which ctx carries.
 func takeStock(ctx context.Context, db statements, t Taking) error {
 	result, err := db.ExecContext(ctx,
 		"UPDATE stock SET quantity = quantity - ? WHERE item = ? AND quantity >= ?", t.Quantity, t.Item, t.Quantity)
 	return changedOne(result, err, ErrNoStock)
 }
 
-// stockStep is takeStock in a saga.
+// stockStep returns the saga step for takeStock, whose compensation puts the quantity back.
 func stockStep() step[Taking] {
 	return step[Taking]{
 		operation: "take", order: func(t Taking) int64 { return t.Order }, do: takeStock,
@@ -26,8 +26,11 @@ func stockStep() step[Taking] {
 	}
 }
 
-// stockAction is takeStock under TCC. The fence ensures that each function runs once at most, and that a cancel which
-// came first keeps its try out.
+// stockAction returns the TCC version of takeStock. Try moves the quantity to the reserved column, Confirm removes it
+// from there, and Cancel moves it back.
+//
+// Qiao's fence table ensures that each function takes effect at most once, and that a Try which arrives after its
+// Cancel is rejected.
 func stockAction() fence.Action[Taking] {
 	return fence.Action[Taking]{
 		Name: "stock-take",
@@ -49,7 +52,8 @@ func stockAction() fence.Action[Taking] {
 	}
 }
 
-// changedOne wants a statement to have changed a row, and else answers the refusal.
+// changedOne checks the result and the error of a statement. It returns refusal if the statement succeeded but changed
+// no row.
 func changedOne(result sql.Result, err, refusal error) error {
 	if err != nil {
 		return err

@@ -1,15 +1,15 @@
 package service
 
-// StepTable is the table that each service needs in mode saga; see step.
+// StepTable creates the table that each service needs in saga mode. See step.go.
 const StepTable = `CREATE TABLE saga_step (
 	order_number BIGINT      NOT NULL,
 	operation    VARCHAR(10) NOT NULL,
 	state        VARCHAR(10) NOT NULL,
 	PRIMARY KEY (order_number, operation))`
 
-// Tables holds each service's own table, in SQL that MySQL and SQLite
-// understand. Beside it a service's database has the undo table (AT), the
-// fence table (TCC) or StepTable (saga).
+// Tables returns the CREATE TABLE statement for each service's business table, by service name. The SQL works on MySQL
+// and SQLite. Depending on the mode, a service's database also needs the undo table (AT), the fence table (TCC) or
+// StepTable (saga).
 func Tables() map[string]string {
 	return map[string]string{
 		"order": `CREATE TABLE orders (
@@ -18,7 +18,7 @@ func Tables() map[string]string {
 			item     VARCHAR(40) NOT NULL,
 			quantity BIGINT      NOT NULL,
 			price    BIGINT      NOT NULL,
-			pending  BIGINT      NOT NULL DEFAULT 0)`, // 1 between try and confirm
+			pending  BIGINT      NOT NULL DEFAULT 0)`, // pending is 1 between try and confirm
 		"stock": `CREATE TABLE stock (
 			item     VARCHAR(40) NOT NULL PRIMARY KEY,
 			quantity BIGINT      NOT NULL,

@@ -1,7 +1,8 @@
-// Package allowlist decides which URLs may be called.
+// Package allowlist decides which URLs the coordinator may call for branches that are enlisted over HTTP. It implements
+// the setting http.allow.
 //
-// It normalizes nothing. Servers and proxies disagree about escapes, dot segments, backslashes and path parameters,
-// so a URL that has any of them is refused.
+// It does not normalize URLs. Servers and proxies disagree about escapes, dot segments, backslashes and path
+// parameters, so a URL whose path has any of them is refused.
 package allowlist
 
 import (
@@ -15,13 +16,13 @@ import (
 
 const maxURL = 512
 
-// List has the prefixes of the URLs that are allowed.
+// List is a list of allowed URL prefixes. An empty List allows nothing.
 type List []prefix
 
 // prefix is a URL without its query. The path ends with a slash, so that only whole segments match.
 type prefix struct{ scheme, host, port, path string }
 
-// Parse reads URL prefixes with commas or white space between them.
+// Parse parses a list of URL prefixes that are separated by commas or white space.
 func Parse(text string) (List, error) {
 	var list List
 	for i, entry := range strings.FieldsFunc(text, func(r rune) bool { return r == ',' || unicode.IsSpace(r) }) {
@@ -37,8 +38,9 @@ func Parse(text string) (List, error) {
 	return list, nil
 }
 
-// Check returns an error unless the URL has the scheme, host and port of an entry, and its path or one below that.
-// The error has no credentials and no query.
+// Check returns nil if target has the scheme, host and port of an entry, and a path equal to or below the entry's path.
+// For example, http://stock/tcc allows http://stock/tcc/confirm, but not http://stock/tcc2. The error message contains
+// neither credentials nor the query.
 func (l List) Check(target string) error {
 	t, err := parse(target)
 	if err != nil {

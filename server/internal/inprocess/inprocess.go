@@ -1,4 +1,5 @@
-// Package inprocess runs the production coordinator on an in-memory store, for servertest and txtest.
+// Package inprocess runs a real coordinator with an in-memory store, inside a test's process. It is the shared
+// implementation of the packages servertest and txtest. Start with [Listen].
 package inprocess
 
 import (
@@ -25,15 +26,15 @@ const (
 	maxConnections    = 1024
 	maxRequests       = 1 << 16
 	firstBytesTimeout = time.Minute
-	// stopTimeout bounds the wait for requests under way.
+	// stopTimeout is how long Close waits for the requests in progress.
 	stopTimeout = time.Minute
 )
 
-// Hooks let a test come between the parts of a Server. Each may be nil.
+// Hooks lets a test customize a Server or intercept its requests. Each hook may be nil.
 type Hooks struct {
 	// Configure changes the coordinator's configuration.
 	Configure func(*coordinator.Config)
-	// Wrap returns what receives the clients' requests in place of the coordinator.
+	// Wrap returns a wrapper of the coordinator, which then receives the clients' requests.
 	Wrap func(*coordinator.Coordinator) gateway.Coordinator
 }
 
@@ -43,7 +44,7 @@ type Server struct {
 	Address string
 
 	stopOnce func() error
-	// The parts, in the order in which they start.
+	// The components, in the order in which they start.
 	store       *memory.Store
 	coordinator *coordinator.Coordinator
 	api         *api.Server
@@ -57,7 +58,7 @@ type Server struct {
 // Close stops the coordinator. Close its clients first. Further calls return the result of the first.
 func (s *Server) Close() error { return s.stopOnce() }
 
-// Listen starts a Server on a free port of the loopback.
+// Listen starts a Server on a free loopback port. The Server writes its log to log.
 func Listen(ctx context.Context, log io.Writer, hooks Hooks) (*Server, error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -114,7 +115,7 @@ func start(ctx context.Context, log io.Writer, listener net.Listener, hooks Hook
 	return s, nil
 }
 
-// stop ends the parts in the reverse order.
+// stop stops the components in reverse order of their start.
 func (s *Server) stop() error {
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()

@@ -8,27 +8,35 @@ import (
 )
 
 const (
-	// habitsPerGeneration bounds each map of habits to a few megabytes.
+	// habitsPerGeneration is the size limit of each generation of the aging maps in habits. It keeps each map to a few
+	// megabytes.
 	habitsPerGeneration = 1 << 16
-	// maxCountedReads is where both counts of a row are halved, so that they describe its last 32 to 64 reads.
+	// maxCountedReads is the number of reads at which a row's read and save counts are halved, so that they describe
+	// its last 32 to 64 reads.
 	maxCountedReads = 64
-	// A query's callers queue for a row if at least minSaves of them, and one in readsPerSave, have overwritten it.
+	// A query's callers queue for a row if it has been saved at least minSaves times, and at least once in readsPerSave
+	// reads.
 	minSaves, readsPerSave = 2, 4
-	// maxUnsavedReads is how many reads in a row without a save end the queue, whatever came before.
+	// maxUnsavedReads is the number of consecutive reads without a save after which readers stop queuing, whatever the
+	// earlier counts are.
 	maxUnsavedReads = 8
-	// minNamedReads is how many reads the transactions of one name need to be judged by their own counts.
+	// minNamedReads is the number of reads that a transaction name needs before its own counts are used, instead of the
+	// counts of all names.
 	minNamedReads = 4
-	// maxQueuedRows keeps an answer within the size of a head map.
+	// maxQueuedRows limits the result of QueueFor, so that it fits into the head map of a response.
 	maxQueuedRows = 500
 )
 
-// habits learns which reads are followed by an overwrite. Such readers would fail each other, so they queue instead.
-// A wrong guess costs a wait or a retry, never an update.
+// habits predicts which reads will be followed by a "save", an overwrite of the row by the same transaction. Of several
+// concurrent transactions that load and save one row, all but one would be refused. So such readers are asked to
+// reserve the row and queue for it. A wrong prediction costs a wait or a retry, but never loses an update.
 type habits struct {
-	// counts is by row and query, so that a listing does not queue because another query loads and saves the same row.
-	// An ORM sends one text for many purposes, so a second entry is by row, query and the name of the transaction.
+	// counts is keyed by a hash of row and query. So a query that only lists a row does not queue because another query
+	// loads and saves it. An ORM sends the same query text for many purposes, so each read is also counted under a
+	// second key that includes the transaction's name.
 	counts aging.Map[uint64, counts]
-	// refusals has the rows for which recent transactions were refused. Their retries queue, or they could fail for ever.
+	// refusals holds the rows for which recent transactions were refused. The retries of these transactions queue for
+	// those rows, because they could otherwise fail forever.
 	refusals aging.Map[refusal, bool]
 }
 
@@ -39,7 +47,8 @@ type refusal struct {
 	row         uint64
 }
 
-// QueueFor returns the rows that the caller should reserve before it runs its query again.
+// QueueFor returns the fingerprints of the rows that the caller should reserve before it runs its query again. These
+// are the rows that it is likely to overwrite.
 func (m *Memory) QueueFor(c Caller, read ext.CheckRead) (rows []uint64) {
 	var known map[rowKey]*row
 	if t := m.transactions[c.Transaction]; t != nil {
@@ -48,11 +57,12 @@ func (m *Memory) QueueFor(c Caller, read ext.CheckRead) (rows []uint64) {
 	for _, table := range read.Tables {
 		for _, values := range table.Rows {
 			key, earlier := find(known, c, values[0])
-			if earlier != nil || len(rows) == maxQueuedRows { // only the first read of a row gains from a reservation
+			if earlier != nil || len(rows) == maxQueuedRows { // Only the first read of a row benefits from a reservation.
 				continue
 			}
 			if m.habits.refusals.Get(refusal{c.RetryOf, key.fingerprint}) {
-				m.habits.noteRefusal(c.Transaction, key) // for the next retry, should this one fail at another row
+				// Pass the refusal on to the next retry, in case this attempt fails on another row.
+				m.habits.noteRefusal(c.Transaction, key)
 				rows = append(rows, key.fingerprint)
 			} else if m.habits.expectsSave(habitOf(key, read.Query, c.Name)) {
 				rows = append(rows, key.fingerprint)
@@ -62,7 +72,7 @@ func (m *Memory) QueueFor(c Caller, read ext.CheckRead) (rows []uint64) {
 	return rows
 }
 
-// habit has the two keys under which a read is counted.
+// habit holds the two keys in habits.counts under which a read is counted: without and with the transaction's name.
 type habit struct{ anyName, ownName uint64 }
 
 func habitOf(key rowKey, query, name string) habit {
@@ -72,7 +82,7 @@ func habitOf(key rowKey, query, name string) habit {
 
 func (h *habits) expectsSave(of habit) bool {
 	n := h.counts.Get(of.ownName)
-	if n.reads < minNamedReads { // the name is new, or is unique to each transaction
+	if n.reads < minNamedReads { // The name is new, or is different for each transaction.
 		n = h.counts.Get(of.anyName)
 	}
 	return n.saves >= minSaves && n.saves*readsPerSave >= n.reads && n.readsSinceSave < maxUnsavedReads

@@ -1,9 +1,10 @@
-// Package readset is the coordinator's memory of the values that open transactions have read under preset 2. It
-// prevents lost updates without read locks: a transaction may overwrite a value only if that is still the value it read.
+// Package readset is the coordinator's memory of the values that open transactions have read under preset 2 of the
+// SDK's safeguards. It prevents lost updates without read locks: a transaction may overwrite a value only if that is
+// still the value it read. Rows and values are represented by fingerprints, 64-bit hashes that the client computes.
 //
 // The memory is bounded and never stored. If a transaction's reads may have been lost, all its overwrites are refused.
-// The package is pure; server/coordinator/reads.go has the mutex and the store. Start with [Memory.Remember] and
-// [Memory.CheckWrites]. DESIGN.md gives the reasons for the rules.
+// The package does no locking or I/O; server/coordinator/reads.go has the mutex and accesses the store. Start with
+// [Memory.Remember] and [Memory.CheckWrites]. DESIGN.md gives the reasons for the rules.
 package readset
 
 import (
@@ -14,7 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Estimates of the heap's use, in bytes.
+// Estimated heap usage of each kind of entry, in bytes.
 const (
 	transactionBytes = 1024
 	branchBytes      = 512
@@ -25,11 +26,12 @@ const (
 
 // Memory holds the reads of open transactions. It is not safe for concurrent use.
 //
-// Its clock is the coordinator's sequence of ids. A transaction is named by the sequence number of its id, which also
-// says when it began.
+// It uses the coordinator's increasing sequence of ids as a logical clock, so all times in this package are sequence
+// numbers. A transaction is identified by the sequence number of its id, which is also the time at which it began.
 type Memory struct {
 	transactions map[int64]*transaction
-	// horizon is the newest transaction that may have had reads which are not here.
+	// horizon is the newest transaction whose reads may have been lost, by a restart or an eviction. A transaction up
+	// to the horizon that has no entry is treated as incomplete.
 	horizon         int64
 	bytes, maxBytes int
 
@@ -37,31 +39,35 @@ type Memory struct {
 	habits  habits
 }
 
-// Caller says who reads or writes, and in which database.
+// Caller identifies the transaction that reads or writes, and its database.
 type Caller struct {
 	Transaction int64
 	// Name is the transaction's name, which usually stands for an endpoint of the application.
 	Name string
-	// RetryOf is the transaction that it repeats, or 0.
+	// RetryOf is the earlier transaction that this one retries, or 0.
 	RetryOf int64
-	// Resources are the ids of the database: the caller's own, and then its aliases.
+	// Resources lists the resource ids of the database: first the id that the caller uses, and then its aliases. It
+	// must not be empty.
 	Resources []string
 }
 
+// transaction holds the reads of one open transaction.
 type transaction struct {
-	// incomplete means that some of its reads may be lost. No further ones are kept then.
+	// incomplete means that some of the transaction's reads may be lost. Further reads are then not recorded.
 	incomplete bool
 	bytes      int
 	tables     map[string]bool
 	rows       map[rowKey]*row
-	// lookups has the unique values by which queries have named a row, and the primary keys that they have not found.
+	// lookups holds the unique values by which queries have searched for a row, and the primary keys for which they
+	// found no row. It is used to detect that another transaction has since inserted a row with such a key.
 	lookups  map[rowKey]lookup
 	branches map[int64]*branchUndo
 }
 
+// lookup is the result of a query's search for one key.
 type lookup struct {
 	query string
-	// row is the fingerprint of the row that had the key, or 0 if none had.
+	// row is the fingerprint of the row that had the key, or 0 if no row had it.
 	row uint64
 }
 
@@ -70,8 +76,9 @@ type rowKey struct {
 	fingerprint uint64
 }
 
+// row holds the column values that a transaction has read from one row.
 type row struct {
-	// query is the first that has read the row, and readAfter a moment before that read.
+	// query is the first query that read the row. readAfter is a time before that read.
 	query     string
 	readAfter int64
 	habit     habit
@@ -80,37 +87,41 @@ type row struct {
 	saved bool
 }
 
+// column holds the remembered value of one column of a row.
 type column struct {
 	name string
-	// value is the fingerprint that the transaction has read last, or has written since.
+	// value is the fingerprint of the value that the transaction read last, or has written since.
 	value uint64
-	// written is the fingerprint of its own last write, if that has built on the value that it had read.
+	// written is the fingerprint of the transaction's own last write, if that write started from the value that it
+	// knew. Otherwise it is unseen.
 	written uint64
 	// locked means that a SELECT … FOR UPDATE has returned the column, so the row's lock protects it.
 	locked bool
-	// varied means that the transaction has seen an older value too, which the application may still hold.
+	// varied means that the transaction has also read an older, different value, which the application may still hold.
 	varied bool
-	// refused means that an overwrite has failed, so the application knows that it must load the row again.
+	// refused means that an overwrite of the row was refused. The application then knows that it must load the row
+	// again, so the next read does not set varied.
 	refused bool
 }
 
-// New returns the memory of a coordinator that starts at the sequence number now.
+// New returns an empty Memory that uses about maxBytes at most. now is the coordinator's current sequence number.
+// Transactions that began up to then are treated as having lost their reads.
 func New(now int64, maxBytes int) *Memory {
 	return &Memory{transactions: map[int64]*transaction{}, horizon: now, maxBytes: maxBytes}
 }
 
-// Remember records a query whose values are committed, or whose rows are locked. turn is when its transaction's
-// reservation of these rows was granted, or 0.
+// Remember records the result of a query. The caller must have verified that the values are committed, unless the query
+// has locked its rows. turn is the time at which the transaction's reservation of these rows was granted, or 0.
 func (m *Memory) Remember(c Caller, read ext.CheckRead, turn int64) {
 	if m.incomplete(c.Transaction) {
 		return
 	}
 	if t := m.transactions[c.Transaction]; read.Locked && (t == nil || !slices.ContainsFunc(read.Tables, t.hasRead)) {
-		return // there is no earlier read to supersede
+		return // A locking read matters only if it supersedes an earlier read.
 	}
 	t := m.open(c.Transaction)
 	readAfter := c.Transaction
-	if read.Queued { // the writers that were ahead of it in the queue do not count
+	if read.Queued { // Ignore the writers that were ahead of this transaction in the queue.
 		readAfter = max(readAfter, turn)
 	}
 	before := t.bytes
@@ -133,13 +144,13 @@ func (m *Memory) Remember(c Caller, read ext.CheckRead, turn int64) {
 			}
 		}
 	}
-	if t.bytes > before { // the new entries share these texts
+	if t.bytes > before { // The new entries share these strings, so count them once.
 		m.grow(t, len(read.Query)+len(c.Resources[0]))
 	}
 	m.evict(t)
 }
 
-// open returns the entry of a transaction whose reads are complete, and creates it if need be.
+// open returns the entry of a transaction, and creates it if necessary. The transaction must not be incomplete.
 func (m *Memory) open(number int64) *transaction {
 	m.writers.start()
 	t := m.transactions[number]
@@ -160,7 +171,8 @@ func (m *Memory) noteTable(t *transaction, name string) {
 	}
 }
 
-// observe records the values of columns, or without values that they are locked. It returns the bytes that it has added.
+// observe records the values that were read from the named columns. If values is empty, it marks the columns as locked
+// instead. It returns the estimated number of bytes added.
 func (r *row) observe(names []string, values []uint64) (added int) {
 	for i, name := range names {
 		known := r.column(name) != nil
@@ -189,7 +201,8 @@ func (r *row) column(name string) *column {
 	return nil
 }
 
-// find looks a fingerprint up under each id of the database. If it is absent, key has the caller's own id.
+// find looks up a fingerprint under each of the database's resource ids. If there is no entry, it returns the zero
+// value, and a key with the caller's own id.
 func find[V any](entries map[rowKey]V, c Caller, fingerprint uint64) (key rowKey, value V) {
 	for _, resource := range c.Resources {
 		if value, found := entries[rowKey{resource, fingerprint}]; found {
@@ -199,19 +212,21 @@ func find[V any](entries map[rowKey]V, c Caller, fingerprint uint64) (key rowKey
 	return rowKey{c.Resources[0], fingerprint}, value
 }
 
-// MayHaveRead reports whether a branch with that lock key needs CheckWrites.
+// MayHaveRead reports whether the transaction may have read any of the tables in lockKey. If so, a branch with that
+// lock key needs CheckWrites.
 func (m *Memory) MayHaveRead(transaction int64, lockKey string) (found bool) {
 	t := m.transactions[transaction]
 	if t == nil || t.incomplete {
 		return m.incomplete(transaction)
 	}
-	_ = storage.EachRow(lockKey, func(table, _ string) error { // the store has accepted the key
+	_ = storage.EachRow(lockKey, func(table, _ string) error { // The store has already validated the key.
 		found = found || t.tables[table]
 		return nil
 	})
 	return found
 }
 
+// incomplete reports whether some of the transaction's reads may have been lost.
 func (m *Memory) incomplete(transaction int64) bool {
 	if t := m.transactions[transaction]; t != nil {
 		return t.incomplete
@@ -232,8 +247,9 @@ func (m *Memory) grow(t *transaction, bytes int) {
 	m.bytes += bytes
 }
 
-// evict restores the limits after a transaction has grown. A transaction that takes half of the memory loses its own
-// reads, so that it cannot displace all others. Beyond that, the oldest transactions go.
+// evict enforces the size limit after a transaction has grown. If that transaction uses more than half of the memory,
+// its own reads are dropped, so that it cannot displace all others. If the memory is still too large, the oldest
+// transactions are dropped and the horizon is raised.
 func (m *Memory) evict(grown *transaction) {
 	if grown.bytes > m.maxBytes/2 {
 		m.bytes -= grown.bytes
@@ -246,7 +262,7 @@ func (m *Memory) evict(grown *transaction) {
 	for _, oldest := range slices.Sorted(maps.Keys(m.transactions)) {
 		m.End(oldest)
 		m.horizon = max(m.horizon, oldest)
-		if m.bytes <= m.maxBytes/8*7 { // with room to spare, so that the sort is rare
+		if m.bytes <= m.maxBytes/8*7 { // Free some extra room, so that the sort is rarely needed.
 			return
 		}
 	}

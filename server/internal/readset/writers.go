@@ -8,22 +8,24 @@ import (
 
 const writerSlots = 1 << 15
 
-// writerLog knows when rows were last written, and by which transaction. Rows share slots by a hash, so it may report a
-// write that did not happen, but never misses one.
+// writerLog records when each row was last written, and by which transaction. It is used to decide whether a value that
+// changed between two reads can have been changed by another transaction. Rows are hashed into a fixed number of slots,
+// so the log may report a write that did not happen, but never misses one.
 type writerLog struct {
-	// slots is nil until the first read, so that applications without preset 2 pay nothing. Until then, unlogged is the
-	// time of the latest write of any row.
-	slots    []writerSlot
+	// slots is nil until the first read, so that applications without preset 2 pay nothing.
+	slots []writerSlot
+	// unlogged is the time of the latest write of any row before slots was allocated.
 	unlogged int64
 }
 
 type writerSlot struct {
 	writer, at int64
-	// othersAt is the time of the latest write by any other transaction than writer.
+	// othersAt is the time of the latest write by a transaction other than writer.
 	othersAt int64
 }
 
-// NoteWriter records that a transaction may have changed rows. Outside of global transactions, writer is 0.
+// NoteWriter records that the transaction writer may have changed the rows in lockKey. For a write outside a global
+// transaction, writer is 0.
 func (m *Memory) NoteWriter(writer int64, lockKey string, now int64) {
 	if m.writers.slots == nil {
 		m.writers.unlogged = now
@@ -44,6 +46,8 @@ func (l *writerLog) start() {
 	}
 }
 
+// othersWrote reports whether any writer other than transaction may have written a row in lockKey at or after the time
+// since.
 func (l *writerLog) othersWrote(transaction int64, lockKey string, since int64) bool {
 	latest := l.unlogged
 	l.eachSlot(lockKey, func(s *writerSlot) {
@@ -56,7 +60,7 @@ func (l *writerLog) othersWrote(transaction int64, lockKey string, since int64) 
 }
 
 func (l *writerLog) eachSlot(lockKey string, visit func(*writerSlot)) {
-	_ = storage.EachRow(lockKey, func(table, pk string) error { // a malformed key locks no row either
+	_ = storage.EachRow(lockKey, func(table, pk string) error { // A malformed key locks no rows, so the error can be ignored.
 		visit(&l.slots[(xxhash.Sum64String(table)+xxhash.Sum64String(pk))%writerSlots])
 		return nil
 	})

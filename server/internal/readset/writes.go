@@ -7,16 +7,20 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// branchUndo has the memory as it was before a branch's writes, in case the branch does not commit.
+// branchUndo saves the remembered values from before a branch's writes, so that Revert can restore them if the branch
+// does not commit.
 type branchUndo struct {
 	columns map[*row][]column
 	lookups map[rowKey]lookup
-	// accepted has the request keys of the branch's successful checks, which must not be applied twice.
+	// accepted holds the request keys of the branch's successful checks, so that a retried request is not applied
+	// twice.
 	accepted []string
 }
 
-// CheckWrites returns the first write that could lose an update. If there is none, it returns nil, and the remembered
-// values follow the writes. The transaction must hold the rows' global locks, so that their old values are committed.
+// CheckWrites checks a branch's writes against the transaction's reads, and returns the first write that could lose an
+// update. If there is none, it returns nil and updates the remembered values to reflect the writes.
+//
+// The transaction must hold the rows' global locks, which proves that their old values are committed.
 func (m *Memory) CheckWrites(c Caller, writes ext.CheckWrites) (first *ext.StaleWrite) {
 	if m.incomplete(c.Transaction) {
 		if i := slices.IndexFunc(writes.Rows, ext.RowWrite.Overwrites); i >= 0 {
@@ -56,7 +60,8 @@ func (m *Memory) CheckWrites(c Caller, writes ext.CheckWrites) (first *ext.Stale
 	return first
 }
 
-// Revert takes back the writes of a branch whose local transaction has rolled back.
+// Revert undoes the effect of a branch's writes on the remembered values. Call it when the branch's local transaction
+// has rolled back.
 func (m *Memory) Revert(transaction, branch int64) {
 	t := m.transactions[transaction]
 	if t == nil || t.branches[branch] == nil {
@@ -69,7 +74,7 @@ func (m *Memory) Revert(transaction, branch int64) {
 	delete(t.branches, branch)
 }
 
-// writeCheck goes through the rows of one request.
+// writeCheck is the state of one call of CheckWrites.
 type writeCheck struct {
 	*Memory
 	caller  Caller
@@ -78,6 +83,8 @@ type writeCheck struct {
 	refused []*row
 }
 
+// next checks one element of the request and applies it to the remembered values. It returns nil if the write is
+// acceptable.
 func (k *writeCheck) next(w ext.RowWrite) *ext.StaleWrite {
 	key, r := find(k.tx.rows, k.caller, w.Row)
 	if r == nil && w.Reread != nil {
@@ -111,12 +118,14 @@ func (k *writeCheck) next(w ext.RowWrite) *ext.StaleWrite {
 	return &ext.StaleWrite{Column: stale, Query: r.query}
 }
 
-// checkLookups refuses to overwrite unread values of a row that somebody else has inserted since a query looked its key
-// up. r is nil if the transaction has not read the row.
+// checkLookups detects a write to a row that another transaction has inserted, or given its key, since a query of this
+// transaction searched for that key. For example, the query found no user "ann", and the transaction now overwrites a
+// row for "ann". The write is refused if it overwrites a column that the transaction has not read. r is nil if the
+// transaction has not read the row.
 func (k *writeCheck) checkLookups(w ext.RowWrite, r *row) *ext.StaleWrite {
 	for _, fingerprint := range w.KeysAfter {
 		if key, l := find(k.tx.lookups, k.caller, fingerprint); l.query != "" && !slices.Contains(w.KeysBefore, fingerprint) {
-			k.undo.lookups[key] = l // the transaction itself gives the key to a row
+			k.undo.lookups[key] = l // This write itself gives the key to a row, so the earlier lookup is obsolete.
 			delete(k.tx.lookups, key)
 		}
 	}
@@ -129,11 +138,14 @@ func (k *writeCheck) checkLookups(w ext.RowWrite, r *row) *ext.StaleWrite {
 	return nil
 }
 
-// staleColumn returns a column whose overwrite could lose an update, or "".
+// staleColumn returns the name of a column whose overwrite could lose an update, or "". Normally that is a column whose
+// value before the write differs from the value that the transaction read.
 //
-// If the transaction has read two different values, the application may be saving either, so the write is refused. There
-// are two exceptions. If no other transaction has written the row, the change was the transaction's own, as by a trigger
-// or a Java service. And a statement that tests the newer version, as in WHERE version = ?, shows that it uses the newer read.
+// If the transaction has read two different values, the application may be saving either, so the write is refused too.
+// There are two exceptions:
+//   - No other transaction has written the row. Then this transaction caused the change, for example through a trigger
+//     or a Java service.
+//   - The statement tests the newer version, as in WHERE version = ?. That shows that it is based on the newer read.
 func (r *row) staleColumn(w ext.RowWrite, othersWrote bool) string {
 	usesLatestRead := !othersWrote || slices.ContainsFunc(w.Columns, func(c ext.ColumnWrite) bool {
 		read := r.column(c.Name)
@@ -154,12 +166,16 @@ func (r *row) staleColumn(w ext.RowWrite, othersWrote bool) string {
 	return ""
 }
 
-// unseen is the value of a column that the transaction has changed relatively after somebody else had changed it.
+// unseen replaces a column's fingerprint when the transaction makes a relative change, such as n = n - 1, to a value
+// that another transaction has changed. The application has not seen the result. No real fingerprint is 0, so a later
+// overwrite is refused.
 const unseen = 0
 
-// apply follows the transaction's own write, so that it does not look like somebody else's.
+// apply updates the remembered values with the transaction's own write, so that a later check does not mistake it for a
+// change by another transaction.
 func (r *row) apply(w ext.RowWrite) {
-	if len(w.KeysBefore) == 0 || len(w.KeysAfter) == 0 { // after an insert or a delete, nothing of the row that was read is left
+	if len(w.KeysBefore) == 0 || len(w.KeysAfter) == 0 {
+		// After an insert or a delete, the values that were read no longer apply.
 		r.columns = nil
 		return
 	}

@@ -1,4 +1,5 @@
-// Package sqlite keeps an archive in a SQLite file, for the embedded store.
+// Package sqlite implements archive.Store in a SQLite file. It holds the history of a coordinator that uses the
+// embedded store, and so has no database server. See [New].
 package sqlite
 
 import (
@@ -18,8 +19,12 @@ import (
 	"github.com/qiao-tx/qiao/storage/disk"
 )
 
-// setup has deleted blocks return their space to the disk. With an exclusive lock SQLite maps no file into memory,
-// where a disk error would end the process. Small checkpoints do not hold up the syncs of the store's log.
+// setup configures a new connection and creates the table.
+//
+//   - auto_vacuum returns the space of deleted blocks to the file system.
+//   - In exclusive locking mode, SQLite maps no file into memory. With a mapped file, a disk error would crash the
+//     process.
+//   - Small checkpoints avoid delaying the syncs of the store's log, which is on the same disk.
 const setup = `PRAGMA locking_mode=EXCLUSIVE; PRAGMA synchronous=OFF; PRAGMA auto_vacuum=FULL; PRAGMA journal_mode=WAL;
 PRAGMA wal_autocheckpoint=256; PRAGMA journal_size_limit=1048576; PRAGMA cell_size_check=ON;
 CREATE TABLE IF NOT EXISTS qiao_history (id INTEGER PRIMARY KEY, first_at INTEGER NOT NULL, class INTEGER NOT NULL,
@@ -28,6 +33,7 @@ PRAGMA synchronous=NORMAL`
 
 const damagedSuffix = ".damaged"
 
+// file is an archive.Table that owns its SQLite database, and opens it on demand.
 type file struct {
 	archive.Table
 	path     string
@@ -36,19 +42,22 @@ type file struct {
 	db       *sql.DB // nil until it is needed, and after an error
 }
 
-// New returns the archive in a file, which is opened or created on first use. It leaves keepFree bytes of the disk to
-// others. A damaged file is set aside.
+// New returns an archive in the file at path, which is opened or created on first use. The archive's Spare leaves
+// keepFree bytes of the disk free for other uses. A damaged file is renamed, and the archive starts again empty.
 func New(path string, keepFree int64, logger *slog.Logger) archive.Store {
 	f := &file{path: path, keepFree: keepFree, logger: logger}
 	f.Use = f.use
 	return f
 }
 
+// use implements archive.Table.Use. After an error it closes the database, so that the next call reopens it. It also
+// renames a corrupt file, and deletes a large file if the disk is full.
 func (f *file) use(ctx context.Context, do func(context.Context, *sql.DB) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	ctx = context.WithoutCancel(ctx) // an interrupted connection would be replaced by one without the setup
+	// If a query were cancelled, database/sql would replace the connection by one on which setup has not run.
+	ctx = context.WithoutCancel(ctx)
 	err := f.open(ctx)
 	if err == nil {
 		err = do(ctx, f.db)
@@ -56,7 +65,7 @@ func (f *file) use(ctx context.Context, do func(context.Context, *sql.DB) error)
 	if err == nil {
 		return nil
 	}
-	_ = f.Close() // the first error says more
+	_ = f.Close() // the first error is more informative
 	if hasCode(err, codes.SQLITE_CORRUPT) || hasCode(err, codes.SQLITE_NOTADB) {
 		f.logger.Warn("the history is damaged, and begins anew", "error", err, "moved_to", f.path+damagedSuffix)
 		err = errors.Join(err, os.Rename(f.path, f.path+damagedSuffix), os.RemoveAll(f.path+"-wal"))
@@ -78,7 +87,8 @@ func (f *file) open(ctx context.Context) error {
 	if f.db != nil {
 		return nil
 	}
-	private, err := os.OpenFile(f.path, os.O_RDWR|os.O_CREATE, 0o600) // SQLite would let everybody read it
+	// Create the file first, because SQLite would make it world-readable.
+	private, err := os.OpenFile(f.path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err == nil {
 		err = private.Close()
 	}
@@ -93,7 +103,7 @@ func (f *file) open(ctx context.Context) error {
 	return err
 }
 
-// Spare implements archive.Store.
+// Spare implements archive.Store. If space is short, it first deletes a damaged file that was set aside earlier.
 func (f *file) Spare(ctx context.Context) (int64, error) {
 	free, err := disk.FreeBytes(filepath.Dir(f.path))
 	if err == nil && free < f.keepFree && os.Remove(f.path+damagedSuffix) == nil {

@@ -1,5 +1,8 @@
-// Package simdisk is a deterministic in-memory disk for tests and the simulator. A crash loses unsynced data sector by
-// sector, and faults can be injected.
+// Package simdisk provides a deterministic in-memory disk for tests and the simulator. It lets them check how the
+// journal recovers from failures.
+//
+// Create a disk with [New]. [Disk.Crash] simulates a power failure, which loses unsynced data sector by sector.
+// [Disk.Kill] simulates the death of the process, and [Disk.Fail] injects I/O errors.
 package simdisk
 
 import (
@@ -14,27 +17,33 @@ import (
 	"github.com/qiao-tx/qiao/storage/journal"
 )
 
-// sector is what a disk writes whole or not at all.
+// sector is the size in bytes of the unit that a disk writes atomically.
 const sector = 512
 
-// Disk implements journal.Disk. It is for one goroutine.
+// Disk implements journal.Disk in memory. It is not safe for concurrent use.
 type Disk struct {
 	files map[string]*content
-	// removed are files that may be there again after a crash.
+	// removed holds the deleted files, which may reappear after a crash.
 	removed map[string]*content
-	// opens counts the crashes: files that were opened before one fail.
+	// opens counts the calls of Kill and Crash. A file handle works only as long as this count has the value it had
+	// when the file was opened.
 	opens int
-	// Fail, if set, is asked before each change and sync; an error is what the caller gets, and a
-	// write that fails may have been done in part.
+	// Fail, if set, is called before each operation ("create", "remove", "write" or "sync"). If it returns an error,
+	// the operation fails with that error. A failed write is still carried out in part.
 	Fail func(operation, name string) error
-	// Syncs and Written count.
+	// Syncs counts the successful syncs, and Written counts the bytes written.
 	Syncs, Written int
 }
 
+// content holds two versions of a file's data: the version on the disk, and the version in the kernel's page cache.
 type content struct {
+	// durable is the data that survives a crash.
 	durable []byte
-	now     []byte
-	// dirty are the sectors that may differ. False is one that a failed sync has dropped: the next one takes it for written.
+	// now is the data that reads return, including unsynced writes.
+	now []byte
+	// dirty holds the numbers of the sectors in which now may differ from durable. The value is true if the next sync
+	// will write the sector. It is false if a failed sync has dropped the sector: later syncs assume that it is already
+	// written, and skip it.
 	dirty map[int]bool
 }
 
@@ -43,6 +52,7 @@ func New() *Disk { return &Disk{files: map[string]*content{}, removed: map[strin
 
 var _ journal.Disk = (*Disk)(nil)
 
+// may returns the error that Fail injects into an operation, or nil.
 func (d *Disk) may(operation, name string) error {
 	if d.Fail == nil {
 		return nil
@@ -82,11 +92,12 @@ func (d *Disk) Remove(name string) error {
 	return nil
 }
 
-// Kill ends the process, and nothing else: what it had written can be read, and is as durable as before.
+// Kill simulates the death of the process while the machine keeps running. All open files become unusable. Unsynced
+// writes stay readable, but a later Crash can still lose them.
 func (d *Disk) Kill() { d.opens++ }
 
-// Crash is a loss of power: each sector that was not synced has its old content or its new one, and
-// each removed file may be there again. Open files are gone.
+// Crash simulates a power failure. Each unsynced sector randomly keeps its old or its new content, and each removed
+// file may reappear. All open files become unusable.
 func (d *Disk) Crash(random *rand.Rand) {
 	d.opens++
 	for _, name := range slices.Sorted(maps.Keys(d.removed)) {
@@ -109,7 +120,7 @@ func (d *Disk) Crash(random *rand.Rand) {
 	}
 }
 
-// Clone is a copy of what is durable.
+// Clone returns a new disk with a copy of the durable content of each file.
 func (d *Disk) Clone() *Disk {
 	c := New()
 	for name, f := range d.files {
@@ -118,25 +129,28 @@ func (d *Disk) Clone() *Disk {
 	return c
 }
 
-// Bytes is the durable content of a file, to be damaged by a test.
+// Bytes returns the durable content of a file without copying it, so that a test can corrupt it. Call Reload
+// afterwards.
 func (d *Disk) Bytes(name string) []byte { return d.files[name].durable }
 
-// Reload has readers see what a test has changed in Bytes.
+// Reload makes changes to the result of Bytes visible to readers. It discards unsynced writes.
 func (d *Disk) Reload() {
 	for _, c := range d.files {
 		copy(c.now, c.durable)
 	}
 }
 
-// Drop removes a file as if it had never been there.
+// Drop removes a file for good. Unlike after Remove, a crash does not bring the file back.
 func (d *Disk) Drop(name string) { delete(d.files, name) }
 
+// file is an open handle of a file on a Disk. It implements journal.File.
 type file struct {
 	disk    *Disk
 	name    string
 	content *content
-	opened  int
-	closed  bool
+	// opened is the value of disk.opens when the file was opened.
+	opened int
+	closed bool
 }
 
 var errGone = errors.New("the file was opened before a crash, or is closed")

@@ -1,4 +1,5 @@
-// Package testdubbo keeps dubbo-go's heartbeats and log out of the tests of this module.
+// Package testdubbo configures dubbo-go for the tests of this module. It silences dubbo-go's log, and keeps its
+// heartbeats from running during a test.
 package testdubbo
 
 import (
@@ -7,16 +8,17 @@ import (
 	"github.com/dubbogo/gost/log/logger"
 )
 
-// heartbeat is the period of either end, longer than any test and just below the longest that
-// dubbo-go accepts. The answer to a heartbeat and that to a call write one field without a
-// lock, which the race detector reports.
+// heartbeat is the heartbeat interval of both clients and servers. It is longer than any test, and just below
+// dubbo-go's maximum. Tests must avoid heartbeats because dubbo-go's responses to a heartbeat and to a call write the
+// same field without a lock, which the race detector reports.
 const heartbeat = "14m"
 
-// readTimeout is how often an idle connection wakes. dubbo-go ends connections only with the process, and by default
-// opens 16 for each client and wakes each every second. That takes all the processor time that a test gets on a busy machine.
+// readTimeout is the interval at which an idle connection wakes up. By default, dubbo-go opens 16 connections for each
+// client, wakes each of them every second, and closes them only when the process exits. On a busy machine, that uses up
+// all the CPU time that a test gets.
 const readTimeout = "1m"
 
-// Prepare is called before the first server of a process.
+// Prepare applies the settings to the whole process. Call it before starting the first server.
 func Prepare() {
 	logger.SetLoggerLevel("fatal")
 	if err := transport.SetLoggerLevel(transport.LoggerLevelFatal); err != nil {

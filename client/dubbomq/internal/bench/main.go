@@ -1,4 +1,5 @@
-// Bench compares a call through RocketMQ with two plain messages. It needs a broker that creates topics on demand.
+// Bench compares the latency of a Dubbo call through RocketMQ with that of a round trip of two plain messages. It needs
+// a broker that creates topics on demand.
 package main
 
 import (
@@ -22,7 +23,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// Echo is the service.
+// Echo is the Dubbo service that the benchmark calls.
 type Echo struct{}
 
 // Say returns its argument.
@@ -44,7 +45,7 @@ func main() {
 	log.Printf("measuring %d round trips of each kind", *calls)
 	var times [2][]float64
 	for range *calls {
-		for i, trip := range trips { // in turns, so that both meet the same load
+		for i, trip := range trips { // Alternate the kinds, so that both run under the same load.
 			check(within(func(ctx context.Context) error {
 				start := time.Now()
 				err := trip(ctx)
@@ -63,6 +64,7 @@ func main() {
 	fmt.Printf(format, a, b, a/b)
 }
 
+// trip makes one round trip.
 type trip = func(context.Context) error
 
 // transactions returns a function that runs a trip, in a global transaction if there is a coordinator.
@@ -86,6 +88,7 @@ func check(err error) {
 	}
 }
 
+// call starts an Echo provider, and returns a trip that calls it through Dubbo.
 func call(nameServer string) trip {
 	check(direct.Serve(nameServer, "bench.Echo", &Echo{}))
 	conn, err := direct.Dial(nameServer, "bench.Echo")
@@ -93,6 +96,7 @@ func call(nameServer string) trip {
 	return func(ctx context.Context) error { return conn.CallUnary(ctx, []any{"hello"}, new(string), "Say") }
 }
 
+// plain returns a trip that sends a plain RocketMQ message, and waits for a second message in response.
 func plain(servers []string) trip {
 	p, err := rocketmq.NewProducer(producer.WithNameServer(servers))
 	check(err)
@@ -121,7 +125,8 @@ func plain(servers []string) trip {
 	}
 }
 
-// subscribe retries until the new topic's route has reached the name server.
+// subscribe calls handle for each message with the given topic and tag. It retries the subscription until the new
+// topic's route has reached the name server.
 func subscribe(servers []string, topic, tag string, handle func()) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

@@ -29,14 +29,14 @@ func Prepare() {
 	dubbo.Register(dubbo.Config{})
 }
 
-// application keeps dubbo-go's metadata service from listening.
+// application returns an application configuration that keeps dubbo-go's metadata service from listening on a port.
 func application() *global.ApplicationConfig {
 	return &global.ApplicationConfig{Name: "direct", MetadataType: constant.RemoteMetadataStorageType}
 }
 
-// Serve returns when handler is served as the named interface, in group g and version 1.
+// Serve serves handler as the named interface, with group "g" and version "1". It returns once the service is ready.
 func Serve(nameServer, name string, handler any) error {
-	host, port, _ := net.SplitHostPort(nameServer) // the protocol reports a wrong address
+	host, port, _ := net.SplitHostPort(nameServer) // The protocol reports an invalid address later.
 	number, _ := strconv.Atoi(port)
 	srv, err := server.NewServer(server.SetServerApplication(application()),
 		server.WithServerProtocol(protocol.WithProtocol("rocketmq"), protocol.WithIp(host), protocol.WithPort(number)))
@@ -60,7 +60,7 @@ func Serve(nameServer, name string, handler any) error {
 	return nil
 }
 
-// Dial refers to an interface of Serve.
+// Dial returns a connection to an interface that was started with Serve.
 func Dial(nameServer, name string) (*client.Connection, error) {
 	cli, err := client.NewClient(client.SetClientApplication(application()), client.WithClientRequestTimeout(2*time.Minute))
 	if err != nil {

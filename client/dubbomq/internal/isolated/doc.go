@@ -1,2 +1,3 @@
-// Package isolated is the test behind make isolated: transactions across two networks that share only a broker.
+// Package isolated contains the test that "make isolated" runs. It tests transactions across two networks that share
+// only a RocketMQ broker.
 package isolated

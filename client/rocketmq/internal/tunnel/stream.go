@@ -8,39 +8,53 @@ import (
 )
 
 const (
-	// window is how many packets, of maxPayload bytes at most, may be unacknowledged.
+	// window is the maximum number of unacknowledged packets. Each has a payload of at most maxPayload bytes.
 	window     = 16
 	maxPayload = 16 << 10
-	// tick is how long an acknowledgement waits for data to travel with.
+	// tick is the interval of a stream's timer. An acknowledgement waits up to this long for a data packet that can
+	// carry it.
 	tick       = 200 * time.Millisecond
 	retransmit = 500 * time.Millisecond
 	keepAlive  = 2 * time.Second
-	// silence ends a stream whose peer is gone. Until then, the coordinator sends phase two into the void.
+	// silence is how long a stream may receive nothing before it considers its peer dead and ends. Until then, the
+	// phase-two requests that the coordinator sends on the stream are lost.
 	silence = 8 * time.Second
 )
 
-// stream is one connection: a sliding window in each direction. Its state belongs to the goroutine of run.
+// stream is one end of a tunnelled connection. It copies bytes between a local net.Conn and the peer endpoint. Like
+// TCP, it uses a sliding window in each direction, with cumulative acknowledgements and retransmission.
+//
+// Only the goroutine that executes run may access a stream's mutable state.
 type stream struct {
 	endpoint *Endpoint
 	inbox    chan packet
 	ended    chan struct{}
-	// peer is Acceptors until one of them has answered.
+	// id identifies the stream at both ends. peer is the other endpoint's address. On the dialing side, peer is
+	// Acceptors until an acceptor has responded.
 	id, peer uint64
 	target   string
-	// conn is nil at an acceptor until data arrives, which shows that the peer has chosen this one.
+	// conn is the local connection. On the accepting side it is nil until the first data arrives, which shows that the
+	// dialer has chosen this acceptor.
 	conn net.Conn
 	dial Dialer
 
-	unacked  [][]byte // begins with packet number acked
-	acked    uint64
-	retries  int // since the last progress
+	unacked [][]byte // unacked holds the payloads that were sent but not yet acknowledged.
+	// acked is the sequence number of unacked[0].
+	acked   uint64
+	retries int // retries counts the retransmissions since the last progress.
+	// received holds the payloads that have arrived but are not yet written to conn, by sequence number.
 	received map[uint64][]byte
+	// expected is the sequence number of the next payload to write to conn.
 	expected uint64
-	ackOwed  int // packets taken since the last acknowledgement
+	ackOwed  int // ackOwed counts the packets that still need an acknowledgement.
 
+	// heardAt is when the last packet arrived, and sentAt is when the last packet was sent. progressAt is when the
+	// retransmission timer was last restarted.
 	heardAt, sentAt, progressAt time.Time
 }
 
+// run is the stream's event loop. It returns when either side closes the connection, the peer is silent for too long,
+// or ctx ends.
 func (s *stream) run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -94,12 +108,13 @@ func (s *stream) run(ctx context.Context) {
 	}
 }
 
+// receive processes a packet's acknowledgement, and buffers its payload.
 func (s *stream) receive(p packet) {
 	if s.peer == Acceptors && p.Kind == kindAck {
 		s.peer = p.From
 	}
 	if p.From != s.peer {
-		if p.Kind == kindAck { // of an acceptor that came second
+		if p.Kind == kindAck { // Another acceptor responded first. Make this one drop its stream.
 			s.endpoint.reset(p.From, s.id)
 		}
 		return
@@ -111,12 +126,14 @@ func (s *stream) receive(p packet) {
 	}
 	switch {
 	case p.Kind == kindOpen, p.Kind == kindData && p.Seq < s.expected:
-		s.ackOwed++ // the last acknowledgement may be lost
+		s.ackOwed++ // The packet is a duplicate, so our last acknowledgement may have been lost.
 	case p.Kind == kindData && p.Seq-s.expected < window:
 		s.received[p.Seq] = p.payload
 	}
 }
 
+// onTick sends whichever packet is due: an open request, a retransmission, or an acknowledgement, which also serves as
+// the keep-alive.
 func (s *stream) onTick() {
 	switch {
 	case s.peer == Acceptors:
@@ -125,7 +142,7 @@ func (s *stream) onTick() {
 			s.retries++
 		}
 	case len(s.unacked) > 0 && time.Since(s.progressAt) >= s.retransmitAfter():
-		// Only the oldest, so as not to flood a broker that is slow. The peer keeps those after it.
+		// Retransmit only the oldest packet, to avoid flooding a slow broker. The peer buffers the later packets.
 		s.send(kindData, s.acked, s.unacked[0])
 		s.retries++
 		s.progressAt = s.sentAt
@@ -134,7 +151,8 @@ func (s *stream) onTick() {
 	}
 }
 
-// retransmitAfter backs off, as repeats make an overloaded broker slower still.
+// retransmitAfter returns the current retransmission timeout. It backs off exponentially, because retransmissions make
+// an overloaded broker even slower.
 func (s *stream) retransmitAfter() time.Duration { return retransmit << min(s.retries, 2) }
 
 func (s *stream) sendData(chunk []byte) {
@@ -149,7 +167,7 @@ func (s *stream) send(kind uint8, seq uint64, payload []byte) {
 	s.ackOwed, s.sentAt = 0, time.Now()
 }
 
-// readChunks passes on what it reads, and an empty chunk at the end.
+// readChunks reads from conn and sends the data to chunks. It sends an empty chunk when conn ends.
 func readChunks(ctx context.Context, conn net.Conn, chunks chan<- []byte) {
 	buffer := make([]byte, maxPayload)
 	for {
@@ -168,8 +186,9 @@ func readChunks(ctx context.Context, conn net.Conn, chunks chan<- []byte) {
 	}
 }
 
-// writeChunks writes until an empty chunk. After a failure it discards the rest: the last bytes in the other direction,
-// such as the reason for a refusal, have yet to arrive.
+// writeChunks writes chunks to conn until it receives an empty chunk. After a write error, it discards the remaining
+// chunks instead of ending the stream. The last bytes in the other direction, such as the reason for a refusal, must
+// still be delivered.
 func writeChunks(ctx context.Context, conn net.Conn, chunks <-chan []byte) {
 	var err error
 	for {

@@ -1,5 +1,9 @@
-// Package tunnel carries connections over a broker that may lose, repeat and reorder messages. A connection delivers
-// its bytes once and in order, or ends. The package neither encrypts nor authenticates: run TLS through it.
+// Package tunnel carries network connections over a message broker that may lose, duplicate and reorder messages. A
+// connection either delivers its bytes exactly once and in order, or ends. The command qiao-relay uses it to reach
+// coordinators through RocketMQ.
+//
+// Each process has one [Endpoint]. The type stream implements the protocol of a single connection. The package neither
+// encrypts nor authenticates, so run TLS through the tunnel.
 package tunnel
 
 import (
@@ -12,13 +16,14 @@ import (
 	"sync"
 )
 
-// Acceptors is the address of all endpoints that accept connections. The first one to answer gets the connection.
+// Acceptors is the broadcast address of all endpoints that accept connections. The first acceptor to respond gets the
+// connection.
 const Acceptors uint64 = 0
 
-// MaxConnections bounds the connections of an endpoint, and thereby its memory.
+// MaxConnections limits the number of connections of an endpoint, and thereby its memory use.
 const MaxConnections = 1024
 
-// Kinds of packets. Others are ignored.
+// Packet kinds. Packets of an unknown kind are ignored.
 const (
 	kindOpen = iota + 1 // the payload names the target
 	kindData            // an empty payload ends the stream
@@ -26,10 +31,12 @@ const (
 	kindReset
 )
 
+// header is the fixed-size start of every packet. It is encoded in big-endian order.
 type header struct {
 	Kind             uint8
 	From, To, Stream uint64
-	// Seq numbers data packets from 0; Ack is the number that the sender expects next.
+	// Seq is the sequence number of a data packet, starting at 0. Ack is the sequence number that the packet's sender
+	// expects to receive next.
 	Seq, Ack uint64
 }
 
@@ -38,12 +45,13 @@ type packet struct {
 	payload []byte
 }
 
-// Dialer opens the connection behind an accepted stream.
+// Dialer opens the local connection to which an accepted stream is forwarded.
 type Dialer func(context.Context) (net.Conn, error)
 
-// Endpoint is one process's end of all its connections.
+// Endpoint is a process's end of the tunnel. It multiplexes all of the process's connections over the broker.
 type Endpoint struct {
-	// Address is random, so that messages to an earlier process reach nobody.
+	// Address identifies the endpoint in packets. It is random, so that a restarted process does not receive the
+	// packets of its predecessor.
 	Address uint64
 
 	run     func(*stream)
@@ -55,8 +63,13 @@ type Endpoint struct {
 	streams map[uint64]*stream
 }
 
-// New returns an endpoint that works until ctx ends. Publish may block for a while, and lose the message. Accept
-// returns nil for a target that it refuses, and is nil itself at an endpoint that only dials.
+// New returns an endpoint that runs until ctx ends. Pass the messages that arrive from the broker to
+// [Endpoint.Deliver].
+//
+// publish sends a message to the endpoint with the address to. It may block for a while, and may lose the message.
+//
+// accept returns the Dialer for a requested target, or nil to refuse the target. An endpoint that only dials passes a
+// nil accept.
 func New(ctx context.Context, publish func(to uint64, message []byte), accept func(target string) Dialer) *Endpoint {
 	e := &Endpoint{
 		Address: rand.Uint64() | 1, run: func(s *stream) { s.run(ctx) }, publish: publish, accept: accept,
@@ -75,7 +88,8 @@ func New(ctx context.Context, publish func(to uint64, message []byte), accept fu
 	return e
 }
 
-// Dial returns a connection to a target at once. It ends if no endpoint accepts it.
+// Dial returns a connection to target without waiting for an acceptor. If no endpoint accepts the connection, it is
+// closed after a timeout.
 func (e *Endpoint) Dial(target string) (net.Conn, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -87,8 +101,8 @@ func (e *Endpoint) Dial(target string) (net.Conn, error) {
 	return outer, nil
 }
 
-// Deliver takes a message from the broker, and keeps it. It never blocks: what does not fit is dropped, and the sender
-// repeats it.
+// Deliver passes a message from the broker to its stream. It takes ownership of message. Deliver never blocks: if the
+// stream's inbox is full, the message is dropped, and the sender retransmits it.
 func (e *Endpoint) Deliver(message []byte) {
 	var p packet
 	n, err := binary.Decode(message, binary.BigEndian, &p.header)
@@ -113,7 +127,7 @@ func (e *Endpoint) Deliver(message []byte) {
 	}
 }
 
-// start runs a stream. The mutex must be held.
+// start registers s and runs it in a new goroutine. e.mu must be held.
 func (e *Endpoint) start(s *stream) {
 	s.endpoint, s.inbox, s.received = e, make(chan packet, 2*window), map[uint64][]byte{}
 	s.ended, e.streams[s.id] = make(chan struct{}), s
@@ -128,7 +142,8 @@ func (e *Endpoint) start(s *stream) {
 	}()
 }
 
-// Wait returns when the current connections have ended and their peers were told, so that clients reconnect at once.
+// Wait blocks until the current connections have ended and a reset has been sent to each peer. Call it before exiting,
+// so that clients reconnect at once instead of waiting for a timeout.
 func (e *Endpoint) Wait() {
 	e.mu.Lock()
 	streams := maps.Clone(e.streams)
@@ -138,16 +153,18 @@ func (e *Endpoint) Wait() {
 	}
 }
 
+// reset queues a packet that asks peer to end the stream. It does not block.
 func (e *Endpoint) reset(peer, stream uint64) {
 	offer(e.resets, header{Kind: kindReset, To: peer, Stream: stream})
 }
 
 func (e *Endpoint) send(h header, payload []byte) {
 	h.From = e.Address
-	message, _ := binary.Append(nil, binary.BigEndian, h) // cannot fail: a header has a fixed size
+	message, _ := binary.Append(nil, binary.BigEndian, h) // Append cannot fail, because a header has a fixed size.
 	e.publish(h.To, append(message, payload...))
 }
 
+// offer sends value to queue, or drops it if the queue is full.
 func offer[T any](queue chan<- T, value T) {
 	select {
 	case queue <- value:

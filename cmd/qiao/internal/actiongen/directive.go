@@ -17,21 +17,22 @@ const (
 	kindCompensation = "compensation"
 )
 
-// directive is what an annotation says.
+// directive is a parsed //qiao: annotation.
 type directive struct {
 	at   token.Position
 	kind string
 	name string
-	// confirm, cancel and compensate name methods.
+	// confirm, cancel and compensate are the names of the phase-two methods.
 	confirm, cancel, compensate string
-	// The times and repetitions of the action; zero values are left out.
+	// These are the action's timeouts and retry settings. Zero values are omitted from the generated code.
 	callTimeout, timeout, wait, giveUpAfter time.Duration
 	attempts                                int
 }
 
+// phase pairs an annotation key, such as "confirm", with the method that it names.
 type phase struct{ key, method string }
 
-// phases are the methods of phase two, by the keys that name them.
+// phases returns the action's phase-two methods.
 func (d directive) phases() []phase {
 	if d.kind == kindTCC {
 		return []phase{{"confirm", d.confirm}, {"cancel", d.cancel}}
@@ -39,8 +40,8 @@ func (d directive) phases() []phase {
 	return []phase{{"compensate", d.compensate}}
 }
 
-// directiveOf reads the annotation of a method. It has reported what is wrong when
-// ok is false though there is one.
+// directiveOf parses the annotation of a method. ok is false if the method has no annotation, or if the annotation is
+// invalid. In the second case, the mistakes have been added to s.problems.
 func (s *source) directiveOf(m *ast.Field) (d directive, ok bool) {
 	if m.Doc == nil {
 		return d, false
@@ -60,6 +61,7 @@ func (s *source) directiveOf(m *ast.Field) (d directive, ok bool) {
 	return d, ok && len(s.problems) == known
 }
 
+// readDirective parses the text that follows "//qiao:", and adds any mistakes to s.problems.
 func (s *source) readDirective(at token.Position, text string) directive {
 	words := strings.Fields(text)
 	d := directive{at: at}
@@ -89,7 +91,7 @@ func (s *source) readDirective(at token.Position, text string) directive {
 	return d
 }
 
-// set takes one key=value.
+// set validates and stores one key=value pair of an annotation.
 func (d *directive) set(key, value string) error {
 	if value == "" {
 		return fmt.Errorf("want %s=value", key)

@@ -1,10 +1,8 @@
-// Package actiongen writes the Go code that turns an annotated interface into TCC
-// actions and calls with a compensation.
+// Package actiongen is the code generator behind "qiao gen tcc". It reads a Go file whose interface methods carry
+// //qiao: annotations, and generates a file that registers those methods as TCC actions or as calls with a
+// compensation. Mistakes in the source are reported with their line numbers. Start with [Generate].
 //
-// Its job is to read the interfaces of one Go file whose methods carry //qiao: comments; say by line what is wrong
-// with them; print the file that registers them.
-//
-// A comment stands at the method of phase one and names the methods of phase two:
+// An annotation goes on the phase-one method and names the phase-two methods:
 //
 //	type Stock interface {
 //		// Reserve sets pieces aside.
@@ -18,5 +16,6 @@
 //		CancelOrder(ctx context.Context, order Order) error
 //	}
 //
-// With a parameter tx *sql.Tx behind ctx, in all methods of an action, it is fenced.
+// If all methods of an action take a parameter tx *sql.Tx after ctx, the action is fenced: a table in the database
+// makes each phase run at most once, and in sequence.
 package actiongen

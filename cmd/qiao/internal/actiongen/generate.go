@@ -19,7 +19,7 @@ import (
 // Result is a generated file.
 type Result struct {
 	Code []byte
-	// Actions are what it registers, in the order of the source.
+	// Actions lists the actions that Code registers, in source order.
 	Actions []Action
 }
 
@@ -33,9 +33,9 @@ type Action struct {
 	Fenced    bool   `json:"fenced"`
 }
 
-// Generate writes the code for the annotated interfaces of a Go file: all of
-// them, or the one named only. name is the file's, as messages and the code shall
-// show it. What is wrong with the source comes back as Problems.
+// Generate returns the code for the annotated interfaces of a Go file. text is the file's content, and name is the file
+// name to show in messages and in the generated code. If only is not empty, all interfaces with other names are
+// ignored. If the source has mistakes, the error is of type Problems.
 func Generate(name string, text []byte, only string) (*Result, error) {
 	s, err := parse(name, text, only)
 	if err != nil {
@@ -61,17 +61,20 @@ func Generate(name string, text []byte, only string) (*Result, error) {
 	return &Result{Code: code, Actions: w.actions}, nil
 }
 
-// writer prints the code.
+// writer builds the generated file for a parsed source file.
 type writer struct {
 	*source
 	body    bytes.Buffer
 	actions []Action
-	// used are the packages that the code names.
+	// used holds the names of the packages that the generated code refers to, and so must import.
 	used map[string]bool
 }
 
+// f appends formatted text to the body.
 func (w *writer) f(format string, args ...any) { fmt.Fprintf(&w.body, format, args...) }
 
+// writeInterface writes the code for one interface: a proxy type, the argument structs, the Register function and the
+// proxy's methods.
 func (w *writer) writeInterface(i *annotated) {
 	fenced := slices.ContainsFunc(i.actions, func(a action) bool { return a.fenced })
 	w.used["rm"] = true
@@ -105,10 +108,10 @@ func (w *writer) writeInterface(i *annotated) {
 	}
 }
 
-// handleOf is the field that holds an action's handle.
+// handleOf returns the name of the proxy's field that holds an action's handle.
 func handleOf(a action) string { return unexported(a.method) + "Handle" }
 
-// handle is the type of an action's handle.
+// handle returns the Go type of an action's handle.
 func (w *writer) handle(i *annotated, a action) string {
 	w.used[a.kind] = true
 	if a.kind == kindTCC {
@@ -117,8 +120,9 @@ func (w *writer) handle(i *annotated, a action) string {
 	return "*compensation.Handle[" + w.argument(i, a) + ", " + cmp.Or(a.result, "struct{}") + "]"
 }
 
-// whole reports whether the one parameter of an action is its argument itself: one
-// whose type has a name. Others become fields of a struct.
+// whole reports whether an action's parameter can be used directly as the action's argument. That is the case if there
+// is exactly one parameter and it has a named, non-basic type, such as Order or *shop.Order. Otherwise the parameters
+// become the fields of a generated struct.
 func whole(a action) bool {
 	if len(a.params) != 1 {
 		return false
@@ -137,7 +141,7 @@ func isBasic(name string) bool {
 	return false
 }
 
-// argument is the type of an action's argument.
+// argument returns the Go type of an action's argument.
 func (w *writer) argument(i *annotated, a action) string {
 	if whole(a) {
 		w.use(a.params[0].typ)
@@ -146,6 +150,7 @@ func (w *writer) argument(i *annotated, a action) string {
 	return unexported(i.name) + exported(a.method)
 }
 
+// writeArgument declares the struct that carries an action's parameters, if the action needs a struct.
 func (w *writer) writeArgument(i *annotated, a action) {
 	if whole(a) {
 		return
@@ -159,7 +164,9 @@ func (w *writer) writeArgument(i *annotated, a action) {
 	w.f("}\n")
 }
 
-// passed is how a method of the interface gets the argument arg: by the names of its parameters, if they are those of phase one.
+// passed returns the argument list with which the generated code calls method, such as "ctx, arg.Item, arg.Count". If
+// method has the same parameter names and types as the phase-one method, the fields of arg are matched by name.
+// Otherwise they are passed by position.
 func passed(a action, method string) string {
 	args := "ctx"
 	if a.fenced {
@@ -216,7 +223,7 @@ func (w *writer) writeRegistration(i *annotated, a action) {
 	w.f("\t%s\n\tif err != nil {\n\t\treturn nil, err\n\t}\n", end)
 }
 
-// writePolicy writes times and repetitions, where the annotation has some.
+// writePolicy writes the timeouts and retry settings that the annotation specifies.
 func (w *writer) writePolicy(a action) {
 	first := "TryTimeout"
 	if a.kind == kindCompensation {
@@ -245,7 +252,7 @@ func (w *writer) writePolicy(a action) {
 	}
 }
 
-// duration writes a time as people do.
+// duration returns a readable Go expression for d, such as "5*time.Second".
 func (w *writer) duration(d time.Duration) string {
 	w.used["time"] = true
 	for _, unit := range []struct {
@@ -259,6 +266,7 @@ func (w *writer) duration(d time.Duration) string {
 	return fmt.Sprintf("%d*time.Nanosecond", d)
 }
 
+// writeMethod writes the proxy's method that runs phase one of an action.
 func (w *writer) writeMethod(i *annotated, a action) {
 	w.f("\n")
 	for line := range strings.Lines(cmp.Or(a.doc, a.method+" is the phase one of "+strconv.Quote(a.name)+".") + "\n//\n") {
@@ -294,7 +302,7 @@ func (w *writer) writeMethod(i *annotated, a action) {
 	}
 }
 
-// receiver is a name that no parameter has.
+// receiver returns a receiver name that does not collide with any parameter of the action.
 func (w *writer) receiver(a action) string {
 	name := "a"
 	for slices.ContainsFunc(a.params, func(p param) bool { return p.name == name }) {
@@ -303,7 +311,7 @@ func (w *writer) receiver(a action) string {
 	return name
 }
 
-// exported is a name with a capital letter in front.
+// exported returns name with its first letter in upper case.
 func exported(name string) string {
 	r, size := utf8.DecodeRuneInString(name)
 	return string(unicode.ToUpper(r)) + name[size:]

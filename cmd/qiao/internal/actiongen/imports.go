@@ -12,7 +12,7 @@ import (
 	"strings"
 )
 
-// own are the packages that the code itself may name.
+// own maps the packages that the generator's own code may refer to from their names to their import paths.
 var own = map[string]string{
 	"context":      "context",
 	"sql":          "database/sql",
@@ -23,11 +23,11 @@ var own = map[string]string{
 	"compensation": "github.com/qiao-tx/qiao/rm/compensation",
 }
 
-// use notes the packages that a type of the source names.
+// use records the packages that a type expression refers to, so that writeImports imports them.
 func (w *writer) use(typ string) {
 	expr, err := parser.ParseExpr(strings.TrimPrefix(typ, "..."))
 	if err != nil {
-		return // the source did parse, so this is one of its types
+		return // not expected: the type comes from a file that parsed
 	}
 	ast.Inspect(expr, func(n ast.Node) bool {
 		if sel, ok := n.(*ast.SelectorExpr); ok {
@@ -39,8 +39,8 @@ func (w *writer) use(typ string) {
 	})
 }
 
-// writeImports writes the import of every package that is used: as the source
-// imports it, or as the code itself needs it.
+// writeImports writes the import declaration for all packages in w.used. It takes each path from the source file's
+// imports, or else from the table named own. Missing and conflicting imports are added to w.problems.
 func (w *writer) writeImports(out *bytes.Buffer) {
 	var std, others []string
 	for _, name := range slices.Sorted(maps.Keys(w.used)) {
@@ -73,7 +73,8 @@ func (w *writer) writeImports(out *bytes.Buffer) {
 	fmt.Fprintf(out, "import (\n\t%s\n\n\t%s\n)\n", strings.Join(std, "\n\t"), strings.Join(others, "\n\t"))
 }
 
-// importOf finds what the source calls name.
+// importOf returns the path and the spec of the package that the source file imports under name, or "" and nil if there
+// is none.
 func (w *writer) importOf(name string) (target string, spec *ast.ImportSpec) {
 	for _, spec := range w.file.Imports {
 		target, err := strconv.Unquote(spec.Path.Value)
@@ -87,8 +88,8 @@ func (w *writer) importOf(name string) (target string, spec *ast.ImportSpec) {
 	return "", nil
 }
 
-// baseName guesses what a package is called: the last part of its path that is
-// not a version.
+// baseName guesses a package's name from its import path. It returns the last element that is not a version, such as
+// "pgx" for "github.com/jackc/pgx/v5".
 func baseName(target string) string {
 	base := path.Base(target)
 	if len(base) > 1 && base[0] == 'v' && strings.Trim(base[1:], "0123456789") == "" {

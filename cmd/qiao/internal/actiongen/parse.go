@@ -11,32 +11,33 @@ import (
 	"strings"
 )
 
-// source is a parsed file.
+// source is a parsed Go file, with the annotated interfaces and the problems found in it.
 type source struct {
 	name       string
 	fset       *token.FileSet
 	file       *ast.File
 	problems   Problems
 	interfaces []annotated
-	// names are the actions' names, with where they were given.
+	// names maps each action name to the position of its annotation, to detect duplicates.
 	names map[string]token.Position
 }
 
-// annotated is an interface with actions.
+// annotated is an interface that has annotated methods.
 type annotated struct {
 	name    string
 	methods map[string]*ast.Field
 	actions []action
 }
 
-// action is one annotated method with those of its phase two.
+// action describes an annotated phase-one method and its phase-two methods.
 type action struct {
 	directive
 	method, doc string
 	params      []param
-	// takes are the parameters of the methods of phase two, in their order.
+	// takes maps a phase-two method to its parameters, in the order in which it declares them. A method has an entry
+	// only if its parameters have the same names and types as params.
 	takes map[string][]param
-	// result is the type that a call with a compensation returns, if any.
+	// result is the result type of a call with a compensation, or "" if the call returns only an error.
 	result string
 	fenced bool
 }
@@ -46,8 +47,8 @@ type param struct{ name, typ string }
 
 func (s *source) at(n ast.Node) token.Position { return s.fset.Position(n.Pos()) }
 
-// parse reads the file and everything that is annotated in it. only, when not
-// empty, names the one interface that is wanted.
+// parse parses a Go file and validates its annotated interfaces. If only is not empty, it names the single interface to
+// read.
 func parse(name string, text []byte, only string) (*source, error) {
 	s := &source{name: name, fset: token.NewFileSet(), names: make(map[string]token.Position)}
 	var err error
@@ -122,7 +123,8 @@ func (s *source) readInterface(t *ast.TypeSpec, i *ast.InterfaceType) annotated 
 	return found
 }
 
-// readAction checks an annotated method with those that it names.
+// readAction builds the action for the annotated method m. It checks that the phase-two methods exist and that their
+// signatures match m, and adds any mistakes to s.problems.
 func (s *source) readAction(methods map[string]*ast.Field, m *ast.Field, d directive) action {
 	a := action{directive: d, method: m.Names[0].Name, doc: docOf(m), takes: map[string][]param{}}
 	first, ok := s.signatureOf(m)
@@ -165,6 +167,7 @@ func sameParams(a, b []param) bool {
 	return len(a) == len(b) && !slices.ContainsFunc(a, func(p param) bool { return !slices.Contains(b, p) })
 }
 
+// list formats the types of params for a message, such as "(string, int)".
 func list(params []param) string {
 	types := make([]string, len(params))
 	for i, p := range params {
@@ -173,10 +176,10 @@ func list(params []param) string {
 	return "(" + strings.Join(types, ", ") + ")"
 }
 
-// docOf is the method's comment without annotations.
+// docOf returns the method's doc comment without annotations.
 func docOf(m *ast.Field) string { return strings.TrimSpace(m.Doc.Text()) }
 
-// findStray finds annotations that stand where nothing reads them.
+// findStray reports annotations that are not on an interface method, which would otherwise be silently ignored.
 func (s *source) findStray() {
 	read := make(map[*ast.CommentGroup]bool)
 	ast.Inspect(s.file, func(n ast.Node) bool {

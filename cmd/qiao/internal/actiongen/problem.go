@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Problem is something in the source that cannot be generated from.
+// Problem is a mistake in the source file that prevents code generation.
 type Problem struct {
 	File    string `json:"file"`
 	Line    int    `json:"line"`
@@ -18,7 +18,7 @@ func (p Problem) String() string {
 	return fmt.Sprintf("%s:%d:%d: %s", p.File, p.Line, p.Column, p.Message)
 }
 
-// Problems are all that was found in a file. As an error it has a line for each.
+// Problems lists all mistakes found in a file. Its error message has one line for each.
 type Problems []Problem
 
 func (p Problems) Error() string {

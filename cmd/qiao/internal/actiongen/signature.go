@@ -6,15 +6,16 @@ import (
 	"slices"
 )
 
-// signature is what a method takes and returns.
+// signature describes a method of an action: its parameters other than ctx and tx, whether it takes a tx (fenced), and
+// its result type other than error.
 type signature struct {
 	params []param
 	fenced bool
 	result string
 }
 
-// signatureOf checks a method that is part of an action. It has reported what is
-// wrong when ok is false.
+// signatureOf parses and validates the signature of an action's method. If ok is false, the mistakes have been added to
+// s.problems.
 func (s *source) signatureOf(m *ast.Field) (sig signature, ok bool) {
 	name, fn := m.Names[0].Name, m.Type.(*ast.FuncType)
 	known := len(s.problems)
@@ -40,7 +41,8 @@ func (s *source) signatureOf(m *ast.Field) (sig signature, ok bool) {
 	return sig, len(s.problems) == known
 }
 
-// checkParams wants parameters whose names can be those of entries.
+// checkParams reports parameters that cannot be stored in the action context, the set of named values that carries the
+// arguments to phase two.
 func (s *source) checkParams(m *ast.Field, method string, params []param) {
 	reserved := []string{"actionName", "useTCCFence"}
 	var seen []string
@@ -62,7 +64,7 @@ func (s *source) checkParams(m *ast.Field, method string, params []param) {
 	}
 }
 
-// flatten lists parameters one by one: "a, b int" are two.
+// flatten returns one param for each declared name, so "a, b int" yields two.
 func flatten(fields *ast.FieldList) (all []param) {
 	if fields == nil {
 		return nil

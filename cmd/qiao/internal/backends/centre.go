@@ -17,7 +17,8 @@ import (
 	"github.com/qiao-tx/qiao/server/config"
 )
 
-// OpenCentre makes the configuration centre. It connects when it is first read.
+// OpenCentre returns a source that reads settings from the configuration centre c, and a function that closes it. The
+// centre is a file, Nacos, Apollo, Consul, etcd or ZooKeeper. The source does not connect until it is first read.
 func OpenCentre(c *config.Centre, log *slog.Logger) (source centre.Source, closeCentre func() error, err error) {
 	at, err := c.Place()
 	if err != nil {
@@ -54,7 +55,7 @@ func OpenCentre(c *config.Centre, log *slog.Logger) (source centre.Source, close
 	return advisedCentre{centre.Asking(system.open(at.Document), config.KeysInCentre)}, system.close, nil
 }
 
-// advisedCentre is a configuration centre whose errors say what to do about TLS.
+// advisedCentre wraps a configuration centre, and extends its TLS errors with advice on which setting to change.
 type advisedCentre struct{ centre.Source }
 
 func (a advisedCentre) Read(ctx context.Context) (map[string]string, error) {
@@ -64,13 +65,15 @@ func (a advisedCentre) Read(ctx context.Context) (map[string]string, error) {
 	}.Explain(err)
 }
 
-// centres is a system with configuration centres: that of a registry, or Apollo.
+// centres is a client of a system that stores configuration documents: Apollo, or a registry such as Nacos. open
+// returns the source for one document.
 type centres struct {
 	open  func(document string) centre.Source
 	close func() error
 }
 
-// centresOf takes what New of a system returns, whose centres have a type of their own.
+// centresOf adapts the results of a client's New function to the type centres. It is generic because each client's
+// Centre method returns a different concrete type.
 func centresOf[C centre.Source](system interface {
 	Centre(document string) C
 	Close() error

@@ -13,7 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/server/config"
 )
 
-// readPassword reads the file that a setting names, if it names one.
+// readPassword reads a password from file and removes trailing newlines. It returns "" if file is "". setting is the
+// setting's name, for error messages.
 func readPassword(setting, file string) (string, error) {
 	if file == "" {
 		return "", nil
@@ -25,8 +26,11 @@ func readPassword(setting, file string) (string, error) {
 	return strings.TrimRight(string(password), "\r\n"), nil
 }
 
-// passwordReader returns a function that reads the file again, as the password may change while the server runs. While the file is missing
-// or empty, the last password holds. It is nil without a file, and for one that can be read only once, such as a pipe.
+// passwordReader returns a function that rereads the password file on every call, because the password may change while
+// the server runs. While the file is missing or empty, the function returns the last password that it read, initially
+// first.
+//
+// passwordReader returns nil if there is no file, or if the file can be read only once, such as a pipe.
 func passwordReader(file, first string) func() string {
 	if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() {
 		return nil
@@ -53,7 +57,7 @@ func readCredentials(passwordFile string, s config.Secure, logger *slog.Logger) 
 	return password, secure, err
 }
 
-// clientTLS is the configuration of connections with TLS, or nil without.
+// clientTLS returns the TLS configuration for outgoing connections, or nil if TLS is off.
 func clientTLS(s config.Secure, logger *slog.Logger) (*tls.Config, error) {
 	if !s.TLS {
 		return nil, nil

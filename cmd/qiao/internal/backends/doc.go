@@ -1,3 +1,4 @@
-// Package backends opens the store, the registry and the configuration centre that a server's settings name. It is
-// separate from server/daemon so that a program which embeds a coordinator need not link all their clients.
+// Package backends opens the store, the service registry and the configuration centre that a server's settings select.
+// It is separate from server/daemon so that a program which embeds a coordinator does not have to link the client
+// libraries of all backends.
 package backends

@@ -21,16 +21,18 @@ import (
 	redisstore "github.com/qiao-tx/qiao/storage/redis"
 )
 
-// registry is how a kind of registry is reached.
+// registry holds the settings and the constructor for one kind of service registry, such as etcd or Nacos. The server
+// announces its address there, so that clients can find it.
 type registry struct {
-	// name is the system's, section that of the settings below registry.
+	// name is the product's name in messages, such as "ZooKeeper". section is the middle part of its settings' keys,
+	// such as "zk" in registry.zk.server-addr.
 	name, section string
 	passwordFile  string
 	config.Secure
 	open func(password string, secure *tls.Config) (daemon.Registry, error)
 }
 
-// registryOf returns the one that the configuration names, if it names one.
+// registryOf returns the registry that the configuration selects. named is false if it selects none.
 //
 //tidy:long a table
 func registryOf(cfg *config.Config, logger *slog.Logger) (of registry, named bool) {
@@ -96,8 +98,8 @@ func registryOf(cfg *config.Config, logger *slog.Logger) (of registry, named boo
 	return registry{}, false
 }
 
-// OpenRegistry makes the registry of the configuration, or nil. It does not
-// connect yet.
+// OpenRegistry creates a client for the service registry that the configuration selects, or returns nil if there is
+// none. The client does not connect yet.
 func OpenRegistry(cfg *config.Config, logger *slog.Logger) (daemon.Registry, error) {
 	of, named := registryOf(cfg, logger)
 	if !named {
@@ -118,8 +120,8 @@ func OpenRegistry(cfg *config.Config, logger *slog.Logger) (daemon.Registry, err
 		open:         func(password string) (daemon.Registry, error) { return of.open(password, secure) },
 	}
 	if of.section == "nacos" && cfg.Nacos.Group == "DEFAULT_GROUP" {
-		// Not the default: SEATA_GROUP may belong to another cluster, whose clients would then spread their
-		// transactions over two sets of row locks.
+		// Qiao does not register in SEATA_GROUP by default, because another cluster may use that group. Its clients
+		// would then spread their transactions over two independent sets of row locks.
 		logger.Info("Seata's Spring Boot starters 1.4.2 to 1.6.1 look in the Nacos group SEATA_GROUP by default; " +
 			"to serve them too, set registry.nacos.group to DEFAULT_GROUP,SEATA_GROUP")
 	}
@@ -133,7 +135,7 @@ func OpenRegistry(cfg *config.Config, logger *slog.Logger) (daemon.Registry, err
 	return advisedRegistry{r, certs.Other{Name: of.name, Encrypt: encrypt, Authorities: prefix + ".ca-file", Own: prefix + ".cert-file"}}, nil
 }
 
-// advisedRegistry is a registry whose errors say what to do about TLS.
+// advisedRegistry wraps a registry, and extends its TLS errors with advice on which setting to change.
 type advisedRegistry struct {
 	daemon.Registry
 	server certs.Other
@@ -148,7 +150,7 @@ func (a advisedRegistry) Announce(ctx context.Context, address string, state fun
 	return a.Registry.Announce(ctx, address, func(err error) { state(a.server.Explain(err)) })
 }
 
-// ServeGroups implements naming.Grouped for a registry that wants to know the groups.
+// ServeGroups implements naming.Grouped. It forwards the call if the wrapped registry implements that interface.
 func (a advisedRegistry) ServeGroups(groups func(context.Context) ([]string, error)) {
 	if r, wants := a.Registry.(naming.Grouped); wants {
 		r.ServeGroups(groups)

@@ -10,13 +10,16 @@ import (
 	"github.com/qiao-tx/qiao/server/daemon"
 )
 
-// passwordPollInterval is how often a server that its registry does not list looks for a new password.
+// passwordPollInterval is how often the password file is checked for changes while the server is not listed in the
+// registry.
 const passwordPollInterval = 5 * time.Second
 
-// reloadingRegistry is a registry that is opened again when it does not list the server any more and the password file has changed.
+// reloadingRegistry wraps a registry client so that the password can be rotated without a restart. If the server is not
+// listed in the registry and the password file has changed, it replaces the client with a new client that uses the new
+// password.
 type reloadingRegistry struct {
 	open         func(password string) (daemon.Registry, error)
-	readPassword func() (password string) // nil if it cannot change
+	readPassword func() (password string) // nil if the password cannot change
 
 	mu       sync.Mutex
 	current  daemon.Registry
@@ -44,7 +47,8 @@ func (r *reloadingRegistry) Close() error {
 	return r.current.Close()
 }
 
-// ServeGroups implements naming.Grouped for a registry that wants to know the groups.
+// ServeGroups implements naming.Grouped. It forwards the call if the current client implements that interface, and
+// remembers groups for later clients.
 func (r *reloadingRegistry) ServeGroups(groups func(context.Context) ([]string, error)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -64,7 +68,7 @@ func (r *reloadingRegistry) Announce(ctx context.Context, address string, state 
 	}
 }
 
-// announce lists the server until ctx ends, or until the registry was opened again.
+// announce keeps the server listed through the current client, until ctx ends or the client is replaced.
 func (r *reloadingRegistry) announce(ctx context.Context, address string, state func(error)) (reopened bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var listed atomic.Bool
@@ -91,7 +95,7 @@ func (r *reloadingRegistry) announce(ctx context.Context, address string, state 
 	return reopened, err
 }
 
-// reopen opens the registry with another password, if there is one.
+// reopen replaces the client if the password has changed, and reports whether it did so.
 func (r *reloadingRegistry) reopen() bool {
 	if r.readPassword == nil {
 		return false
@@ -106,7 +110,7 @@ func (r *reloadingRegistry) reopen() bool {
 	if err != nil {
 		return false
 	}
-	_ = r.current.Close() // it lists nobody
+	_ = r.current.Close() // the old client has no listing to lose
 	r.current, r.password = next, password
 	if grouped, wants := next.(naming.Grouped); wants && r.groups != nil {
 		grouped.ServeGroups(r.groups)

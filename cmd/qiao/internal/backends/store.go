@@ -21,13 +21,14 @@ import (
 	"github.com/qiao-tx/qiao/storage/sqldb"
 )
 
-// OpenStore opens the store that store.mode names, unless an unfinished copy has left it incomplete.
+// OpenStore opens the store that store.mode selects. It returns an error if a copy into that store was started but not
+// finished, because the data is then incomplete.
 func OpenStore(ctx context.Context, cfg *config.Config, address string, logger *slog.Logger) (daemon.Opened, error) {
 	opened, err := OpenStoreUnchecked(ctx, cfg, address, logger)
 	if err != nil {
 		return opened, err
 	}
-	// A node of a cluster knows that only when it leads: see joinCluster.
+	// A node of a cluster can check for an unfinished copy only when it is the leader: see joinCluster.
 	if m, ok := opened.Store.(storage.Movable); ok && opened.Node == nil {
 		if err := move.Unfinished(ctx, m); err != nil {
 			return daemon.Opened{}, errors.Join(fmt.Errorf("the store in %s: %w", opened.Place, err), m.Close())
@@ -44,7 +45,8 @@ func OpenStoreUnchecked(ctx context.Context, cfg *config.Config, address string,
 	if strings.EqualFold(cfg.StoreMode, "redis") {
 		return openRedisStore(ctx, cfg, address, logger)
 	}
-	// Hardly anything that the store reads now becomes garbage, and to look for some would take a fifth of the time.
+	// Run the garbage collector less often while the store loads. Almost nothing that the store reads becomes garbage,
+	// and collections would take a fifth of the loading time.
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	return daemon.OpenEmbedded(ctx, cfg, address, logger)
 }
@@ -60,7 +62,7 @@ func openDatabaseStore(ctx context.Context, cfg *config.Config, address string, 
 	if err != nil {
 		return daemon.Opened{}, fmt.Errorf("store.db.url: %w", err)
 	}
-	place := protocol.HideCredentials(db.URL) // some Java drivers take them there
+	place := protocol.HideCredentials(db.URL) // some Java drivers accept credentials in the URL
 	store, err := sqldb.Open(ctx, sqldb.Config{
 		Type: kind, DSN: dsn, PasswordNow: passwordReader(db.PasswordFile, password), CreateTables: db.CreateTables,
 		Existing: db.Existing, Connections: db.Connections, Address: address, Lease: db.NodeLease, Logger: logger,

@@ -12,31 +12,35 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// Cluster is the cluster of coordinators that a database's services should all use.
+// Cluster describes the coordinator cluster that all services of a database are expected to use.
 type Cluster struct {
-	// Addresses are those of its nodes.
+	// Addresses are the addresses of the cluster's nodes.
 	Addresses []string
-	// Knows reports whether a transaction is open there, or has ended lately.
+	// Knows reports whether a transaction is open in the cluster, or has recently ended there.
 	Knows func(ctx context.Context, xid string) (bool, error)
 }
 
 const (
-	// Undo records live only as long as their transactions, so the table is sampled for a while.
+	// Undo records exist only while their transactions run, so the table is sampled repeatedly for a short period.
 	sampleFor, sampleEvery = time.Second, 20 * time.Millisecond
-	// perAddress bounds the transactions of one coordinator that the cluster is asked about.
+	// perAddress limits how many XIDs with the same coordinator address are looked up in the cluster.
 	perAddress = 20
 )
 
-// minuteAgo is well within the time for which a cluster keeps outcomes by default.
+// minuteAgo is the SQL for "one minute ago" in each dialect. One minute is well within the default time for which a
+// cluster remembers outcomes, so the cluster has not yet forgotten a transaction this recent.
 var minuteAgo = map[schema.Dialect]string{
 	schema.MySQL:      "NOW() - INTERVAL 1 MINUTE",
 	schema.PostgreSQL: "LOCALTIMESTAMP - INTERVAL '1 minute'",
 	schema.SQLite:     "datetime('now', '-1 minute')",
 }
 
-// OtherClusters looks for new undo records of transactions that the cluster does not know. The address in an XID alone
-// proves nothing: a cluster's nodes have several and may change them, and two clusters may use the same. A record with
-// the address of one of the cluster's own nodes is rather that of a lost transaction, unless somebody deletes it.
+// OtherClusters looks for signs that a second cluster of coordinators uses the database. That is unsafe, because
+// clusters do not share row locks. It samples recent undo records, and reports transactions that are unknown to the
+// cluster c.
+//
+// The address in an XID proves nothing by itself. A cluster's nodes have several addresses and may change them, and two
+// clusters may use the same address.
 func OtherClusters(ctx context.Context, db *sql.DB, d schema.Dialect, c Cluster) (findings []Finding, err error) {
 	seen := make(map[string][]string)
 	tick := time.NewTicker(sampleEvery)
@@ -68,7 +72,11 @@ func OtherClusters(ctx context.Context, db *sql.DB, d schema.Dialect, c Cluster)
 	return findings, nil
 }
 
-// isForeign reports whether a transaction with a new undo record seems to be another cluster's.
+// isForeign reports whether transaction x, which had a recent undo record, seems to belong to another cluster. address
+// is the coordinator address in x.
+//
+// If the address belongs to one of this cluster's nodes, an unknown transaction is more likely lost than foreign. It
+// then counts as foreign only if its undo records have since been deleted.
 func (c Cluster) isForeign(ctx context.Context, db *sql.DB, d schema.Dialect, address, x string) (bool, error) {
 	if slices.Contains(c.Addresses, address) {
 		var left int
@@ -81,8 +89,8 @@ func (c Cluster) isForeign(ctx context.Context, db *sql.DB, d schema.Dialect, ad
 	return !known, err
 }
 
-// sample adds the XIDs of the last minute's undo records to those of their coordinator's address, the newest first. Rows
-// with another status are markers that outlive their transactions.
+// sample adds the XIDs of the last minute's undo records to seen, grouped by coordinator address, newest first. It
+// skips rows whose log_status is not 0, because these are markers that outlive their transactions.
 func sample(ctx context.Context, db *sql.DB, d schema.Dialect, seen map[string][]string) error {
 	rows, err := db.QueryContext(ctx, "SELECT xid FROM undo_log WHERE log_status = 0 AND log_created > "+minuteAgo[d]+
 		" ORDER BY log_created DESC LIMIT 10000")

@@ -23,6 +23,7 @@ func Durability(ctx context.Context, db *sql.DB, d schema.Dialect) ([]Finding, e
 	return mysqlDurability(ctx, db)
 }
 
+// unsynced returns the finding for a setting under which commits are not flushed to disk.
 func unsynced(setting, is, want string) Finding {
 	return Finding{Found: setting + " is " + is + ", so a crash" + losesPart, Remedy: "set " + setting + " to " + want}
 }
@@ -31,6 +32,7 @@ func asynchronous(replicas int, remedy string) Finding {
 	return Finding{Found: fmt.Sprintf("it has asynchronous replicas (%d), and a fail-over to one", replicas) + losesPart, Remedy: remedy}
 }
 
+// unseen returns the finding for a replication setup that could not be inspected.
 func unseen(why string) Finding {
 	return Finding{
 		Found:  "it is unknown whether commits wait for all replicas: " + why,
@@ -38,8 +40,9 @@ func unseen(why string) Finding {
 	}
 }
 
-// postgresReplicas leaves out logical subscribers and backups, and counts the slot of a replica that is away. Every user
-// sees the rows of pg_stat_replication, but not their states.
+// postgresReplicas queries PostgreSQL's durability settings and counts its replicas. Logical subscribers and base
+// backups are not counted, but the slot of a disconnected replica is. The last column counts replicas whose state is
+// hidden: every user can see the rows of pg_stat_replication, but only a privileged user sees their states.
 const postgresReplicas = `SELECT current_setting('fsync'), current_setting('synchronous_commit'),
 		current_setting('synchronous_standby_names'), pg_is_in_recovery(),
 		count(*) + (SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT active),
@@ -90,7 +93,7 @@ func mysqlDurability(ctx context.Context, db *sql.DB) (findings []Finding, err e
 	if flush := v["innodb_flush_log_at_trx_commit"]; flush == "0" || flush == "2" {
 		findings = append(findings, unsynced("innodb_flush_log_at_trx_commit", flush, "1"))
 	}
-	if v["log_bin"] == "OFF" { // it can have no replicas
+	if v["log_bin"] == "OFF" { // without a binary log there can be no replicas
 		return findings, nil
 	}
 	if v["sync_binlog"] != "1" {

@@ -13,33 +13,35 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Unknown is the Record.Status of a transaction of which the coordinator has no trace.
+// Unknown is the Record.Status of a transaction that the coordinator does not know at all.
 const Unknown = "unknown"
 
-// Record is an undo record that no coordinator will act on.
+// Record describes an undo record of a lost transaction. No coordinator will ever commit or roll back its branch.
 type Record struct {
 	XID    string `json:"xid"`
 	Branch int64  `json:"branch,string"`
 	// Written is the column log_created, in the time zone of the session that wrote it.
 	Written string `json:"written"`
-	// Status is Unknown, or how the transaction has ended without this branch.
+	// Status is Unknown, or the final status of a transaction that ended without this branch.
 	Status string `json:"status"`
 }
 
-// Search says how to look for lost transactions.
+// Search configures LostRecords.
 type Search struct {
 	// Prefix limits the search to the XIDs that begin with it.
 	Prefix string
-	// Status returns the Record.Status for a transaction, or "" if that is open or has committed.
+	// Status asks the coordinator about a transaction. It returns "" if the transaction is open or has committed, and
+	// otherwise the value for Record.Status.
 	Status func(ctx context.Context, xid string) (string, error)
 	// Progress is called before each transaction. It is optional.
 	Progress func(done, all int)
 }
 
-// LostRecords lists the undo records of transactions that are neither open nor known to have committed, whatever their
-// age. Each element has the records of one transaction in the order of its branches, and the latest transaction comes first.
+// LostRecords lists the undo records of transactions that are neither open nor known to have committed, regardless of
+// their age. Each element of the result holds the records of one transaction, sorted by branch id. The most recent
+// transaction comes first.
 //
-// It reads the table twice, without the images, and asks about each transaction once.
+// LostRecords reads undo_log twice, without the row images, and calls s.Status once for each transaction.
 func LostRecords(ctx context.Context, db *sql.DB, d schema.Dialect, s Search) ([][]Record, error) {
 	before, err := listRecords(ctx, db, d, s.Prefix)
 	if err != nil {
@@ -61,7 +63,8 @@ func LostRecords(ctx context.Context, db *sql.DB, d schema.Dialect, s Search) ([
 	if len(statuses) == 0 {
 		return nil, nil
 	}
-	after, err := listRecords(ctx, db, d, s.Prefix) // a transaction may have been rolled back since the first list
+	// Read the table again, because a transaction may have been rolled back since the first read.
+	after, err := listRecords(ctx, db, d, s.Prefix)
 	if err != nil {
 		return nil, err
 	}
@@ -81,7 +84,8 @@ func LostRecords(ctx context.Context, db *sql.DB, d schema.Dialect, s Search) ([
 	return lost, nil
 }
 
-// listRecords returns the records of each transaction. It leaves out markers, and the further rows of a long record.
+// listRecords returns the undo records whose XIDs begin with prefix, grouped by XID. It skips rollback markers, and the
+// continuation rows of a long record that is split over several rows.
 func listRecords(ctx context.Context, db *sql.DB, d schema.Dialect, prefix string) (map[string][]Record, error) {
 	written := "CAST(log_created AS text)"
 	if d == schema.MySQL {

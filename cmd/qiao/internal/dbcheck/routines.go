@@ -9,7 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// listOpaqueRoutines asks for procedures, and for functions that the user cannot read and that may write.
+// listOpaqueRoutines holds each dialect's query for the routines that AT cannot analyze: all procedures, and functions
+// that may write and whose source the user cannot read.
 var listOpaqueRoutines = map[schema.Dialect]string{
 	schema.MySQL: `SELECT routine_name, routine_type FROM information_schema.routines WHERE routine_schema = DATABASE()
 		AND (routine_type = 'PROCEDURE' OR routine_definition IS NULL AND sql_data_access = 'CONTAINS SQL') ORDER BY 1`,
@@ -17,7 +18,8 @@ var listOpaqueRoutines = map[schema.Dialect]string{
 		(SELECT 1 FROM pg_catalog.pg_depend AS e WHERE e.classid = p.tableoid AND e.objid = p.oid AND e.deptype = 'e') ORDER BY 1`,
 }
 
-// refusedRoutines names the stored functions and procedures through which a service cannot write under AT.
+// refusedRoutines returns findings for the stored functions and procedures that AT refuses to call, or may refuse to
+// call.
 func refusedRoutines(ctx context.Context, conn meta.Queryer, d schema.Dialect) (findings []Finding, err error) {
 	functions, err := meta.RefusedFunctions(ctx, conn, d)
 	if err != nil || listOpaqueRoutines[d] == "" {

@@ -1,5 +1,11 @@
-// Package dbcheck inspects a service's database for qiao doctor. It only reads, and needs no privilege that the
-// service lacks.
+// Package dbcheck inspects a service's database for "qiao doctor". It only reads, and needs no privileges beyond the
+// service's.
+//
+// There are four checks:
+//   - [Tables] finds the statements that AT mode would refuse.
+//   - [Durability] finds settings under which a commit can be lost.
+//   - [OtherClusters] finds signs that a second cluster of coordinators uses the database.
+//   - [LostRecords] finds undo records that no coordinator will process.
 package dbcheck
 
 import (
@@ -16,15 +22,17 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Finding is something that may be a problem, and what to do about it.
+// Finding describes a possible problem (Found) and how to fix it (Remedy).
 type Finding struct {
 	Found, Remedy string
-	// Table and Statements say what AT refuses, if that is the problem.
+	// Table and Statements are set if AT refuses statements on a table. They name the table and the kinds of statement,
+	// such as "DELETE".
 	Table      string
 	Statements []string
 }
 
-// listTables asks for the tables that statements can name without a schema. Partitions are left to their parents.
+// listTables holds each dialect's query for the tables that a statement can name without a schema prefix. Partitions
+// are omitted, because their parent tables cover them.
 var listTables = map[schema.Dialect]string{
 	schema.MySQL: `SELECT table_name FROM information_schema.tables
 		WHERE table_schema = DATABASE() AND table_type IN ('BASE TABLE', 'SYSTEM VERSIONED') ORDER BY 1`,
@@ -34,7 +42,7 @@ var listTables = map[schema.Dialect]string{
 	schema.SQLite: `SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT GLOB 'sqlite_*' ORDER BY 1`,
 }
 
-// Survey says how to look at the tables of a database.
+// Survey configures Tables.
 type Survey struct {
 	// TrustedTriggers is the service's datasource.Config.TrustedTriggers.
 	TrustedTriggers string
@@ -42,10 +50,11 @@ type Survey struct {
 	Progress func(done, all int)
 }
 
-// Tables lists the changes of tables that AT refuses, and what this user cannot see. With an error it returns what it
-// has found until then.
+// Tables reports the statements that AT would refuse on the database's tables, and the parts of the schema that the
+// database user cannot see. If it fails, it returns the findings so far along with the error.
 func Tables(ctx context.Context, db *sql.DB, d schema.Dialect, s Survey) (findings []Finding, err error) {
-	session, err := db.Conn(ctx) // hidden triggers show in the counters of a session
+	// Use a single connection, because hidden triggers are detected through per-session counters.
+	session, err := db.Conn(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -101,7 +110,8 @@ func Tables(ctx context.Context, db *sql.DB, d schema.Dialect, s Survey) (findin
 	return findings, unread
 }
 
-// refusals has a finding for each hazard of a table, and for each trigger that AT can judge only when it runs.
+// refusals returns the findings for one table: a missing primary key, each of its hazards (features that make AT refuse
+// statements), and each trigger that AT can evaluate only at run time.
 func refusals(table *schema.Table) (findings []Finding) {
 	if len(table.PrimaryKey) == 0 {
 		findings = append(findings, refusal("refuses", table.Name, schema.Hazard{
@@ -123,7 +133,7 @@ func refusals(table *schema.Table) (findings []Finding) {
 		case r.Local:
 			h.Reason = "a rollback fires the trigger " + r.Name + ", so a statement is refused if a trial of its rollback fails"
 			h.Remedy = "derived columns and checks of values pass; move version counters and append-only guards into the program"
-		default: // it has a hazard
+		default: // the trigger is already listed in table.Hazards
 			continue
 		}
 		findings = append(findings, refusal("may refuse", table.Name, h))
@@ -131,7 +141,8 @@ func refusals(table *schema.Table) (findings []Finding) {
 	return slices.CompactFunc(findings, func(a, b Finding) bool { return a.Found == b.Found })
 }
 
-// refusedCascades has a finding for each change of a table that foreign keys may carry to one which AT cannot protect.
+// refusedCascades returns a finding for each DELETE or UPDATE on table that foreign keys may cascade to a table which
+// AT cannot protect. child looks up the table that has a given foreign key.
 func refusedCascades(table *schema.Table, child func(schema.Reference) (*schema.Table, error)) (findings []Finding) {
 	check := func(h schema.Hazard, updated []string) {
 		for _, r := range at.CascadeRefusals(table, updated, child) {
@@ -148,6 +159,7 @@ func refusedCascades(table *schema.Table, child func(schema.Reference) (*schema.
 	return findings
 }
 
+// refusal builds the finding for a hazard. verb is "refuses" or "may refuse".
 func refusal(verb, table string, h schema.Hazard) Finding {
 	var statements []string
 	if h.Insert {
@@ -165,7 +177,7 @@ func refusal(verb, table string, h schema.Hazard) Finding {
 	return Finding{Found: found, Remedy: h.Remedy, Table: table, Statements: statements}
 }
 
-// queryer is a pool or a connection as a meta.Queryer.
+// queryer adapts a *sql.DB or a *sql.Conn to meta.Queryer.
 type queryer struct {
 	db interface {
 		QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
@@ -195,5 +207,5 @@ func (q queryer) Query(ctx context.Context, query string, args ...any) (all [][]
 	return all, rows.Err()
 }
 
-// text converts a string or bytes.
+// text converts a string or []byte column value to a string.
 func text(value any) string { return fmt.Sprintf("%s", value) }

@@ -1,4 +1,5 @@
-// Package display formats texts and durations for a terminal.
+// Package display formats text, JSON and durations for the terminal output of the qiao command. Text that comes from
+// users or services should pass through [Escape].
 package display
 
 import (
@@ -48,7 +49,7 @@ func JSON(out io.Writer, value any) error {
 	return err
 }
 
-// OrDash keeps a column of a table from being empty.
+// OrDash returns the escaped text, or "-" if text is empty, so that no cell of a table is blank.
 func OrDash(text string) string {
 	if text == "" {
 		return "-"
@@ -56,7 +57,8 @@ func OrDash(text string) string {
 	return Escape(text)
 }
 
-// Duration formats d with as much precision as people need.
+// Duration formats d for people to read. The precision decreases as d grows, for example "45s", "3m20s", "5h12m" and
+// "3d4h".
 func Duration(d time.Duration) string {
 	switch {
 	case d < 0:

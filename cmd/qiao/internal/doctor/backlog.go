@@ -14,19 +14,22 @@ import (
 )
 
 const (
-	// stuckAfter is how long work in a service's database may be overdue. Deploys and takeovers take less.
+	// stuckAfter is how long work in a service's database may be overdue before it is reported as stuck. Deployments
+	// and takeovers cause shorter delays.
 	stuckAfter = 5 * time.Minute
-	// backlogTimeout bounds the reads of one check, as another session may have locked its tables.
+	// backlogTimeout limits the queries of one check, because another session may have locked the tables that it reads.
 	backlogTimeout = 20 * time.Second
 )
 
 func isStuck(since time.Time) bool { return !since.IsZero() && time.Since(since) >= stuckAfter }
 
+// noteUnread records that a check could not read its tables.
 func (d *doctor) noteUnread(check string, err error) {
 	d.note(check, "unknown, because it cannot be read: "+err.Error(), "if the service has one, run this again with the service's user in --dsn")
 }
 
-// checkOutbox reports messages that are overdue or set aside. It says nothing of a database without an outbox.
+// checkOutbox reports outbox messages that are overdue or set aside. It reports nothing if the database has no outbox
+// table.
 func (d *doctor) checkOutbox(ctx context.Context, db *sql.DB) {
 	ctx, cancel := context.WithTimeout(ctx, backlogTimeout)
 	defer cancel()
@@ -58,8 +61,9 @@ func (d *doctor) checkOutbox(ctx context.Context, db *sql.DB) {
 	}
 }
 
-// oldestDue returns what the alert goes by: the metric of the outbox that this process has opened. Unlike
-// Outbox.Backlog, it leaves out the messages whose global transaction has not ended.
+// oldestDue returns the time since which the oldest unsent message has been due. It reads the metric of the outbox that
+// this process has opened, because the alert is based on the same metric. Unlike Outbox.Backlog, the metric excludes
+// messages whose global transaction has not ended.
 func oldestDue(ctx context.Context) (since time.Time) {
 	for _, s := range backlog.Collect(ctx) {
 		if s.Kind == backlog.Outbox {

@@ -10,7 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/storage/disk"
 )
 
-// checkConfiguration reads a server's settings as the server would, and looks at its disk.
+// checkConfiguration loads a server's settings as the server would, and checks the free space in its data directory.
 func (d *doctor) checkConfiguration() {
 	loaded, err := config.Load(config.Sources{File: d.File, Environ: os.Environ()})
 	if err != nil {
@@ -36,7 +36,7 @@ func (d *doctor) checkConfiguration() {
 	}
 }
 
-// nearestExisting is a directory, or the nearest one above it that exists.
+// nearestExisting returns dir if it exists, and otherwise its nearest existing ancestor.
 func nearestExisting(dir string) string {
 	for {
 		if _, err := os.Stat(dir); err == nil || filepath.Dir(dir) == dir {

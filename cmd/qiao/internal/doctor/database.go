@@ -21,7 +21,7 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// checkDatabase looks at a service's database.
+// checkDatabase connects to a service's database and runs all database checks.
 func (d *doctor) checkDatabase(ctx context.Context) {
 	db, err := sql.Open(d.Driver, d.DSN)
 	if err == nil {
@@ -43,9 +43,9 @@ func (d *doctor) checkDatabase(ctx context.Context) {
 	}
 }
 
-// checkAT opens the database as a service does.
+// checkAT checks that the database can take part in AT transactions, by opening it in the same way as a service.
 func (d *doctor) checkAT(ctx context.Context, db *sql.DB) {
-	quiet := slog.New(slog.DiscardHandler) // its warnings are among the findings
+	quiet := slog.New(slog.DiscardHandler) // the findings already cover Open's warnings
 	opened, err := datasource.Open(ctx, noopCoordinator{}, datasource.Config{Driver: d.Driver, DSN: d.DSN, Log: quiet})
 	if err == nil {
 		defer func() { _ = opened.Close() }()
@@ -68,10 +68,10 @@ func (d *doctor) checkAT(ctx context.Context, db *sql.DB) {
 	}
 }
 
-// checkUse notes the tables that AT refuses, signs of a second cluster, and lost transactions. None need be a problem: global
-// transactions may leave those tables alone, and two clusters may have different tables.
+// checkUse reports tables that AT refuses, signs of a second cluster, and lost transactions. These are not necessarily
+// problems: global transactions may never touch those tables, and two clusters may use different tables.
 func (d *doctor) checkUse(ctx context.Context, db *sql.DB) {
-	dialect, _ := datasource.DialectOf(d.Driver) // the data source has opened with it
+	dialect, _ := datasource.DialectOf(d.Driver) // cannot fail: datasource.Open has accepted this driver
 	found, err := dbcheck.Tables(ctx, db, dialect, dbcheck.Survey{TrustedTriggers: d.TrustedTriggers, Progress: d.Progress})
 	d.notes("tables", found, err, "AT accepts all that this user sees")
 	if d.nodes == nil {
@@ -82,7 +82,8 @@ func (d *doctor) checkUse(ctx context.Context, db *sql.DB) {
 	d.checkLost(ctx, db, dialect)
 }
 
-// notes records the result of a check that never fails the command.
+// notes records the results of a dbcheck check as notes, which never make the command fail. If there are no findings
+// and no error, it records the message fine.
 func (d *doctor) notes(check string, found []dbcheck.Finding, err error, fine string) {
 	for _, f := range found {
 		d.findings = append(d.findings, Finding{
@@ -96,7 +97,7 @@ func (d *doctor) notes(check string, found []dbcheck.Finding, err error, fine st
 	}
 }
 
-// knows reports whether the server has a transaction or its outcome.
+// knows reports whether transaction x is open on the server, or the server remembers its outcome.
 func (d *doctor) knows(ctx context.Context, x string) (bool, error) {
 	_, err := d.Client.Transaction(ctx, x)
 	if isNotFound(err) {
@@ -110,10 +111,11 @@ func isNotFound(err error) bool {
 	return errors.As(err, &answered) && answered.Code == operator.CodeNotFound
 }
 
-// readOnly reports whether a database refuses all writes. One that does not say so takes them.
+// readOnly reports whether the database refuses all writes. If that cannot be determined, the database is assumed to be
+// writable.
 func readOnly(ctx context.Context, db *sql.DB, driver string) bool {
 	ask, known := map[string]string{
-		"mysql": "SELECT IF(@@innodb_read_only, 1, @@global.read_only)", // Aurora's readers may set only the first
+		"mysql": "SELECT IF(@@innodb_read_only, 1, @@global.read_only)", // Aurora's readers may set only innodb_read_only.
 		"pgx":   "SHOW transaction_read_only",
 	}[driver]
 	if !known {
@@ -123,9 +125,12 @@ func readOnly(ctx context.Context, db *sql.DB, driver string) bool {
 	return db.QueryRowContext(ctx, ask).Scan(&answer) == nil && answer != "0" && !strings.EqualFold(answer, "off")
 }
 
-// lockWaits asks a database for the sessions that keep others waiting and wait for none: who each is, how many wait for it, the
-// longest for how many seconds, and what for. Waits of a second are everyday life. PostgreSQL tells from version 14 on when a wait
-// began; before, the beginning of the statement has to do.
+// lockWaits holds, for each driver, a query for the sessions that block other sessions and are not blocked themselves,
+// and the statement that ends a session. The query returns the session's id, the number of waiters, the longest wait in
+// seconds, and the locked table (MySQL) or a waiting statement (PostgreSQL).
+//
+// Waits of up to a second are normal and are ignored. PostgreSQL records the start of a wait only since version 14. On
+// older versions the query uses the start of the statement.
 var lockWaits = map[string]struct{ query, end string }{
 	"mysql": {`SELECT blocking_pid, COUNT(DISTINCT waiting_pid), MAX(wait_age_secs), MIN(locked_table) FROM sys.innodb_lock_waits
 		WHERE blocking_pid NOT IN (SELECT waiting_pid FROM sys.innodb_lock_waits)
@@ -137,7 +142,8 @@ var lockWaits = map[string]struct{ query, end string }{
 		GROUP BY blocker HAVING MAX(waits)>1 ORDER BY 3 DESC LIMIT 5`, "SELECT pg_terminate_backend(%d)"},
 }
 
-// checkLocks names the sessions that keep others waiting in a service's database, of which the server knows nothing.
+// checkLocks reports sessions that block other sessions in a service's database. The coordinator cannot see these
+// locks.
 func (d *doctor) checkLocks(ctx context.Context, db *sql.DB) {
 	ask, known := lockWaits[d.Driver]
 	if !known {
@@ -173,7 +179,9 @@ func (d *doctor) checkLocks(ctx context.Context, db *sql.DB) {
 	}
 }
 
-// oldestPrepared names the transaction whose branch has been prepared for longest, as the database does not tell which one others wait for.
+// oldestPrepared returns the end of a remedy, with a command that shows the transaction of the oldest prepared XA
+// branch. The oldest branch is a guess, because the database does not report which prepared branch the sessions are
+// waiting for.
 func (d *doctor) oldestPrepared(ctx context.Context, db *sql.DB) string {
 	prepared, err := datasource.InDoubt(ctx, db, dialects[d.Driver])
 	if err != nil || len(prepared) == 0 {
@@ -183,14 +191,15 @@ func (d *doctor) oldestPrepared(ctx context.Context, db *sql.DB) string {
 	return ", most likely `qiao tx show " + oldest.XID + "`"
 }
 
-// dialects are those of the databases that know XA.
+// dialects maps the drivers of databases that support XA to their dialects.
 var dialects = map[string]schema.Dialect{"mysql": schema.MySQL, "pgx": schema.PostgreSQL}
 
-// maxPrepared is of how many prepared branches the server is asked.
+// maxPrepared limits how many prepared branches are looked up on the server.
 const maxPrepared = 100
 
-// checkPrepared names the branches of XA that nobody ends any more, and that keep their rows locked until somebody does: the server has
-// lost its data, or the database has got back what was prepared when it was backed up.
+// checkPrepared reports prepared XA branches that no coordinator will finish. They keep their rows locked until an
+// operator commits them or rolls them back. This happens if the server has lost its data, or if the database was
+// restored from a backup that contained prepared branches.
 func (d *doctor) checkPrepared(ctx context.Context, db *sql.DB) {
 	dialect, known := dialects[d.Driver]
 	if !known {
@@ -203,7 +212,7 @@ func (d *doctor) checkPrepared(ctx context.Context, db *sql.DB) {
 			lost[b] = remedy
 		}
 	}
-	if len(lost) > 0 { // those that have ended meanwhile are none
+	if len(lost) > 0 { // List the branches again, so that branches which have ended in the meantime are not reported.
 		prepared, err = datasource.InDoubt(ctx, db, dialect)
 	}
 	if err != nil {
@@ -218,7 +227,8 @@ func (d *doctor) checkPrepared(ctx context.Context, db *sql.DB) {
 	}
 }
 
-// remedyFor says how to end a prepared branch whose transaction is not open, and nothing of others.
+// remedyFor returns instructions for ending a prepared branch whose global transaction is not open. It returns "" if
+// the transaction is still open, or if the server could not be asked.
 func (d *doctor) remedyFor(ctx context.Context, b *datasource.PreparedBranch) string {
 	t, err := d.Client.Transaction(ctx, b.XID)
 	switch {
@@ -233,7 +243,7 @@ func (d *doctor) remedyFor(ctx context.Context, b *datasource.PreparedBranch) st
 		b.Commit + "; or: " + b.Rollback
 }
 
-// noopCoordinator is a coordinator for a database that is only looked at.
+// noopCoordinator lets checkAT open a data source without registering it with a real coordinator.
 type noopCoordinator struct{ rm.Coordinator }
 
 func (noopCoordinator) RegisterResource(context.Context, rm.Resource) error { return nil }

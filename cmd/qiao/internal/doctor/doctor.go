@@ -1,5 +1,7 @@
-// Package doctor has the checks of qiao doctor: of running servers, of their settings, and of a service's database.
-// No check changes anything.
+// Package doctor implements the checks of "qiao doctor". They examine running servers, a server's configuration file,
+// and a service's database. No check changes anything.
+//
+// Start with [Run], which returns a list of [Finding] values for the command to print.
 package doctor
 
 import (
@@ -9,29 +11,32 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// Finding is what one check of qiao doctor says.
+// Finding is one result of a check. It is a problem if OK is false, a note if OK is true and there is a Remedy, and
+// otherwise a confirmation that all is well.
 type Finding struct {
 	Check string `json:"check"`
 	OK    bool   `json:"ok"`
-	// Found is a sentence: the problem, or what is in order.
+	// Found is a sentence that describes the problem or the healthy state.
 	Found string `json:"found"`
 	// Remedy says what to do about a problem, or how to see whether there is one.
 	Remedy string `json:"remedy,omitempty"`
-	// Table and Statements say what AT refuses.
+	// Table and Statements name the table and the kinds of statement that AT refuses, if the finding is about a
+	// refusal.
 	Table      string   `json:"table,omitempty"`
 	Statements []string `json:"statements,omitempty"`
-	// Examples are the latest hazards of a kind.
+	// Examples are the latest reports of one kind of hazard, if the finding is about hazards.
 	Examples []operator.Hazard `json:"examples,omitempty"`
 	// Records are the undo records of lost transactions.
 	Records []dbcheck.Record `json:"records,omitempty"`
 }
 
-// Config says what to check.
+// Config selects the things to check.
 type Config struct {
-	// Server is the address of any node, and Client a client of it. Without them no server is checked.
+	// Server is the address of any node of the cluster, and Client is a client for that node. If they are unset, no
+	// server is checked.
 	Server string
 	Client *operator.Client
-	// OwnNode is the address of a node that is checked even if it is no member of the cluster. It is optional.
+	// OwnNode is the optional address of a node that is checked even if it is not a member of the cluster.
 	OwnNode string
 	// Connect returns a client of the node at an address.
 	Connect func(address string) (*operator.Client, error)
@@ -41,15 +46,15 @@ type Config struct {
 	Driver, DSN string
 	// TrustedTriggers is the service's datasource.Config.TrustedTriggers.
 	TrustedTriggers string
-	// IgnoreHazards has the kinds of hazard that are no problem, or AllHazards.
+	// IgnoreHazards lists the kinds of hazard that are not reported as problems. It may contain AllHazards.
 	IgnoreHazards []string
 	// Progress is called before each table of the database. It is optional.
 	Progress func(done, all int)
-	// RecordProgress is the same for each transaction that has undo records.
+	// RecordProgress is called before each transaction that has undo records is looked up. It is optional.
 	RecordProgress func(done, all int)
 }
 
-// Run runs the checks that cfg allows.
+// Run runs all checks for which cfg has the necessary input, and returns their findings.
 func Run(ctx context.Context, cfg Config) []Finding {
 	d := doctor{Config: cfg}
 	if d.Server != "" {
@@ -68,19 +73,21 @@ func Run(ctx context.Context, cfg Config) []Finding {
 type doctor struct {
 	Config
 	findings []Finding
-	// nodes are the addresses of the cluster's nodes; nil if the server does not answer.
+	// nodes are the addresses of the cluster's nodes. It is nil if the server did not respond.
 	nodes []string
 }
 
+// fine records that a check has passed.
 func (d *doctor) fine(check, found string) {
 	d.findings = append(d.findings, Finding{Check: check, OK: true, Found: found})
 }
 
-// note is for what may be in order, and may be a problem.
+// note records a finding that may or may not be a problem. It does not make the command fail.
 func (d *doctor) note(check, found, remedy string) {
 	d.findings = append(d.findings, Finding{Check: check, OK: true, Found: found, Remedy: remedy})
 }
 
+// problem records a finding that makes the command fail.
 func (d *doctor) problem(check, found, remedy string) {
 	d.findings = append(d.findings, Finding{Check: check, Found: found, Remedy: remedy})
 }

@@ -11,7 +11,9 @@ import (
 // AllHazards stands for every kind in Config.IgnoreHazards.
 const AllHazards = "all"
 
-// checkHazards reports each kind: as a problem while it is active and not ignored, and otherwise as a note.
+// checkHazards adds a finding for each kind of hazard. A hazard is a reported sign that a transaction may not be
+// atomic, such as a write after the commit. The finding is a problem if the hazard is active and not ignored, and
+// otherwise a note.
 func (d *doctor) checkHazards(all []operator.Hazards) {
 	for _, h := range all {
 		ignored := slices.Contains(d.IgnoreHazards, h.Kind) || slices.Contains(d.IgnoreHazards, AllHazards)

@@ -13,10 +13,10 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// StatusAt returns a dbcheck.Search.Status that asks a server.
+// StatusAt returns a function for dbcheck.Search.Status that looks transactions up through the client c.
 func StatusAt(c *operator.Client) func(ctx context.Context, xid string) (string, error) {
 	return func(ctx context.Context, x string) (string, error) {
-		if _, _, err := xid.Parse(x); err != nil { // the server would refuse the question
+		if _, _, err := xid.Parse(x); err != nil { // the server would reject a malformed XID
 			return dbcheck.Unknown, nil
 		}
 		t, err := c.Transaction(ctx, x)
@@ -32,8 +32,9 @@ func StatusAt(c *operator.Client) func(ctx context.Context, xid string) (string,
 	}
 }
 
-// checkLost lists the undo records that no transaction accounts for. They are only a note:
-// Java services leave records of committed transactions behind, and in time the coordinator forgets those too.
+// checkLost reports undo records whose transactions are neither open nor known to have committed. The finding is only a
+// note, because such records can be harmless: Java services leave undo records of committed transactions behind, and
+// the coordinator eventually forgets those transactions.
 func (d *doctor) checkLost(ctx context.Context, db *sql.DB, dialect schema.Dialect) {
 	const check = "undo records"
 	lost, err := dbcheck.LostRecords(ctx, db, dialect, dbcheck.Search{Status: StatusAt(d.Client), Progress: d.RecordProgress})

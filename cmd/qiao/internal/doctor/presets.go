@@ -9,8 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// checkPresets notes the connected services that report having no preset. Java clients and older SDKs report nothing,
-// so they get no advice.
+// checkPresets adds a note about connected services that run without a preset, the SDK's set of safe defaults. Java
+// clients and older SDKs do not report their preset, so they get no advice.
 func (d *doctor) checkPresets(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, overviewTimeout)
 	defer cancel()

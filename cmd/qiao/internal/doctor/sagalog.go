@@ -17,7 +17,8 @@ import (
 const (
 	// maxListedSagas limits how many sagas one finding reads from the log.
 	maxListedSagas = 1000
-	// staleSignalAge is the age from which a signal that waits for its saga probably has a wrong business key.
+	// staleSignalAge is how long a signal may wait for its saga before it is reported. An older signal probably has a
+	// wrong business key.
 	staleSignalAge = 24 * time.Hour
 )
 
@@ -89,12 +90,13 @@ func (d *doctor) checkHalfUndone(ctx context.Context, cfg sagalog.Config) error 
 	return nil
 }
 
-// describeRetries says how many of the half-undone sagas are being retried, and by whom.
+// describeRetries returns a summary of how many of the half-undone sagas are being retried, and by whom.
 func describeRetries(sagas []sagalog.Summary) string {
 	var retrying, overdue, global, unretried int
 	for i := range sagas {
 		switch s := &sagas[i]; {
-		case s.Retrying && isStuck(s.Ended): // each attempt ends the saga anew, and attempts are less than a minute apart
+		case s.Retrying && isStuck(s.Ended):
+			// Each attempt updates s.Ended, and attempts are less than a minute apart. So the retries have stalled.
 			overdue++
 		case s.Retrying:
 			retrying++

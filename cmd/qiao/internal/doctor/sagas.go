@@ -13,21 +13,24 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// The sample of open sagas about which applications are asked. Each question reads a saga's log in every replica.
+// These constants limit the sampling in checkSagas. The sample is small, because each inquiry makes every replica of
+// the application read the saga's log.
 const (
 	sampleSize = 3
-	// minSampleAge leaves out the sagas that a short outage has only delayed.
+	// minSampleAge excludes young sagas, which a short outage may merely have delayed.
 	minSampleAge = time.Minute
-	// maxSamplePages bounds the search among the transactions of other applications.
+	// maxSamplePages limits how many pages of transactions are searched for an application's sagas.
 	maxSamplePages = 10
-	// maxSampling is how many applications are asked at once.
+	// maxSampling is how many applications are sampled concurrently.
 	maxSampling = 8
 )
 
-// sagaEngine names the processes that share a saga log.
+// sagaEngine identifies the processes that share a saga log, by their application and transaction group.
 type sagaEngine struct{ application, group string }
 
-// checkSagas reports the applications that cannot read their open sagas. To the server those sagas look like ones that wait.
+// checkSagas reports applications that cannot read their open sagas from their saga log. The server cannot detect that
+// by itself, because such sagas look as if they were just waiting. So checkSagas requests the details of a few sagas of
+// each application, which makes the server send an inquiry to the application.
 func (d *doctor) checkSagas(ctx context.Context) {
 	services, err := d.Client.Services(ctx)
 	if err != nil {
@@ -47,6 +50,8 @@ func (d *doctor) checkSagas(ctx context.Context) {
 	}
 }
 
+// sagaEngines returns the connected applications that run sagas. They are recognized by a resource named
+// "application#group".
 func sagaEngines(services []operator.Service) (engines []sagaEngine) {
 	for _, s := range services {
 		engine := sagaEngine{s.Application, s.Group}
@@ -57,11 +62,11 @@ func sagaEngines(services []operator.Service) (engines []sagaEngine) {
 	return engines
 }
 
-// sagaSample is what an application has said about some of its sagas.
+// sagaSample holds the results of the inquiries about one application's sagas.
 type sagaSample struct {
 	asked      int
 	unreadable []operator.Details
-	// err is the server's.
+	// err is set if a request to the server failed.
 	err error
 }
 
@@ -73,7 +78,7 @@ func (d *doctor) sampleSagas(ctx context.Context, engine sagaEngine) (s sagaSamp
 	for _, x := range xids {
 		details, err := d.Client.Transaction(ctx, x)
 		if isNotFound(err) {
-			continue // it has just ended
+			continue // the saga has just ended
 		}
 		if err != nil {
 			return sagaSample{err: err}
@@ -86,6 +91,7 @@ func (d *doctor) sampleSagas(ctx context.Context, engine sagaEngine) (s sagaSamp
 	return s
 }
 
+// openSagas returns the XIDs of up to sampleSize open sagas of an application.
 func (d *doctor) openSagas(ctx context.Context, engine sagaEngine) (xids []string, err error) {
 	filter := operator.Filter{
 		Application: engine.application, Group: engine.group, OlderThan: minSampleAge,

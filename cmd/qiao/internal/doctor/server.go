@@ -14,7 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// checkServers looks at a running server and, through it, at the others.
+// checkServers checks the server at d.Server, the other nodes that it lists, and the cluster's transactions.
 func (d *doctor) checkServers(ctx context.Context) {
 	o, ok := d.checkNode(ctx, d.Server)
 	if !ok {
@@ -66,7 +66,7 @@ func (d *doctor) checkServers(ctx context.Context) {
 	d.checkPresets(ctx)
 }
 
-// subjectOf names the check to which a server's warning or notice belongs.
+// subjectOf returns the name of the check under which a server's warning or notice is reported.
 func subjectOf(w operator.Warning) string {
 	if w.Node == "" {
 		return "services"
@@ -74,21 +74,22 @@ func subjectOf(w operator.Warning) string {
 	return "server " + w.Node
 }
 
-// leaderlessRemedy is what to do when nobody leads a cluster.
+// leaderlessRemedy is the advice for a cluster without a leader.
 const leaderlessRemedy = "start the nodes that do not answer: more than half of all have to be connected; docs/cluster.md says what to do if disks are lost"
 
-// Leaderless reports whether a server is a node of a cluster and knows of none that leads.
+// Leaderless reports whether an overview comes from a cluster node that knows of no leader.
 func Leaderless(o *operator.Overview) bool {
 	follows := func(n operator.Node) bool { return n.Role == "follower" }
 	leads := func(n operator.Node) bool { return n.Role == "leader" }
 	return slices.ContainsFunc(o.Nodes, follows) && !slices.ContainsFunc(o.Nodes, leads)
 }
 
-// checkAccounts reports whether people have to log in, and if not, how that begins.
+// checkAccounts reports whether the server requires a login. If it does not, the finding explains how to create the
+// first account.
 func (d *doctor) checkAccounts(ctx context.Context) {
 	self, err := d.Client.Self(ctx)
 	switch {
-	case err != nil: // a server without accounts, or one that the next check is about
+	case err != nil: // The server does not support accounts, or has a fault that another check reports.
 	case self.Protected:
 		d.fine("accounts", "people have to log in")
 	default:
@@ -96,14 +97,16 @@ func (d *doctor) checkAccounts(ctx context.Context) {
 	}
 }
 
-// overviewTimeout is how long a server may take to tell how it is. It waits for others, and for its store, for some seconds itself.
+// overviewTimeout limits the wait for a server's overview. It must allow for the server itself waiting several seconds
+// for other nodes and for its store.
 const overviewTimeout = 10 * time.Second
 
-// maxClockSkew is by how much the clocks of two machines may differ without being reported. The
-// decision about a time-out is that of one machine, but what people read in logs is not.
+// maxClockSkew is the largest difference between two machines' clocks that is not reported. Skew does not affect
+// transaction timeouts, which a single machine decides, but it confuses people who compare logs.
 const maxClockSkew = 2 * time.Second
 
-// checkNode looks at one server: whether it answers, is ready, and has the right time.
+// checkNode checks that one server responds, is ready, and has an accurate clock. It returns the server's overview, and
+// whether the server responded.
 func (d *doctor) checkNode(ctx context.Context, address string) (o operator.Overview, ok bool) {
 	check := "server " + address
 	c, err := d.Connect(address)
@@ -121,7 +124,7 @@ func (d *doctor) checkNode(ctx context.Context, address string) (o operator.Over
 		return o, false
 	}
 	took := time.Since(asked)
-	// The server looked at its clock at some moment while we waited.
+	// The server read its clock at some point during the request. Assume the midpoint, and allow for the uncertainty.
 	ahead := o.Now.Sub(asked.Add(took / 2)).Round(time.Millisecond)
 	if ahead.Abs() > maxClockSkew+took/2 {
 		d.problem(check, fmt.Sprintf("its clock differs from this machine's by %s", ahead.Abs()), "synchronize the clocks of both machines, for example with chrony")
@@ -134,7 +137,8 @@ func (d *doctor) checkNode(ctx context.Context, address string) (o operator.Over
 	return o, true
 }
 
-// checkVersions takes the addresses of the nodes of each version. During an upgrade they differ; later it was left half done.
+// checkVersions adds a note if the nodes run different versions. nodes maps each version to the addresses that run it.
+// Mixed versions are normal during an upgrade, and otherwise mean that an upgrade was left unfinished.
 func (d *doctor) checkVersions(nodes map[string][]string) {
 	if len(nodes) < 2 {
 		return
@@ -146,7 +150,7 @@ func (d *doctor) checkVersions(nodes map[string][]string) {
 	d.note("versions", "the servers run different versions: "+strings.Join(versions, "; "), "if no upgrade is going on, give all of them the same version")
 }
 
-// diagnose reports why a server does not answer a query, and what to do.
+// diagnose turns the error of a request to a server into a description and a remedy.
 func diagnose(err error) (found, remedy string) {
 	var tls *certs.Error
 	var answered *operator.Error

@@ -48,12 +48,17 @@ func (d *doctor) checkStuck(ctx context.Context, o *operator.Overview) bool {
 	return err != nil || len(stuck)+len(o.Away) > 0
 }
 
+// retries reports whether the coordinator is still sending phase-two requests for a stuck transaction. It is false if
+// the transaction is undecided or waits for an operator.
 func retries(t *operator.Transaction) bool {
 	return t.Phase != operator.Waiting && t.Phase != operator.Open
 }
 
-// listStuck uses the list, which servers of all releases have. Where it has no problems, Overview.Away describes the
-// transactions that wait for a service.
+// listStuck pages through the list of stuck transactions, an API that servers of all releases support. more is true if
+// it stopped at operator.MaxBulk.
+//
+// It omits transactions that only linger, which checkServers reports. It also omits retrying transactions for which the
+// server does not name a problem's resource. Overview.Away covers these.
 func (d *doctor) listStuck(ctx context.Context) (stuck []operator.Transaction, more bool, err error) {
 	filter := operator.Filter{Stuck: true, Limit: operator.MaxPage}
 	for len(stuck) < operator.MaxBulk {
@@ -84,7 +89,8 @@ func (d *doctor) reportGroup(g *operator.ProblemGroup) {
 	}
 }
 
-// Describe says what a group of transactions has in common.
+// Describe returns a summary of a group of stuck transactions: their number, kind of problem, service, table and
+// resource.
 func Describe(g *operator.ProblemGroup) string {
 	text := fmt.Sprintf("%d × %s, service %s", g.Count, g.Kind, cmp.Or(g.Service, "-"))
 	if g.Table != "" {
@@ -96,7 +102,7 @@ func Describe(g *operator.ProblemGroup) string {
 	return text
 }
 
-// Remedy says what to do about a group of transactions.
+// Remedy returns advice, with the commands to run, for a group of stuck transactions.
 func Remedy(g *operator.ProblemGroup) string {
 	t, selection := &g.Example, "--problem "+g.ID
 	if g.Count == 1 {

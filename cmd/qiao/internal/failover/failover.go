@@ -1,4 +1,5 @@
-// Package failover sends the HTTP requests of operator commands to one of several servers of a cluster.
+// Package failover lets operator commands work while some servers of a cluster are down. Its [Transport] sends each
+// HTTP request to a server that is ready.
 package failover
 
 import (
@@ -16,30 +17,33 @@ import (
 )
 
 const (
-	// headStart is how long a probe may be unanswered before the next server is probed, too.
+	// headStart is how long to wait for the response to a probe before also probing the next server.
 	headStart = time.Second
-	// probeTimeout bounds the search for a server.
+	// probeTimeout limits the whole search for a server.
 	probeTimeout = 20 * time.Second
 )
 
-// Transport is an http.RoundTripper that probes for a ready server before each request. So it avoids a dead or frozen
-// server without risking the request itself. Only a GET is ever sent twice.
+// Transport is an http.RoundTripper that probes for a ready server before each request. It thus avoids a dead or frozen
+// server without sending the real request there. If the request fails anyway, a GET is retried on another server. Other
+// methods are never retried, because the first server may have carried them out.
 type Transport struct {
-	// Servers are base URLs without a final slash, in order of preference. Requests are addressed to the first.
+	// Servers are base URLs without a trailing slash, in order of preference. Callers address their requests to
+	// Servers[0], and Transport substitutes the chosen server.
 	Servers []string
 	Base    http.RoundTripper
 
-	current atomic.Int64 // the server that was chosen last
+	current atomic.Int64 // index of the server to probe first
 }
 
 // RoundTrip implements http.RoundTripper.
 func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	path, ours := strings.CutPrefix(r.URL.String(), t.Servers[0]+"/")
-	if !ours { // a redirect
+	if !ours { // a redirect to another URL
 		return t.Base.RoundTrip(r)
 	}
 	if deadline, ok := r.Context().Deadline(); ok {
-		// Time out before http.Client does, which would replace the error that names the server.
+		// Time out one second before http.Client does. Otherwise the client's timeout error would replace the error
+		// that names the server.
 		ctx, cancel := context.WithDeadline(r.Context(), deadline.Add(-time.Second))
 		context.AfterFunc(r.Context(), cancel)
 		r = r.WithContext(ctx)
@@ -81,8 +85,9 @@ type probe struct {
 	err    error
 }
 
-// Choose returns the index of a ready server, or else of one that answers at all. It prefers its last choice.
-// authorization is the value of that header, or empty.
+// Choose returns the index of a ready server. If no server is ready, it returns the index of a server that at least
+// responds. It tries its previous choice first. authorization is the Authorization header for the probes, and may be
+// empty.
 func (t *Transport) Choose(ctx context.Context, authorization string) (int, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -137,6 +142,6 @@ func (t *Transport) probe(ctx context.Context, server int, authorization string)
 		return probe{server: server, err: err}
 	}
 	defer answer.Body.Close()
-	_, _ = io.CopyN(io.Discard, answer.Body, 4<<10) // so that the connection is reused
+	_, _ = io.CopyN(io.Discard, answer.Body, 4<<10) // drain the body, so that the connection is reused
 	return probe{server: server, ready: answer.StatusCode == http.StatusOK}
 }

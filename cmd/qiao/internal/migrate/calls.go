@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// drivers are what the names of seata-go's drivers stand for: the fields of a datasource.Config.
-// With SeataGo both respect each other's row locks while services of seata-go are left on the database.
+// drivers maps the names of seata-go's SQL drivers to the equivalent datasource.Config: its Driver, and the source text
+// of further fields. With SeataGo set, migrated services and remaining seata-go services on the same database respect
+// each other's row locks.
 var drivers = map[string]struct{ driver, more string }{
 	"seata-at-mysql":    {"mysql", ", SeataGo: true"},
 	"seata-xa-mysql":    {"mysql", ", Mode: $datasource.XA, SeataGo: true"},
@@ -16,7 +17,7 @@ var drivers = map[string]struct{ driver, more string }{
 	"seata-xa-postgres": {"pgx", ", Mode: $datasource.XA"},
 }
 
-// open rewrites sql.Open with one of seata-go's drivers.
+// open rewrites a call of sql.Open to datasource.Open if the call names one of seata-go's drivers.
 func (r *rewriter) open(n ast.Expr, stack []ast.Node) {
 	call := callOf(n, stack)
 	if call == nil || len(call.Args) != 2 {
@@ -35,6 +36,7 @@ func (r *rewriter) open(n ast.Expr, stack []ast.Node) {
 	}
 }
 
+// needsPgx adds a manual task to import the pgx driver, at most once per file.
 func (r *rewriter) needsPgx() {
 	const do = `import _ "github.com/jackc/pgx/v5/stdlib", the driver pgx, in a package of the program`
 	for _, l := range r.left {
@@ -45,7 +47,8 @@ func (r *rewriter) needsPgx() {
 	r.leave(r.file.Name, "", do)
 }
 
-// opens reports whether n is the driver's name in a sql.Open that is rewritten.
+// opens reports whether n is the driver name argument of a call to sql.Open. The method open rewrites such calls as a
+// whole.
 func (r *rewriter) opens(n ast.Node, stack []ast.Node) bool {
 	call, ok := parent(stack).(*ast.CallExpr)
 	if !ok || len(call.Args) != 2 || call.Args[0] != n {
@@ -59,7 +62,9 @@ func (r *rewriter) opens(n ast.Node, stack []ast.Node) bool {
 	return ok && target == "database/sql"
 }
 
-// driverConstant is the name of a driver. Where a framework gets it, the program registers a driver of that name.
+// driverConstant returns a rule that replaces one of seata-go's driver name constants with the string name. If the name
+// is used outside of sql.Open, for example passed to a framework, the migrated program must register a driver under
+// that name.
 func driverConstant(name string) rule {
 	return func(r *rewriter, n ast.Expr, stack []ast.Node) {
 		if r.opens(n, stack) {
@@ -72,7 +77,7 @@ func driverConstant(name string) rule {
 	}
 }
 
-// driverName handles a name that is written out.
+// driverName is like driverConstant, but handles a driver name that is written as a string literal.
 func (r *rewriter) driverName(n *ast.BasicLit, stack []ast.Node) {
 	name := strings.Trim(n.Value, "\"`")
 	if _, ok := drivers[name]; !ok || n.Kind != token.STRING || r.opens(n, stack) {
@@ -83,7 +88,8 @@ func (r *rewriter) driverName(n *ast.BasicLit, stack []ast.Node) {
 	}
 }
 
-// isRegistration reports whether a node is an argument of datasource.Register, so that the program is rewritten already.
+// isRegistration reports whether the current node is an argument of a call named Register, such as datasource.Register.
+// That means that the program has already been rewritten.
 func isRegistration(stack []ast.Node) bool {
 	call, ok := parent(stack).(*ast.CallExpr)
 	if !ok {
@@ -93,6 +99,8 @@ func isRegistration(stack []ast.Node) bool {
 	return ok && selector.Sel.Name == "Register"
 }
 
+// register arranges for a driver to be registered under name. The generated client package registers MySQL drivers. For
+// PostgreSQL it is a manual task.
 func (r *rewriter) register(n ast.Expr, name string) {
 	if drivers[name].driver == "mysql" {
 		r.drivers[name] = true
@@ -101,7 +109,8 @@ func (r *rewriter) register(n ast.Expr, name string) {
 	r.leave(n, name, "register the driver under this name when the program starts: datasource.Register")
 }
 
-// logs rewrites a line for seata-go's log to one of log/slog.
+// logs returns a rule that rewrites a call of seata-go's logger to log/slog. For example, log.Infof("n=%d", n) becomes
+// slog.Info(fmt.Sprintf("n=%d", n)).
 func logs(level string) rule {
 	return func(r *rewriter, n ast.Expr, stack []ast.Node) {
 		call := callOf(n, stack)
@@ -123,7 +132,8 @@ func logs(level string) rule {
 	}
 }
 
-// logsAndEnds is for Fatalf and Panicf. A text that is no constant is no format.
+// logsAndEnds returns a rule that rewrites Fatalf or Panicf to the standard log package. A single argument that is not
+// a constant is not treated as a format, so the call then becomes Fatal or Panic.
 func logsAndEnds(name string) rule {
 	return func(r *rewriter, n ast.Expr, stack []ast.Node) {
 		if call := callOf(n, stack); call != nil && len(call.Args) == 1 {
@@ -136,7 +146,8 @@ func logsAndEnds(name string) rule {
 	}
 }
 
-// isPlain reports whether an argument is a text that is logged as it is.
+// isPlain reports whether the argument n is a string that can be passed to slog as it is, without fmt.Sprint or
+// fmt.Sprintf. format is true if n is a format string.
 func (r *rewriter) isPlain(n ast.Expr, format bool) bool {
 	text, constant := r.textOf(n)
 	basic, ok := r.typeOf(n).Underlying().(*types.Basic)

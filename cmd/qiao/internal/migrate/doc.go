@@ -1,10 +1,11 @@
-// Package migrate rewrites programs that use seata-go, so that they use this SDK.
+// Package migrate implements "qiao migrate", which rewrites programs that use seata-go so that they use Qiao's SDK. It
+// finds the uses of seata-go in a directory tree of Go modules, replaces those that have a counterpart, and lists the
+// rest as manual tasks. Start with [New], which returns a [Plan]. The replacements are in rules.go.
 //
-// Its job is to find the calls of seata-go in a tree of Go modules, replace those that have a counterpart, and tell
-// what a person has to do about the others.
+// Files are edited as text, at positions taken from the syntax tree. That preserves comments, formatting, line endings
+// and byte-order marks.
 //
-// Files are edited as text, at the places that the syntax tree gives, so that comments,
-// formatting, line ends and byte-order marks stay. Types come from go/types, which sees the
-// source of the tree, and small declarations of seata-go in stubs.txtar in place of its modules:
-// nothing is compiled or downloaded, and a program that does not compile is rewritten, too.
+// Type information comes from go/types. The type checker sees the tree's source code and, in place of seata-go's
+// modules, the small stub declarations in stubs.txtar. Nothing is compiled or downloaded, and even a program that does
+// not compile can be rewritten.
 package migrate

@@ -9,13 +9,15 @@ import (
 	"strings"
 )
 
-// The package that keeps the client of a program that is rewritten. seata-go's functions find the client by
-// themselves, ours are methods of one.
+// The holder is a package, internal/qiaoclient, that is generated in each migrated module to hold the program's client.
+// It is needed because seata-go's functions use an implicit global client, whereas their counterparts in Qiao are
+// methods of a client.
 const (
 	holderName = "qiaoclient"
 	holderPath = "$module/internal/" + holderName
 )
 
+// holderText is the template of the holder package.
 const holderText = `// Package qiaoclient keeps this program's client of the transaction coordinator. qiao migrate wrote it, since
 // the functions of seata-go find their client by themselves. It is a part of the program: change it as you like.
 package qiaoclient
@@ -66,7 +68,8 @@ func current() *client.Client {
 }
 `
 
-// holder writes the package for a module whose frameworks open databases by these names of drivers.
+// holder returns the source code of the holder package. names are the driver names that it must register, because
+// frameworks in the module open databases by these names.
 func holder(names map[string]bool) []byte {
 	imports, source, register := "", "", ""
 	if len(names) > 0 {
@@ -81,7 +84,7 @@ func holder(names map[string]bool) []byte {
 	text := strings.NewReplacer("$imports", imports, "$datasource", source, "$register", register).Replace(holderText)
 	formatted, err := format.Source([]byte(text))
 	if err != nil {
-		panic(err) // the text is our own
+		panic(err) // the template is part of this package, so this is a bug
 	}
 	return formatted
 }

@@ -18,10 +18,11 @@ import (
 
 const ownModule = "github.com/qiao-tx/qiao"
 
-// packages are those that new code names. holder is the package that keeps the program's client.
+// packages lists the packages that replacement code may refer to. An edit writes a key with a dollar sign, as in
+// "$tm.Options". The key "holder" is the generated package that holds the program's client.
 var packages = map[string]struct {
 	path string
-	// names are those by which it is imported, the first that is free.
+	// names are the candidate import names. The first name that is not taken in the file is used.
 	names []string
 }{
 	"tm":         {ownModule + "/tm", []string{"tm", "qiaotm"}},
@@ -39,10 +40,11 @@ var packages = map[string]struct {
 	"os":         {"os", []string{"os", "stdos"}},
 }
 
-// named is a package in the text of an edit.
+// named matches a package placeholder, such as $tm, in the text of an edit.
 var named = regexp.MustCompile(`\$(\w+)`)
 
-// finish returns the file's new text.
+// finish resolves the package placeholders, updates the imports, applies all edits, and returns the file's new text. It
+// formats the result only if the original was gofmt-formatted.
 func (r *rewriter) finish() ([]byte, error) {
 	gone := r.unused()
 	if len(r.edits) == 0 && !slices.Contains(slices.Collect(maps.Values(gone)), true) {
@@ -64,14 +66,14 @@ func (r *rewriter) finish() ([]byte, error) {
 	return text, err
 }
 
-// replaced reports whether an edit takes the place of a node.
+// replaced reports whether an edit replaces the whole node.
 func (r *rewriter) replaced(n ast.Node) bool {
 	start, end := r.tok.Offset(n.Pos()), r.tok.Offset(n.End())
 	return slices.ContainsFunc(r.edits, func(e edit) bool { return e.start <= start && end <= e.end })
 }
 
-// unused finds the imports that nothing names when the edits are made, though something did, and those of seata-go
-// that are there for their effect.
+// unused returns the imports to remove. These are the imports that the edits leave without any use, and blank imports
+// of seata-go. If it cannot determine whether a dot import is still needed, it adds a manual task.
 func (r *rewriter) unused() map[*ast.ImportSpec]bool {
 	lost, used, dotted := map[string]int{}, map[string]int{}, map[string]int{}
 	unknown := false
@@ -105,16 +107,16 @@ func (r *rewriter) unused() map[*ast.ImportSpec]bool {
 	return gone
 }
 
-// forEffect reports whether an import only makes seata-go register drivers and the like. The program registers ours
-// by the same names.
+// forEffect reports whether spec is a blank import of a seata-go package. Such an import only makes seata-go register
+// drivers and the like. It can be removed, because the migrated program registers Qiao's drivers under the same names.
 func forEffect(spec *ast.ImportSpec) bool {
 	target, err := strconv.Unquote(spec.Path.Value)
 	_, old := seataPackage(target)
 	return err == nil && old && spec.Name != nil && spec.Name.Name == "_"
 }
 
-// eachName calls f for the names in the file that are not those of members: with the path, if it is that
-// of an imported package.
+// eachName calls f for each identifier in the file, except those after the dot of a selector. If the identifier is a
+// package qualifier, target is the package's import path. Otherwise target is "".
 func (r *rewriter) eachName(f func(id *ast.Ident, target string)) {
 	var look func(n ast.Node) bool
 	look = func(n ast.Node) bool {
@@ -138,6 +140,7 @@ func (r *rewriter) eachName(f func(id *ast.Ident, target string)) {
 	ast.Inspect(r.file, look)
 }
 
+// count counts one use of the package target, in lost if an edit replaces the use, and otherwise in used.
 func count(replaced bool, target string, lost, used map[string]int) {
 	if replaced {
 		lost[target]++
@@ -146,7 +149,8 @@ func count(replaced bool, target string, lost, used map[string]int) {
 	used[target]++
 }
 
-// chooseNames gives a name to each package that the edits name, and returns the imports that they need.
+// chooseNames picks an import name for each package placeholder in the edits. It returns the names by placeholder, and
+// the import lines that must be added.
 func (r *rewriter) chooseNames(gone map[*ast.ImportSpec]bool) (names map[string]string, added []string) {
 	names = map[string]string{}
 	for _, e := range r.edits {
@@ -177,7 +181,7 @@ func (r *rewriter) chooseNames(gone map[*ast.ImportSpec]bool) (names map[string]
 	return names, added
 }
 
-// takenNames are all names that the file gives a meaning of its own.
+// takenNames returns the identifiers that already have a meaning in the file, and so cannot be used as import names.
 func (r *rewriter) takenNames(gone map[*ast.ImportSpec]bool) map[string]bool {
 	taken := map[string]bool{}
 	if r.pkg != nil {
@@ -203,7 +207,8 @@ func (r *rewriter) takenNames(gone map[*ast.ImportSpec]bool) map[string]bool {
 	return taken
 }
 
-// importedAs is the name of a package that the file imports and will go on to import.
+// importedAs returns the name under which the file imports target. It returns "" if there is no such named import, or
+// if the import is being removed.
 func (r *rewriter) importedAs(target string, gone map[*ast.ImportSpec]bool) string {
 	for _, spec := range r.file.Imports {
 		if spec.Path.Value != strconv.Quote(target) || gone[spec] {
@@ -219,7 +224,8 @@ func (r *rewriter) importedAs(target string, gone map[*ast.ImportSpec]bool) stri
 	return ""
 }
 
-// baseName guesses what a package is called: the last part of its path that is not a version.
+// baseName guesses a package's name from its import path. It returns the last element that is not a version, such as
+// "pgx" for "github.com/jackc/pgx/v5".
 func baseName(target string) string {
 	base := path.Base(target)
 	if len(base) > 1 && base[0] == 'v' && strings.Trim(base[1:], "0123456789") == "" {
@@ -228,9 +234,10 @@ func baseName(target string) string {
 	return base
 }
 
-// changeImports takes out the imports that are gone and puts the new ones in their places, or beside others of their kind.
+// changeImports removes the imports in gone and adds the import lines in added. It keeps standard library imports and
+// other imports in separate groups.
 func (r *rewriter) changeImports(gone map[*ast.ImportSpec]bool, added []string) {
-	lines := map[bool][]string{} // by whether the package is of the standard library
+	lines := map[bool][]string{} // the key is true for the standard library
 	for _, line := range added {
 		lines[r.isStandard(line)] = append(lines[r.isStandard(line)], line)
 	}
@@ -258,15 +265,16 @@ func (r *rewriter) changeImports(gone map[*ast.ImportSpec]bool, added []string) 
 	}
 }
 
-// isStandard reports whether the package of an import is of the standard library.
+// isStandard reports whether an import line refers to a standard library package.
 func (r *rewriter) isStandard(importLine string) bool {
 	target := strings.TrimSuffix(importLine[strings.IndexByte(importLine, '"')+1:], `"`)
 	first, _, _ := strings.Cut(target, "/")
 	return !strings.Contains(first, ".") && target != r.module.path && !strings.HasPrefix(target, r.module.path+"/")
 }
 
-// addImports puts lines in the place of an import of their kind that goes, or behind one that stays. An
-// import whose place is used is taken out of gone.
+// addImports inserts import lines of one group: the standard library if standard is true, and otherwise all other
+// packages. The lines preferably replace an import of the same group that is being removed, and otherwise follow an
+// import that stays. A replaced import is deleted from gone, so that it is not removed a second time.
 func (r *rewriter) addImports(lines []string, standard bool, gone map[*ast.ImportSpec]bool) {
 	var going, goingOther, staying, stayingOther *ast.ImportSpec
 	for _, spec := range r.file.Imports {
@@ -300,7 +308,7 @@ func (r *rewriter) addImports(lines []string, standard bool, gone map[*ast.Impor
 	}
 }
 
-// block is the declaration of an import, if it is one with parentheses.
+// block returns the parenthesized import declaration that contains spec, or nil if spec is not in parentheses.
 func (r *rewriter) block(spec *ast.ImportSpec) *ast.GenDecl {
 	for _, declaration := range r.file.Decls {
 		if d, ok := declaration.(*ast.GenDecl); ok && d.Lparen.IsValid() && d.Pos() <= spec.Pos() && spec.End() <= d.End() {
@@ -310,6 +318,7 @@ func (r *rewriter) block(spec *ast.ImportSpec) *ast.GenDecl {
 	return nil
 }
 
+// importBreak returns the separator to write between the import beside and a new import.
 func (r *rewriter) importBreak(beside *ast.ImportSpec) string {
 	if r.block(beside) != nil {
 		return "\n\t"
@@ -321,7 +330,7 @@ func (r *rewriter) importLines(beside *ast.ImportSpec, lines []string) string {
 	return strings.Join(lines, r.importBreak(beside))
 }
 
-// removeLines takes the lines of an import out, with its comments.
+// removeLines deletes the lines of an import spec or declaration, including its comments.
 func (r *rewriter) removeLines(n ast.Node) {
 	start, end := r.tok.Offset(n.Pos()), r.tok.Offset(n.End())
 	if spec, ok := n.(*ast.ImportSpec); ok && spec.Doc != nil {
@@ -334,7 +343,7 @@ func (r *rewriter) removeLines(n ast.Node) {
 	}
 	rest := string(bytes.TrimSpace(r.text[end:lineEnd]))
 	if len(bytes.TrimSpace(r.text[lineStart:start])) > 0 || rest != "" && !strings.HasPrefix(rest, "//") {
-		lineStart, lineEnd = start, end // others share the line
+		lineStart, lineEnd = start, end // other code shares the line
 		if strings.HasPrefix(rest, ";") {
 			lineEnd += bytes.IndexByte(r.text[end:], ';') + 1
 		}

@@ -18,7 +18,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/bounded"
 )
 
-// File is a file that changes.
+// File holds the old and new content of a file that the migration changes or creates.
 type File struct {
 	// Name is relative to the directory of the Plan, with slashes.
 	Name string
@@ -26,17 +26,18 @@ type File struct {
 	Old, New []byte
 }
 
-// Plan is what becomes of a tree. Nothing is written until Write.
+// Plan holds all changes that the migration of a directory tree would make. Nothing is written to disk until Write is
+// called.
 type Plan struct {
 	Dir   string
 	Files []File
-	// Left is what a person has to do, in the order of files and lines.
+	// Left lists the tasks that are left to the user, sorted by file and line.
 	Left []Left
-	// Next are commands that complete the change, each to be run in a module's directory.
+	// Next lists the commands, such as "go mod tidy", that the user must run afterwards in the modules' directories.
 	Next []Step
 	// Clients names the new files that open a client, with preset 2 and some of its safeguards turned off.
 	Clients []string
-	// Found reports whether the tree has anything of seata-go.
+	// Found is true if the tree uses seata-go at all.
 	Found bool
 }
 
@@ -46,15 +47,16 @@ type Step struct {
 	Command string `json:"command"`
 }
 
-// New reads the Go modules in and below dir and plans their change. version is the version of the SDK that
-// they are to require.
+// New reads the Go modules in and below dir, and plans their migration. version is the SDK version that the modules
+// will require.
 func New(dir, version string) (*Plan, error) {
 	t, err := readTree(dir)
 	if err != nil {
 		return nil, err
 	}
 	p, u := &Plan{Dir: dir}, newUniverse(t)
-	changed := map[*module]map[string]bool{} // the names of drivers that the module needs
+	// changed has an entry for each module that changes, with the driver names that the module must register.
+	changed := map[*module]map[string]bool{}
 	var configured []string
 	for _, unit := range t.units() {
 		for _, r := range rewriteUnit(u, unit) {
@@ -95,10 +97,11 @@ func New(dir, version string) (*Plan, error) {
 	return p, nil
 }
 
-// writable reports whether a file may change: it is whole, and a person wrote it.
+// writable reports whether a file may be rewritten: it must parse without errors, and must not be generated.
 func writable(r *rewriter) bool { return r.broken == nil && !ast.IsGenerated(r.file) }
 
-// take adds what became of a file, and returns the names of seata-go's configuration files that it has.
+// take adds a rewritten file and its manual tasks to the plan. It returns the base names of the YAML files that the
+// file's string literals mention, because these may be seata-go configuration files.
 func (p *Plan) take(r *rewriter) (configured []string, err error) {
 	concerned := len(r.edits) > 0 || len(r.left) > 0 || slices.ContainsFunc(r.file.Imports, forEffect)
 	switch {
@@ -133,7 +136,8 @@ func (p *Plan) take(r *rewriter) (configured []string, err error) {
 	return configured, nil
 }
 
-// complete adds the package that keeps the client, and the commands for a module.
+// complete adds the holder package (see holderName) and the follow-up commands for a changed module. An existing holder
+// package is never overwritten.
 func (p *Plan) complete(m *module, names map[string]bool, version string) error {
 	file := File{Name: m.holderFile(), New: holder(names)}
 	old, err := bounded.Source.ReadFile(filepath.Join(p.Dir, file.Name))
@@ -162,7 +166,7 @@ func (p *Plan) complete(m *module, names map[string]bool, version string) error 
 	return nil
 }
 
-// Diff returns the changes as git apply and patch -p1 take them, in the directory of the Plan.
+// Diff returns all changes as a unified diff, which can be applied with "git apply" or "patch -p1" in p.Dir.
 func (p *Plan) Diff() (string, error) {
 	var all strings.Builder
 	for _, f := range p.Files {
@@ -175,7 +179,7 @@ func (p *Plan) Diff() (string, error) {
 	return all.String(), nil
 }
 
-// Diff is the change of one file.
+// Diff returns the change of the file as a unified diff.
 func (f File) Diff() (string, error) {
 	diff := difflib.UnifiedDiff{A: lines(f.Old), B: lines(f.New), FromFile: "a/" + f.Name, ToFile: "b/" + f.Name, Context: 3}
 	if f.Old == nil {
@@ -184,7 +188,7 @@ func (f File) Diff() (string, error) {
 	return difflib.GetUnifiedDiffString(diff)
 }
 
-// lines splits a text behind its line ends. A last line without one is marked as in other diffs.
+// lines splits text after each newline. If the last line has no newline, it gets diff's usual marker.
 func lines(text []byte) []string {
 	if len(text) == 0 {
 		return nil

@@ -12,24 +12,26 @@ import (
 	"strings"
 )
 
-// Left is what a person has to do.
+// Left is a manual task: a place that the migration could not rewrite and has left to the user.
 type Left struct {
 	File string `json:"file"`
 	Line int    `json:"line"`
-	// What is a call, a type or a setting of seata-go; empty for a file as a whole.
+	// What names the call, type or setting of seata-go. It is empty if the task concerns the whole file.
 	What string `json:"what,omitempty"`
-	// Do says what to do.
+	// Do is the instruction for the user.
 	Do string `json:"do"`
 }
 
-// edit puts text in the place of the bytes from start to end. In text, $tm is the name by which the
-// file imports the package of that name in the table of packages.
+// edit replaces the bytes of a file from start to end with text. The text may contain placeholders such as $tm, which
+// are keys of the table packages. rewriter.finish replaces each with the name under which the file imports that
+// package.
 type edit struct {
 	start, end int
 	text       string
 }
 
-// rewriter rewrites one file.
+// rewriter collects the edits and manual tasks for one file. visit walks the syntax tree and applies the rules, and
+// finish produces the new text.
 type rewriter struct {
 	*source
 	u     *universe
@@ -38,15 +40,15 @@ type rewriter struct {
 	tok   *token.File
 	edits []edit
 	left  []Left
-	// drivers are names of seata-go's drivers that stay in use: the program must register them.
+	// drivers holds the names of seata-go drivers that stay in use. The migrated program must register them.
 	drivers map[string]bool
-	// fallsBack: the package sets the ContextWithFallback of gin's router.
+	// fallsBack is true if the package sets ContextWithFallback on gin's router.
 	fallsBack bool
-	// byName are the file's imports, for names whose meaning go/types did not find.
+	// byName maps import names to import paths. It is the fallback for identifiers that go/types could not resolve.
 	byName map[string]string
 }
 
-// rewriteUnit rewrites the files of a package.
+// rewriteUnit type-checks a package and applies the rules to its files. It returns one rewriter for each file.
 func rewriteUnit(u *universe, p *unit) (done []*rewriter) {
 	info := &types.Info{
 		Types: map[ast.Expr]types.TypeAndValue{},
@@ -88,7 +90,7 @@ func rewriteUnit(u *universe, p *unit) (done []*rewriter) {
 	return done
 }
 
-// visit looks at a node and returns whether to look into it.
+// visit applies the rules to one node, and reports whether its children should be visited too.
 func (r *rewriter) visit(n ast.Node, stack []ast.Node) bool {
 	switch n := n.(type) {
 	case *ast.ImportSpec:
@@ -115,7 +117,8 @@ func (r *rewriter) visit(n ast.Node, stack []ast.Node) bool {
 	return true
 }
 
-// name handles a name that a package exports.
+// name handles a reference n to an exported name of the package importPath. A name of seata-go is rewritten by its
+// rule, or becomes a manual task if there is no rule.
 func (r *rewriter) name(n ast.Expr, importPath, name string, stack []ast.Node) {
 	below, ok := seataPackage(importPath)
 	switch {
@@ -131,7 +134,7 @@ func (r *rewriter) name(n ast.Expr, importPath, name string, stack []ast.Node) {
 	}
 }
 
-// imported returns the path of the package that an expression names.
+// imported returns the import path of the package that n refers to. ok is false if n is not a package name.
 func (r *rewriter) imported(n ast.Expr) (target string, ok bool) {
 	id, ok := n.(*ast.Ident)
 	if !ok {
@@ -151,7 +154,8 @@ func (r *rewriter) imported(n ast.Expr) (target string, ok bool) {
 	return target, ok
 }
 
-// ident handles names of packages that are imported with a dot, keys of composite literals, and embedded fields.
+// ident handles an unqualified identifier, which may be a name from a dot import, a key in a composite literal, or an
+// embedded field.
 func (r *rewriter) ident(n *ast.Ident, stack []ast.Node) {
 	found := r.info.Uses[n]
 	if found == nil || found.Pkg() == nil {
@@ -162,12 +166,13 @@ func (r *rewriter) ident(n *ast.Ident, stack []ast.Node) {
 		return
 	}
 	if selector, ok := parent(stack).(*ast.SelectorExpr); ok && selector.Sel == n {
-		return // the selector has been handled
+		return // visit has already handled the selector
 	}
 	r.member(n, n, stack)
 }
 
-// member handles a field or method.
+// member handles a reference to a field or method, by applying memberRules or renamedTypes. sel is the member's name,
+// and n is the whole expression.
 func (r *rewriter) member(sel *ast.Ident, n ast.Expr, stack []ast.Node) {
 	found := r.info.Uses[sel]
 	if key := r.u.members[found]; key != "" {
@@ -191,10 +196,11 @@ func (r *rewriter) member(sel *ast.Ident, n ast.Expr, stack []ast.Node) {
 	}
 }
 
-// passedOn notes TCC proxies that are given to a function whose source is not here.
+// passedOn adds a manual task if call passes a TCC proxy to a function whose source is not available. The proxy's type
+// changes, and the function may not accept the new type.
 func (r *rewriter) passedOn(call *ast.CallExpr) {
 	if signature, ok := r.typeOf(call.Fun).(*types.Signature); ok && signature.Params().Len() > 0 {
-		return // of the tree, or of seata-go
+		return // the function is declared in the tree or in seata-go
 	}
 	for _, argument := range call.Args {
 		if seataType(r.typeOf(argument)) == "rm/tcc.TCCServiceProxy" {
@@ -210,7 +216,7 @@ func (r *rewriter) typeOf(n ast.Expr) types.Type {
 	return types.Typ[types.Invalid]
 }
 
-// text is the value of a constant text.
+// textOf returns the value of n if it is a constant string.
 func (r *rewriter) textOf(n ast.Expr) (text string, ok bool) {
 	value := r.info.Types[n].Value
 	if value == nil || value.Kind() != constant.String {
@@ -226,7 +232,7 @@ func parent(stack []ast.Node) ast.Node {
 	return stack[len(stack)-1]
 }
 
-// callOf returns the call whose function n is.
+// callOf returns the call expression in which n is the called function, or nil if n is not being called.
 func callOf(n ast.Expr, stack []ast.Node) *ast.CallExpr {
 	call, ok := parent(stack).(*ast.CallExpr)
 	if !ok || call.Fun != n {
@@ -235,24 +241,26 @@ func callOf(n ast.Expr, stack []ast.Node) *ast.CallExpr {
 	return call
 }
 
-// replace puts text in the place of a node.
+// replace adds an edit that replaces the node n with text.
 func (r *rewriter) replace(n ast.Node, text string) { r.between(n.Pos(), n.End(), text) }
 
 func (r *rewriter) insert(at token.Pos, text string) { r.between(at, at, text) }
 
+// between adds an edit that replaces the source from start to end with text.
 func (r *rewriter) between(start, end token.Pos, text string) {
 	r.edits = append(r.edits, edit{r.tok.Offset(start), r.tok.Offset(end), text})
 }
 
-// leave tells a person what to do about a node.
+// leave adds a manual task at the line of n.
 func (r *rewriter) leave(n ast.Node, what, do string) {
 	r.left = append(r.left, Left{File: r.source.name, Line: r.line(n.Pos()), What: what, Do: do})
 }
 
-// line is that of the file, whatever its //line comments say.
+// line returns the physical line number of a position, ignoring //line directives.
 func (r *rewriter) line(at token.Pos) int { return r.tok.PositionFor(at, false).Line }
 
-// context is the context that a new call gets: that of the function around it, if there is one.
+// context returns the expression to pass as the context of a new call: ctx if a context variable of that name is in
+// scope, and otherwise context.Background().
 func (r *rewriter) context(at token.Pos) string {
 	if r.pkg != nil {
 		if scope := r.pkg.Scope().Innermost(at); scope != nil {
@@ -265,7 +273,7 @@ func (r *rewriter) context(at token.Pos) string {
 	return "$context.Background()"
 }
 
-// apply returns the text with the edits, which must not overlap.
+// apply returns text with the edits applied. It returns an error if two edits overlap.
 func apply(text []byte, edits []edit) ([]byte, error) {
 	slices.SortStableFunc(edits, func(a, b edit) int { return cmp.Or(cmp.Compare(a.start, b.start), cmp.Compare(a.end, b.end)) })
 	var b strings.Builder

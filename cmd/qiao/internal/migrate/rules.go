@@ -5,11 +5,12 @@ import (
 	"strings"
 )
 
-// rule rewrites the place n at which a name of seata-go stands. stack has the nodes around it.
+// rule rewrites one use n of a name from seata-go. stack holds the ancestors of n, outermost first.
 type rule func(r *rewriter, n ast.Expr, stack []ast.Node)
 
-// rules says what becomes of the names that seata-go's packages export. docs/from-seata-go.md shows
-// calls beside what they become, and a test compares the two.
+// rules maps the exported names of seata-go to their rules. A key is the package's path below pkg/, a dot, and the
+// name. docs/from-seata-go.md shows calls before and after the migration, and a test checks those examples against
+// these rules.
 //
 //tidy:long a table
 var rules = map[string]rule{
@@ -68,7 +69,7 @@ var rules = map[string]rule{
 	"util/log.Panicf": logsAndEnds("Panic"),
 }
 
-// memberRules say what becomes of fields and methods. Those that are not here stay.
+// memberRules holds the rules for fields and methods. Members without a rule are left unchanged.
 var memberRules = map[string]rule{
 	"tm.BusinessActionContext.Xid":           renamed("XID"),
 	"tm.BusinessActionContext.BranchId":      renamed("BranchID"),
@@ -80,10 +81,12 @@ var memberRules = map[string]rule{
 	"rm/tcc.TCCServiceProxy.Prepare":         prepare,
 }
 
-// renamedTypes are the names that embedded fields get with their types.
+// renamedTypes maps seata-go types to the names of their replacements. An embedded field is named after its type, so
+// references to the field must be renamed too.
 var renamedTypes = map[string]string{"rm/tcc.TCCServiceProxy": "ServiceHandle"}
 
-// advice is for names without a rule, by the package or a directory above it.
+// advice holds the instructions for names that have no rule. The first entry whose prefix matches the package's path
+// applies.
 var advice = []struct{ prefix, do string }{
 	{"saga", "Seata's state machines run in package saga: see docs/saga.md"},
 	{"integration/dubbo", "register the filters of package client/dubbo: see docs/dubbo.md"},
@@ -102,12 +105,12 @@ func adviceOn(pkg string) string {
 	panic("the last prefix is empty")
 }
 
-// becomes puts an expression in the name's place.
+// becomes returns a rule that replaces the name with text.
 func becomes(text string) rule {
 	return func(r *rewriter, n ast.Expr, _ []ast.Node) { r.replace(n, text) }
 }
 
-// callBecomes puts an expression in the place of a call without arguments.
+// callBecomes returns a rule that replaces a whole call, which has no arguments, with text.
 func callBecomes(text string) rule {
 	return func(r *rewriter, n ast.Expr, stack []ast.Node) {
 		if call := callOf(n, stack); call != nil {
@@ -118,7 +121,7 @@ func callBecomes(text string) rule {
 	}
 }
 
-// byHand leaves the place to a person.
+// byHand returns a rule that changes nothing, and adds a manual task with the instruction do.
 func byHand(do string) rule {
 	return func(r *rewriter, n ast.Expr, _ []ast.Node) { r.leave(n, string(r.written(n)), do) }
 }
@@ -132,16 +135,18 @@ func renamed(name string) rule {
 	}
 }
 
-// asValue is for a function that is not called but passed on, while its counterpart has other parameters.
+// asValue adds a manual task for a function that is used as a value and not called. It cannot be replaced
+// automatically, because its counterpart has different parameters.
 func (r *rewriter) asValue(n ast.Expr) {
 	r.leave(n, string(r.written(n)), "its counterpart has other parameters: wrap it in a function of your own")
 }
 
-// written is the source of a node.
+// written returns the source text of a node.
 func (r *rewriter) written(n ast.Node) []byte {
 	return r.text[r.tok.Offset(n.Pos()):r.tok.Offset(n.End())]
 }
 
+// withGlobalTx rewrites tm.WithGlobalTx to Manager.Run, which takes its options by value and not by pointer.
 func withGlobalTx(r *rewriter, n ast.Expr, stack []ast.Node) {
 	call := callOf(n, stack)
 	if call == nil || len(call.Args) != 3 {
@@ -157,6 +162,7 @@ func withGlobalTx(r *rewriter, n ast.Expr, stack []ast.Node) {
 	}
 }
 
+// isGlobalTx rewrites tm.IsGlobalTx(ctx) to xid.FromContext(ctx) != "".
 func isGlobalTx(r *rewriter, n ast.Expr, stack []ast.Node) {
 	call := callOf(n, stack)
 	if call == nil {
@@ -165,7 +171,7 @@ func isGlobalTx(r *rewriter, n ast.Expr, stack []ast.Node) {
 	}
 	before, after := "", ` != ""`
 	switch around := stack[max(0, len(stack)-2)].(type) {
-	case *ast.UnaryExpr: // there is but one for a bool
+	case *ast.UnaryExpr: // the only unary operator for a bool is !
 		r.between(around.Pos(), call.Pos(), "")
 		after = ` == ""`
 	case *ast.BinaryExpr:
@@ -185,7 +191,8 @@ func newTCCServiceProxy(r *rewriter, n ast.Expr, stack []ast.Node) {
 	r.insert(call.Args[0].Pos(), r.context(n.Pos())+", $holder.RM(), ")
 }
 
-// prepare drops the first result of a TCC proxy's Prepare: here its error alone says whether it succeeded.
+// prepare adapts a call of a TCC proxy's Prepare method. In seata-go the method returns a value and an error. In Qiao
+// it returns only an error, so the first result must be dropped or replaced.
 func prepare(r *rewriter, n ast.Expr, stack []ast.Node) {
 	call := callOf(n, stack)
 	if call == nil {
@@ -208,6 +215,8 @@ func prepare(r *rewriter, n ast.Expr, stack []ast.Node) {
 	}
 }
 
+// noLockRetry removes a lock retry field from a GtxConfig literal, and adds a manual task that names the equivalent
+// setting.
 func noLockRetry(r *rewriter, n ast.Expr, stack []ast.Node) {
 	const do = "datasource.Config.LockWait says how long a statement waits for rows"
 	r.leave(n, "tm.GtxConfig."+nameOf(n), do)
@@ -236,10 +245,12 @@ func nameOf(n ast.Expr) string {
 	return n.(*ast.Ident).Name
 }
 
-// ginFallback is the name of what is left where the router is out of sight.
+// ginFallback is the Left.What of the task to set ContextWithFallback, which is added if ginMiddleware cannot find the
+// router. rewriteUnit removes these tasks if the package sets the field elsewhere.
 const ginFallback = "integration/gin.TransactionMiddleware"
 
-// ginMiddleware also has the router give handlers the request's context, which has the transaction.
+// ginMiddleware replaces seata-go's gin middleware with Qiao's. It also sets ContextWithFallback on the router, so that
+// a handler's *gin.Context exposes the request's context, which carries the transaction.
 func ginMiddleware(r *rewriter, n ast.Expr, stack []ast.Node) {
 	call := callOf(n, stack)
 	if call == nil {
@@ -264,7 +275,7 @@ func ginMiddleware(r *rewriter, n ast.Expr, stack []ast.Node) {
 	r.leave(n, ginFallback, "set ContextWithFallback of gin's router, or have the handlers pass c.Request.Context() on: a *gin.Context has no transaction otherwise")
 }
 
-// indent is the white space before a statement.
+// indent returns the indentation of the line on which n starts.
 func (r *rewriter) indent(n ast.Node) string {
 	line := r.text[r.tok.Offset(r.tok.LineStart(r.line(n.Pos()))):r.tok.Offset(n.Pos())]
 	return string(line[:len(line)-len(strings.TrimLeft(string(line), " \t"))])

@@ -12,7 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/bounded"
 )
 
-// settingRules are settings of a seatago.yml that client.FromFile does not take, with the value that needs nothing.
+// settingRules lists the settings of seatago.yml that client.FromFile does not apply. A setting whose value differs
+// from needsNothing causes a manual task with the instruction do.
 var settingRules = []struct{ key, needsNothing, do string }{
 	{"registry.type", "file", "client.FromFile says which package finds the coordinators: set Resolver in internal/qiaoclient"},
 	{"service.disable-global-transaction", "false", "not read: without global transactions, call the function itself"},
@@ -23,10 +24,12 @@ var settingRules = []struct{ key, needsNothing, do string }{
 	{"tcc.fence.log-table-name", "tcc_fence_log", "give fence.New the name of the table"},
 }
 
-// settingsLimit is the size of the largest YAML file that is read.
+// settingsLimit is the maximum size of a YAML file, in bytes. Larger files are skipped.
 const settingsLimit = 1 << 20
 
-// leftInSettings reads the configuration files of seata-go, of which the program names some.
+// leftInSettings returns the manual tasks for the tree's YAML files. It applies settingRules to seata-go's
+// configuration files: seatago.yml, seatago.yaml, and the files in names, which the program mentions. It searches all
+// YAML files for seata-go's Dubbo filter.
 func (t *tree) leftInSettings(names []string) (left []Left, err error) {
 	for _, name := range t.settings {
 		info, err := os.Stat(filepath.Join(t.dir, name))
@@ -60,7 +63,7 @@ func (t *tree) leftInSettings(names []string) (left []Left, err error) {
 	return left, nil
 }
 
-// find returns the value under a key with dots, or nil.
+// find returns the YAML node at a dotted key such as "seata.registry.type", or nil.
 func find(node *yaml.Node, key string) *yaml.Node {
 	if node.Kind == yaml.DocumentNode && len(node.Content) > 0 {
 		node = node.Content[0]

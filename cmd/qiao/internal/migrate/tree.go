@@ -20,19 +20,19 @@ import (
 	"github.com/qiao-tx/qiao/internal/bounded"
 )
 
-// tree is what there is to rewrite below a directory.
+// tree holds the Go modules, Go files and YAML files found in the directory that is being migrated.
 type tree struct {
 	dir     string
 	fset    *token.FileSet
 	modules []*module
 	sources []*source
-	// settings are the names of YAML files.
+	// settings holds the paths of the YAML files, relative to dir.
 	settings []string
 }
 
 // module is a Go module of the tree.
 type module struct {
-	dir, path string // dir is relative to the tree, "." for its top
+	dir, path string // dir is relative to the tree, and "." for its root
 	vendored  bool
 }
 
@@ -41,19 +41,21 @@ type source struct {
 	name   string // relative to the tree, with slashes
 	module *module
 	form   form
-	// text is what was parsed, without what form has.
+	// text is the file's content as it was parsed, after textOf has normalized it.
 	text []byte
 	file *ast.File
-	// broken is the parser's complaint.
+	// broken is the syntax error, if the file has any.
 	broken error
 }
 
-// form is how the bytes of a file differ from the text that Go's tools write.
+// form records whether a file has a byte-order mark and CRLF line endings, which Go's tools do not write. They are
+// removed before the file is edited, and restored afterwards.
 type form struct{ mark, crlf bool }
 
 var byteOrderMark = []byte("\xef\xbb\xbf")
 
-// textOf takes the form off. Files with line ends of both kinds keep them: their text is what they are.
+// textOf removes the byte-order mark, converts CRLF to LF, and returns the text with its original form. Mixed line
+// endings are left unchanged.
 func textOf(data []byte) ([]byte, form) {
 	var f form
 	data, f.mark = bytes.CutPrefix(data, byteOrderMark)
@@ -65,6 +67,7 @@ func textOf(data []byte) ([]byte, form) {
 	return data, f
 }
 
+// bytes reverses textOf.
 func (f form) bytes(text []byte) []byte {
 	if f.crlf {
 		text = bytes.ReplaceAll(text, []byte("\n"), []byte("\r\n"))
@@ -75,7 +78,8 @@ func (f form) bytes(text []byte) []byte {
 	return text
 }
 
-// readTree reads the source below dir, without what Go's tools pass over, and vendored packages.
+// readTree reads the modules and files below dir. It skips vendor, node_modules, and the directories that Go's tools
+// ignore.
 func readTree(dir string) (*tree, error) {
 	t := &tree{dir: dir, fset: token.NewFileSet()}
 	var files []string
@@ -131,7 +135,8 @@ func (t *tree) addModule(dir string) error {
 	return nil
 }
 
-// noModule says where the module is.
+// noModule returns the error for a tree without a go.mod. If a parent directory has a go.mod, the error names that
+// directory.
 func (t *tree) noModule() error {
 	dir, err := filepath.Abs(t.dir)
 	if err != nil {
@@ -147,7 +152,7 @@ func (t *tree) noModule() error {
 	}
 }
 
-// moduleOf is the innermost module of a file.
+// moduleOf returns the innermost module that contains the named file, or nil.
 func (t *tree) moduleOf(name string) (found *module) {
 	for _, m := range t.modules {
 		if m.dir == "." || strings.HasPrefix(name, m.dir+"/") {
@@ -177,7 +182,7 @@ func (t *tree) addSource(name string) error {
 	return nil
 }
 
-// importPath is the path by which others import the file's package.
+// importPath returns the import path of the file's package.
 func (s *source) importPath() string {
 	dir := path.Dir(s.name)
 	if s.module.dir != "." {
@@ -186,7 +191,7 @@ func (s *source) importPath() string {
 	return path.Join(s.module.path, dir)
 }
 
-// imports are the paths that the file imports.
+// imports returns the paths that the file imports.
 func (s *source) imports() (paths []string) {
 	for _, spec := range s.file.Imports {
 		if p, err := strconv.Unquote(spec.Path.Value); err == nil {
@@ -196,14 +201,16 @@ func (s *source) imports() (paths []string) {
 	return paths
 }
 
-// unit is a package as it is compiled for its tests, or one of the tests' own.
+// unit is a set of files that are type-checked together: a package with its internal tests, or an external test
+// package.
 type unit struct {
 	path    string
 	sources []*source
 }
 
-// units are the packages that can have to do with seata-go: those that import it, and those that
-// import such a package, whose values may have its types.
+// units returns the packages that may need rewriting. These are the packages that import seata-go or contain a string
+// that starts with "seata-", such as a driver name. Packages that import them, directly or indirectly, are included
+// too, because they may handle values of seata-go's types.
 func (t *tree) units() []*unit {
 	byKey := map[string]*unit{}
 	var all []*unit

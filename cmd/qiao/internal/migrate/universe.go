@@ -14,7 +14,7 @@ import (
 //go:embed stubs.txtar
 var stubText []byte
 
-// stubs has the declarations by package.
+// stubs maps a package's path to the source of its stub declarations. Packages of seata-go have the prefix "seata/".
 var stubs = func() map[string]string {
 	byPath := map[string]string{}
 	for _, f := range txtar.Parse(stubText).Files {
@@ -23,14 +23,15 @@ var stubs = func() map[string]string {
 	return byPath
 }()
 
-// seataRoots are the directories of seata-go's packages, in all its versions.
+// seataRoots are the import path prefixes of all versions of seata-go.
 var seataRoots = []string{
 	"seata.apache.org/seata-go/v2/",
 	"seata.apache.org/seata-go/",
 	"github.com/seata/seata-go/",
 }
 
-// seataPackage returns the path of a package of seata-go below its directory pkg.
+// seataPackage reports whether importPath belongs to seata-go. If so, below is the package's path below pkg/, such as
+// "rm/tcc".
 func seataPackage(importPath string) (below string, ok bool) {
 	for _, root := range seataRoots {
 		if below, ok := strings.CutPrefix(importPath, root); ok {
@@ -40,12 +41,14 @@ func seataPackage(importPath string) (below string, ok bool) {
 	return "", false
 }
 
-// universe finds packages for go/types, as far as there is source for them.
+// universe is the types.Importer for the migration. It loads packages from the stubs and from the tree's source files.
+// All other packages stay unknown.
 type universe struct {
 	tree *tree
-	// known has nil for a package that is being checked.
+	// known caches packages by import path. The entry is nil while a package is being checked, and for a package
+	// without source.
 	known map[string]*types.Package
-	// members names the fields and methods of seata-go's types: tm.GtxConfig.Name.
+	// members maps the fields and methods of seata-go's types to their qualified names, such as "tm.GtxConfig.Name".
 	members map[types.Object]string
 }
 
@@ -55,7 +58,7 @@ func newUniverse(t *tree) *universe {
 
 var errUnknown = errors.New("there is no source of this package")
 
-// Import is what go/types asks. After an error it goes on without the package.
+// Import implements types.Importer. After an error, go/types continues without the package.
 func (u *universe) Import(importPath string) (*types.Package, error) {
 	if p, ok := u.known[importPath]; ok {
 		if p == nil {
@@ -76,7 +79,7 @@ func (u *universe) Import(importPath string) (*types.Package, error) {
 	return p, nil
 }
 
-// source returns the files of a package, and who finds what they import.
+// source returns the files of a package, and the importer to use for their imports.
 func (u *universe) source(importPath string) ([]*ast.File, types.Importer) {
 	key := importPath
 	below, seata := seataPackage(importPath)
@@ -86,7 +89,7 @@ func (u *universe) source(importPath string) ([]*ast.File, types.Importer) {
 	if text, ok := stubs[key]; ok {
 		file, err := parser.ParseFile(u.tree.fset, key, text, 0)
 		if err != nil {
-			panic(err) // the text is our own
+			panic(err) // the stubs are part of this package, so this is a bug
 		}
 		return []*ast.File{file}, stubImporter{u, strings.TrimSuffix(importPath, below)}
 	}
@@ -99,7 +102,8 @@ func (u *universe) source(importPath string) ([]*ast.File, types.Importer) {
 	return files, u
 }
 
-// stubImporter finds the packages that a declaration of seata-go imports, in the same version.
+// stubImporter resolves the imports of a stub. It maps the prefix "seata/" to root, so that stubs import each other
+// within the same version of seata-go.
 type stubImporter struct {
 	u    *universe
 	root string
@@ -112,19 +116,20 @@ func (i stubImporter) Import(importPath string) (*types.Package, error) {
 	return i.u.Import(importPath)
 }
 
-// check finds the types of a package. With info it looks into functions, too.
+// check type-checks a package, ignoring errors. Function bodies are checked only if info is not nil.
 func (u *universe) check(importPath string, files []*ast.File, from types.Importer, info *types.Info) *types.Package {
 	cfg := types.Config{
 		Importer:                 from,
 		FakeImportC:              true,
 		IgnoreFuncBodies:         info == nil,
 		DisableUnusedImportCheck: true,
-		Error:                    func(error) {}, // what is missing has no type, and that is expected
+		Error:                    func(error) {}, // errors are expected, because packages are missing
 	}
 	p, _ := cfg.Check(importPath, u.tree.fset, files, info)
 	return p
 }
 
+// nameMembers adds the fields and methods of a seata-go package to u.members.
 func (u *universe) nameMembers(below string, p *types.Package) {
 	for _, name := range p.Scope().Names() {
 		declared, ok := p.Scope().Lookup(name).(*types.TypeName)
@@ -144,7 +149,8 @@ func (u *universe) nameMembers(below string, p *types.Package) {
 	}
 }
 
-// seataType names the type of seata-go that t is or points to, as in tm.GtxConfig.
+// seataType returns the name of the seata-go type that t is or points to, such as "tm.GtxConfig". It returns "" for all
+// other types.
 func seataType(t types.Type) string {
 	if pointer, ok := t.(*types.Pointer); ok {
 		t = pointer.Elem()

@@ -12,10 +12,11 @@ import (
 	"github.com/qiao-tx/qiao/internal/bounded"
 )
 
-// ErrNotCommitted says that there is no commit to return to.
+// ErrNotCommitted means that the files are not committed to git, so the migration could not be reverted.
 var ErrNotCommitted = errors.New("no commit has the files as they are now")
 
-// CheckCommitted returns an ErrNotCommitted unless git has everything below dir in a commit.
+// CheckCommitted returns an error that wraps ErrNotCommitted unless dir is in a git repository and has no uncommitted
+// changes.
 func CheckCommitted(ctx context.Context, dir string) error {
 	cmd := exec.CommandContext(ctx, "git", "-C", dir, "status", "--porcelain", "--", ".")
 	var complaint bytes.Buffer
@@ -30,12 +31,14 @@ func CheckCommitted(ctx context.Context, dir string) error {
 	return nil
 }
 
-// Write writes all files or none. A file that has changed since it was read is an error.
+// Write writes either all files of the plan or none. It first writes temporary files, and then renames them into place.
+// If a rename fails, it restores the files that it has already replaced. Write fails if a file has changed since it was
+// read.
 func (p *Plan) Write() (err error) {
 	var drafts, written []string
 	defer func() {
 		for _, draft := range drafts {
-			_ = os.Remove(draft) // those in place are gone
+			_ = os.Remove(draft) // fails harmlessly if the draft was renamed
 		}
 		if err != nil {
 			err = errors.Join(err, p.restore(len(written)))
@@ -57,7 +60,7 @@ func (p *Plan) Write() (err error) {
 	return nil
 }
 
-// draft writes the new file beside its place.
+// draft writes the new content to a temporary file in the target's directory, and returns that file's name.
 func (f File) draft(dir string) (name string, err error) {
 	target := filepath.Join(dir, f.Name)
 	mode := os.FileMode(0o644)
@@ -88,7 +91,7 @@ func (f File) draft(dir string) (name string, err error) {
 	return draft.Name(), nil
 }
 
-// restore puts the first n files back.
+// restore undoes the writing of the plan's first n files.
 func (p *Plan) restore(n int) (err error) {
 	for _, f := range p.Files[:n] {
 		target := filepath.Join(p.Dir, f.Name)

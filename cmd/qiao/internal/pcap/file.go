@@ -11,28 +11,29 @@ import (
 
 // Errors of this package.
 var (
-	// ErrFormat: the file is neither pcap nor pcapng, or is damaged.
+	// ErrFormat means that the file is neither pcap nor pcapng, or is damaged.
 	ErrFormat = errors.New("damaged capture file")
-	// ErrLink: the packets were captured on a kind of link that is not read here.
+	// ErrLink means that the packets were captured on an unsupported link type.
 	ErrLink = errors.New("unsupported kind of link")
 )
 
-// maxPacket is the longest packet that is believed; tcpdump cuts at 256 KiB.
+// maxPacket is the largest accepted packet length. A greater length means that the file is damaged, since tcpdump
+// truncates packets at 256 KiB.
 const maxPacket = 1 << 20
 
 // packet is one captured packet.
 type packet struct {
 	at   time.Time
 	link uint32
-	data []byte // holds until the next packet is read
+	data []byte // valid only until the next packet is read
 }
 
-// file reads packets one by one; next ends with io.EOF.
+// file reads the packets of a capture file. next returns io.EOF after the last packet.
 type file interface {
 	next() (packet, error)
 }
 
-// IsFile reports whether b, the first 4 bytes of something, begin a capture file.
+// IsFile reports whether b starts with the 4-byte magic number of a pcap or pcapng file.
 func IsFile(b []byte) bool {
 	if len(b) < 4 {
 		return false
@@ -53,7 +54,7 @@ func openFile(r io.Reader) (file, error) {
 	return openClassic(in)
 }
 
-// classicFile is a pcap file: a header and packets.
+// classicFile reads the original pcap format: a file header followed by packets.
 type classicFile struct {
 	in    io.Reader
 	order binary.ByteOrder
@@ -62,7 +63,8 @@ type classicFile struct {
 	data  []byte
 }
 
-// classicOrder reads the magic number of a pcap file.
+// classicOrder decodes the magic number of a pcap file. It returns the file's byte order, and whether timestamps are in
+// nanoseconds rather than microseconds.
 func classicOrder(magic []byte) (order binary.ByteOrder, nano bool, err error) {
 	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
 		switch order.Uint32(magic) {
@@ -84,7 +86,7 @@ func openClassic(in io.Reader) (*classicFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The upper bits of the link type hold other things.
+	// The link type is the lower 16 bits of its field. The upper bits hold other information.
 	return &classicFile{in: in, order: order, nano: nano, link: order.Uint32(header[20:]) & 0xffff}, nil
 }
 
@@ -105,7 +107,8 @@ func (f *classicFile) next() (packet, error) {
 	return packet{time.Unix(int64(seconds), int64(fraction)), f.link, data}, err
 }
 
-// endOf is io.EOF at the end of the file, and an error within one of its parts.
+// endOf translates an error of io.ReadFull. A clean end of the file stays io.EOF. An end in the middle of the named
+// part becomes ErrFormat.
 func endOf(err error, part string) error {
 	if errors.Is(err, io.EOF) {
 		return io.EOF
@@ -116,7 +119,7 @@ func endOf(err error, part string) error {
 	return err
 }
 
-// readPart reads n bytes into the memory of buf.
+// readPart reads exactly n bytes. It reuses the memory of *buf, and grows it if necessary.
 func readPart(in io.Reader, buf *[]byte, n int) ([]byte, error) {
 	if cap(*buf) < n {
 		*buf = make([]byte, n)

@@ -9,37 +9,38 @@ import (
 	"time"
 )
 
-// Limits of what may wait for a segment that is missing. Beyond them it counts
-// as never captured.
+// These constants limit the number and total size of the segments that a flow buffers while an earlier segment is
+// missing. Beyond either limit, the missing segment is assumed not to have been captured.
 const (
 	maxWaiting      = 1024
 	maxWaitingBytes = 16 << 20
 )
 
-// Data is the next bytes of one direction of a connection.
+// Data is the next piece of the byte stream in one direction of a connection.
 type Data struct {
 	At       time.Time
 	From, To netip.AddrPort
-	// Start: a connection begins, with these bytes if there are any.
+	// Start is true if this is the first Data of a connection whose beginning was captured. Bytes may be empty.
 	Start bool
-	// Gap: bytes before these were not captured, Missing of them if that is known.
-	Gap     bool
+	// Gap is true if bytes before this piece were not captured.
+	Gap bool
+	// Missing is the number of those bytes, if it is known.
 	Missing int64
-	// Bytes hold until the next Data.
+	// Bytes is the payload. It is valid only until the next Data is emitted.
 	Bytes []byte
-	// End: nothing follows.
+	// End is true if this is the last Data in this direction.
 	End bool
 }
 
-// Counts of what a file holds.
+// Counts holds the numbers of packets in a capture file.
 type Counts struct {
-	// Packets in all, and those of them that are no TCP over IP, or fragments.
+	// Packets is the total. Other is the number of skipped packets, which are IP fragments or not TCP over IP.
 	Packets, Other int
 }
 
-// Read hands out the bytes of all TCP connections of a capture file, those of
-// each direction in order. The error wraps ErrFormat or ErrLink, or is r's; what
-// was read before it has been handed out.
+// Read reads a capture file and calls emit with the bytes of all its TCP connections. The bytes of each direction are
+// emitted in order. An error wraps ErrFormat or ErrLink, or comes from r. All data read before an error is still
+// emitted.
 func Read(r io.Reader, emit func(Data)) (Counts, error) {
 	a := assembler{emit: emit, flows: make(map[direction]*flow)}
 	defer a.finish()
@@ -76,25 +77,26 @@ func Read(r io.Reader, emit func(Data)) (Counts, error) {
 
 type direction struct{ from, to netip.AddrPort }
 
-// assembler puts segments in order.
+// assembler reassembles TCP segments into one ordered byte stream for each flow.
 type assembler struct {
 	counts Counts
 	emit   func(Data)
 	flows  map[direction]*flow
-	order  []*flow // as they began
+	order  []*flow // open flows, oldest first
 }
 
-// flow is one direction of a connection that is open.
+// flow is the reassembly state of one direction of an open connection.
 type flow struct {
 	direction
-	at      time.Time // of the last segment
-	started bool      // its next Data is not its first
-	syn     bool      // its beginning was captured
-	next    uint32    // the sequence number that is wanted
-	cut     int64     // bytes before next that are missing
+	at      time.Time // time of the latest segment
+	started bool      // a Data has been emitted
+	syn     bool      // the SYN was captured
+	next    uint32    // next expected sequence number
+	cut     int64     // number of missing bytes just before next
+	// gap is true if the next Data follows missing bytes.
 	gap     bool
-	waiting []segment // later ones, by sequence number
-	bytes   int       // of waiting
+	waiting []segment // out-of-order segments, sorted by sequence number
+	bytes   int       // total payload size of waiting
 }
 
 func (a *assembler) add(s segment) {
@@ -108,7 +110,7 @@ func (a *assembler) add(s segment) {
 		f.syn = true
 	}
 	if s.syn {
-		s.seq++ // it counts as a byte
+		s.seq++ // a SYN consumes one sequence number
 	}
 	if f == nil {
 		if len(s.data) == 0 {
@@ -136,7 +138,8 @@ func (a *assembler) begin(key direction, next uint32) *flow {
 	return f
 }
 
-// take hands out what is new in a segment that continues the flow.
+// take emits the payload of a segment that starts at or before f.next. It drops retransmitted bytes that were already
+// emitted.
 func (a *assembler) take(f *flow, s segment) {
 	old := int(f.next - s.seq)
 	whole := len(s.data) + s.cut
@@ -152,18 +155,19 @@ func (a *assembler) take(f *flow, s segment) {
 	}
 }
 
+// hand emits b as the flow's next Data.
 func (a *assembler) hand(f *flow, b []byte, end bool) {
 	d := Data{At: f.at, From: f.from, To: f.to, Bytes: b, End: end}
 	d.Start = f.syn && !f.started
 	d.Gap, d.Missing = f.gap, f.cut
-	if !f.syn && !f.started { // nobody knows what came before
+	if !f.syn && !f.started { // the capture began in mid-connection
 		d.Gap = true
 	}
 	f.started, f.gap, f.cut = true, false, 0
 	a.emit(d)
 }
 
-// wait keeps a segment that is ahead of the flow.
+// wait buffers a segment that arrived out of order. If the buffer exceeds its limits, it gives up on the missing bytes.
 func (a *assembler) wait(f *flow, s segment) {
 	s.data = bytes.Clone(s.data)
 	at, _ := slices.BinarySearchFunc(f.waiting, s, func(a, b segment) int { return int(int32(a.seq - b.seq)) })
@@ -175,7 +179,7 @@ func (a *assembler) wait(f *flow, s segment) {
 	}
 }
 
-// catchUp takes the waiting segments whose turn it is.
+// catchUp emits the buffered segments that no longer have a gap before them.
 func (a *assembler) catchUp(f *flow) {
 	for len(f.waiting) > 0 && int32(f.waiting[0].seq-f.next) <= 0 {
 		s := f.waiting[0]
@@ -185,13 +189,14 @@ func (a *assembler) catchUp(f *flow) {
 	}
 }
 
-// skip gives up the bytes before the first waiting segment.
+// skip gives up on the missing bytes before the first buffered segment, and records the gap.
 func (a *assembler) skip(f *flow) {
 	first := f.waiting[0].seq
 	f.gap, f.cut = true, f.cut+int64(first-f.next)
 	f.next = first
 }
 
+// end emits the flow's buffered segments and a final Data, and removes the flow.
 func (a *assembler) end(f *flow) {
 	for len(f.waiting) > 0 {
 		a.skip(f)

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Blocks of a pcapng file that matter here; others are passed over.
+// These are the pcapng block types that this package reads. All other blocks are skipped.
 const (
 	sectionHeader        = 0x0a0d0d0a // the same in both byte orders
 	interfaceDescription = 1
@@ -16,21 +16,21 @@ const (
 	enhancedPacket       = 6
 )
 
-// maxInterfaces bounds what a file can make us remember.
+// maxInterfaces limits the memory that a file's interface descriptions can use.
 const maxInterfaces = 1 << 12
 
-// ngFile is a pcapng file: blocks, of which some describe interfaces and some
-// are packets.
+// ngFile reads the pcapng format. A file is a sequence of blocks, of which some describe interfaces and some contain
+// packets.
 type ngFile struct {
 	in         io.Reader
 	order      binary.ByteOrder
-	interfaces []ngInterface // of this section
+	interfaces []ngInterface // of the current section
 	data       []byte
 }
 
 type ngInterface struct {
 	link uint32
-	// perSecond is how many ticks of a timestamp are a second.
+	// perSecond is the number of timestamp ticks in a second.
 	perSecond float64
 }
 
@@ -57,7 +57,8 @@ func (f *ngFile) next() (packet, error) {
 	}
 }
 
-// block reads one block: its kind and what is between its two lengths.
+// block reads one block. It returns the block's type and its body, which lies between the leading and the trailing
+// length field.
 func (f *ngFile) block() (kind uint32, body []byte, err error) {
 	var header [8]byte
 	if _, err := io.ReadFull(f.in, header[:]); err != nil {
@@ -73,7 +74,8 @@ func (f *ngFile) block() (kind uint32, body []byte, err error) {
 	return f.order.Uint32(header[:]), body, err
 }
 
-// section begins a section, which may have another byte order.
+// section reads the rest of a section header block. Each section has its own byte order and interfaces, so the raw
+// length field can only be decoded here.
 func (f *ngFile) section(length []byte) (uint32, []byte, error) {
 	var magic [4]byte
 	if _, err := io.ReadFull(f.in, magic[:]); err != nil {
@@ -92,7 +94,8 @@ func (f *ngFile) section(length []byte) (uint32, []byte, error) {
 	return sectionHeader, body, err
 }
 
-// rest reads a block of which some bytes were read.
+// rest reads the remainder of a block whose total size is length and whose first read bytes have been consumed. It
+// drops the trailing length field.
 func (f *ngFile) rest(length, read uint32) ([]byte, error) {
 	if length < read+4 || length%4 != 0 || length > maxPacket {
 		return nil, fmt.Errorf("%w: a block of %d bytes", ErrFormat, length)
@@ -104,6 +107,7 @@ func (f *ngFile) rest(length, read uint32) ([]byte, error) {
 	return b[:len(b)-4], nil
 }
 
+// describe parses an interface description block.
 func (f *ngFile) describe(body []byte) error {
 	if len(body) < 8 || len(f.interfaces) == maxInterfaces {
 		return fmt.Errorf("%w: an interface of %d bytes, after %d others", ErrFormat, len(body), len(f.interfaces))
@@ -124,7 +128,8 @@ func (f *ngFile) describe(body []byte) error {
 	return nil
 }
 
-// resolution is a power of 10, or of 2 when the highest bit is set.
+// resolution decodes the if_tsresol option into ticks per second. The value is an exponent of 10, or of 2 if its
+// highest bit is set.
 func resolution(b byte) float64 {
 	if b&0x80 != 0 {
 		return math.Pow(2, float64(b&0x7f))
@@ -132,6 +137,7 @@ func resolution(b byte) float64 {
 	return math.Pow10(int(b))
 }
 
+// enhanced parses an enhanced packet block.
 func (f *ngFile) enhanced(body []byte) (packet, error) {
 	if len(body) < 20 || int64(f.order.Uint32(body)) >= int64(len(f.interfaces)) {
 		return packet{}, fmt.Errorf("%w: a packet of an interface that is not described", ErrFormat)
@@ -145,7 +151,7 @@ func (f *ngFile) enhanced(body []byte) (packet, error) {
 	return packet{timeOf(ticks, of.perSecond), of.link, body[20 : 20+n]}, nil
 }
 
-// timeOf is exact to the microsecond, which is what a float holds.
+// timeOf converts a timestamp to a time. It rounds to microseconds, because a float64 is not more precise than that.
 func timeOf(ticks uint64, perSecond float64) time.Time {
 	seconds, fraction := math.Modf(float64(ticks) / perSecond)
 	return time.Unix(int64(seconds), int64(math.Round(fraction*1e6))*1000)

@@ -15,11 +15,11 @@ type segment struct {
 	syn      bool
 	fin, rst bool
 	data     []byte
-	// cut is how many bytes of it were not captured.
+	// cut is the number of payload bytes that the capture truncated.
 	cut int
 }
 
-// Kinds of links (https://www.tcpdump.org/linktypes.html).
+// Link-layer header types (https://www.tcpdump.org/linktypes.html).
 const (
 	linkNull     = 0
 	linkEthernet = 1
@@ -31,7 +31,7 @@ const (
 	linkCooked2  = 276
 )
 
-// Kinds of what a link carries.
+// EtherTypes, and the IP protocol number of TCP.
 const (
 	etherIPv4 = 0x0800
 	etherIPv6 = 0x86dd
@@ -40,13 +40,13 @@ const (
 	protoTCP  = 6
 )
 
-// network takes the header of the link off a packet. Whether IPv4 or IPv6
-// follows is told by its first byte. Anything else is nil.
+// network strips the link-layer header and returns the IP packet, or nil if the link carries another protocol. The
+// caller distinguishes IPv4 from IPv6 by the first byte.
 func network(link uint32, b []byte) ([]byte, error) {
 	switch link {
 	case linkEthernet:
 		return afterEther(b, 12)
-	case linkNull, linkLoop: // an address family, whose numbers differ by system
+	case linkNull, linkLoop: // The header is an address family. It is ignored, because its values differ between systems.
 		return after(b, 4), nil
 	case linkRaw, linkIPv4, linkIPv6, 12, 14:
 		return b, nil
@@ -61,7 +61,8 @@ func network(link uint32, b []byte) ([]byte, error) {
 	return nil, fmt.Errorf("%w: %d; capture on Ethernet, loopback or \"any\"", ErrLink, link)
 }
 
-// afterEther returns what follows the protocol number at offset at.
+// afterEther returns the IP packet that follows the EtherType at offset at, skipping VLAN tags. It returns nil for
+// other protocols.
 func afterEther(b []byte, at int) ([]byte, error) {
 	for len(b) >= at+2 {
 		kind := binary.BigEndian.Uint16(b[at:])
@@ -85,7 +86,8 @@ func after(b []byte, n int) []byte {
 	return b[n:]
 }
 
-// internet is an IP packet without its header.
+// internet is a parsed IP packet. data is its payload, and cut is the number of payload bytes that the capture
+// truncated.
 type internet struct {
 	from, to netip.Addr
 	protocol byte
@@ -93,7 +95,7 @@ type internet struct {
 	cut      int
 }
 
-// parseIP reads an IP packet; ok is false for what is none, and for fragments.
+// parseIP parses an IPv4 or IPv6 packet. ok is false if b is not a valid IP packet, or is a fragment.
 func parseIP(b []byte) (p internet, ok bool) {
 	if len(b) == 0 {
 		return p, false
@@ -129,7 +131,7 @@ func parseIPv6(b []byte) (p internet, ok bool) {
 	p = internet{from: netip.AddrFrom16([16]byte(b[8:])), to: netip.AddrFrom16([16]byte(b[24:])), protocol: b[6]}
 	length := int(binary.BigEndian.Uint16(b[4:]))
 	rest, whole := b[40:], length
-	for p.protocol == 0 || p.protocol == 43 || p.protocol == 60 { // options and routing
+	for p.protocol == 0 || p.protocol == 43 || p.protocol == 60 { // skip option and routing headers
 		if len(rest) < 8 {
 			return p, false
 		}
@@ -142,8 +144,9 @@ func parseIPv6(b []byte) (p internet, ok bool) {
 	return p.limit(rest, length, whole == 0)
 }
 
-// limit cuts off padding, and notes what was not captured. A network card that
-// splits packets itself leaves the length 0.
+// limit sets the payload to the first length bytes of b, which removes padding, and records how many bytes were not
+// captured. byCard is true if the IP header's length is 0, which happens when the network card does the segmentation.
+// All of b is then the payload.
 func (p internet) limit(b []byte, length int, byCard bool) (internet, bool) {
 	switch {
 	case byCard:
@@ -156,7 +159,7 @@ func (p internet) limit(b []byte, length int, byCard bool) (internet, bool) {
 	return p, true
 }
 
-// parseTCP reads the segment of a packet; ok is false for what is none.
+// parseTCP parses the TCP segment in an IP packet. ok is false if the packet has no valid segment.
 func parseTCP(p internet, at time.Time) (s segment, ok bool) {
 	b := p.data
 	if p.protocol != protoTCP || len(b) < 20 {

@@ -1,4 +1,6 @@
-// Package settings reloads a running server's settings when its file or its configuration centre changes.
+// Package settings reloads a running server's settings when its configuration file or its configuration centre changes.
+// It also creates the server's logger, whose level is one of those settings. The qiao command calls [Watch] before it
+// starts the server.
 package settings
 
 import (
@@ -20,23 +22,27 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// watcher holds a server's current settings.
+// watcher holds a server's current settings, and passes changes on to the running server.
 type watcher struct {
-	follower centre.Follower // of the centre, if there is one
+	follower centre.Follower // watches the configuration centre, if there is one
 	log      *slog.Logger
 	level    slog.LevelVar
 
 	mu      sync.Mutex
-	sources config.Sources // with what the centre had last
+	sources config.Sources // includes the centre's latest settings
+	// started holds the settings with which the server started.
 	started config.Config
-	loaded  *config.Loaded
-	// broken is why the server could not start with what the file says now, or nil.
+	// loaded holds the latest valid settings.
+	loaded *config.Loaded
+	// broken is the error from the latest reload of the file, or nil. While it is set, a restart of the server would
+	// fail.
 	broken error
-	change func(daemon.Change) // nil before the server runs
+	change func(daemon.Change) // passes new settings to the server; nil until it runs
 }
 
-// Watch creates the logger and sets the hooks in parts that reload the settings. If *loaded names a configuration
-// centre, Watch replaces it with settings that include the centre's. done closes the connection to the centre.
+// Watch creates the server's logger, and sets the hooks in parts that reload the settings. If *loaded names a
+// configuration centre, Watch reads the centre and replaces *loaded with the merged settings. The caller must call done
+// to close the connection to the centre.
 func Watch(ctx context.Context, sources config.Sources, loaded **config.Loaded, parts *daemon.Parts) (log *slog.Logger, done func(), err error) {
 	w := &watcher{sources: sources, loaded: *loaded, started: (*loaded).Config}
 	done = func() {}
@@ -60,10 +66,10 @@ func Watch(ctx context.Context, sources config.Sources, loaded **config.Loaded, 
 	}
 	*loaded, w.started = w.loaded, w.loaded.Config
 	w.log, err = NewLogger(&w.loaded.Config, &w.level)
-	return w.log, func() { _ = closeCentre() }, err // nobody waits for the centre any more
+	return w.log, func() { _ = closeCentre() }, err // a close error does not matter at shutdown
 }
 
-// applyCentre applies the centre's settings.
+// applyCentre reloads the configuration with new settings from the centre.
 func (w *watcher) applyCentre(settings map[string]string) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -83,7 +89,8 @@ func (w *watcher) reloadFile() {
 	w.broken = err
 }
 
-// load reads all sources again, which preserves their precedence. The caller holds mu.
+// load rereads all sources, so that their order of precedence is preserved. If the server is running, load logs the
+// changes and passes the new settings to it. The caller must hold w.mu.
 func (w *watcher) load(sources config.Sources) error {
 	next, err := config.Load(sources)
 	if err != nil {
@@ -129,7 +136,9 @@ func (w *watcher) follow(ctx context.Context, change func(daemon.Change)) {
 	if w.follower.Source == nil {
 		return
 	}
-	if err := os.MkdirAll(w.started.Data, 0o700); err != nil { // a store elsewhere does not need it
+	if err := os.MkdirAll(w.started.Data, 0o700); err != nil {
+		// The follower saves a copy of the centre's settings in the data directory. Failure is not fatal, because a
+		// server with an external store does not need the directory.
 		w.log.Debug("the directory data cannot be made", "error", err)
 	}
 	w.follower.Run(ctx)
@@ -161,7 +170,8 @@ func (w *watcher) warnings() (all []operator.Warning) {
 	return all
 }
 
-// NewLogger creates a server's logger, and sets level, through which the caller can change its level later.
+// NewLogger creates a server's logger. It sets level from cfg, and the caller can change the log level later through
+// level.
 func NewLogger(cfg *config.Config, level *slog.LevelVar) (*slog.Logger, error) {
 	if err := level.UnmarshalText([]byte(cfg.LogLevel)); err != nil {
 		return nil, fmt.Errorf("log.level: %w", err)

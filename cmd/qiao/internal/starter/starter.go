@@ -1,7 +1,7 @@
-// Package starter writes the beginning of a service: a Go module that compiles and
-// whose test runs a global transaction.
+// Package starter generates a starter project for "qiao new": a Go module with a small service that compiles, and a
+// test that runs a global transaction.
 //
-// Its job is to check what is asked for, fill the templates, put the module in its place as a whole or not at all.
+// [Write] validates the options, renders the templates, and creates either the whole module or nothing.
 package starter
 
 import (
@@ -22,44 +22,41 @@ import (
 //go:embed templates
 var templates embed.FS
 
-// ErrNotEmpty: the directory to write to has something in it.
+// ErrNotEmpty means that the target directory already contains files.
 var ErrNotEmpty = errors.New("is there already and not empty")
 
-// ErrInvalid: a field of Options is not as its comment says.
+// ErrInvalid means that a field of Options has an invalid value.
 var ErrInvalid = errors.New("invalid")
 
-// Options say what to write.
+// Options describes the project to generate.
 type Options struct {
-	// Name is the service's: lower-case letters, digits and hyphens, the first a
-	// letter.
+	// Name is the service's name. It consists of lower-case letters, digits and hyphens, and starts with a letter.
 	Name string
-	// RPC is how services call each other, one of RPCs.
+	// RPC is the framework through which services call each other. It must be one of RPCs.
 	RPC string
-	// Mode is how the database takes part, one of Modes.
+	// Mode is the transaction mode of the service's database. It must be one of Modes.
 	Mode string
-	// Module is the Go module's path. Default "example.com/" and Name.
+	// Module is the Go module's path. The default is "example.com/" followed by Name.
 	Module string
-	// Dir is where to write: a directory that is empty or not there. Default Name.
+	// Dir is the target directory, which must be empty or not exist. The default is Name.
 	Dir string
-	// Version is Qiao's, as a Go module.
+	// Version is the version of Qiao's Go module that the project requires.
 	Version string
-	// Replace is a directory with Qiao's source, which is used in place of
-	// Version. Optional.
+	// Replace optionally names a directory with Qiao's source code, which go.mod then uses in place of Version.
 	Replace string
 }
 
-// RPCs are the frameworks that can carry the calls.
+// RPCs returns the valid values of Options.RPC.
 func RPCs() []string { return []string{"dubbo", "triple", "grpc", "http"} }
 
-// Modes are the modes in which the database can take part.
+// Modes returns the valid values of Options.Mode.
 func Modes() []string { return []string{"at", "tcc"} }
 
-// sources names the template of every file of a starter, but for those below
-// bankpb, which only gRPC has.
+// sources maps each generated file to its template. It omits the files below bankpb, which only gRPC projects have.
 func (o Options) sources() map[string]string {
 	rpc := o.RPC
 	if o.dubbo() {
-		rpc = "dubbo" // and triple, which differs in a few words
+		rpc = "dubbo" // Triple shares Dubbo's template
 	}
 	return map[string]string{
 		"go.mod": "go.mod", ".gitignore": "gitignore", "README.md": "README.md",
@@ -76,10 +73,10 @@ var (
 	moduleForm = regexp.MustCompile(`^[A-Za-z0-9][\w.~-]*(/[A-Za-z0-9_][\w.~-]*)*$`)
 )
 
-// ownModule is the module that a starter requires, so it cannot have that name.
+// ownModule is Qiao's module path. A generated project requires that module, so it cannot use the path itself.
 const ownModule = "github.com/qiao-tx/qiao"
 
-// maxName is the longest name: it becomes a part of resource ids.
+// maxName is the maximum length of Options.Name. It is limited because the name becomes part of resource ids.
 const maxName = 40
 
 func (o Options) check() error {
@@ -112,9 +109,9 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// Write writes a starter and returns its directory and its files, sorted. An error
-// wraps ErrInvalid or ErrNotEmpty, or is the file system's; nothing is written then.
-// The module's go.sum is for go mod tidy to write.
+// Write generates a project, and returns its directory and the sorted names of its files. An error wraps ErrInvalid or
+// ErrNotEmpty, or comes from the file system. Nothing is written if there is an error. Write does not create go.sum;
+// the user must run "go mod tidy".
 func Write(o Options) (dir string, files []string, err error) {
 	o = o.withDefaults()
 	if err := o.check(); err != nil {
@@ -137,7 +134,7 @@ func Write(o Options) (dir string, files []string, err error) {
 	return o.Dir, files, nil
 }
 
-// render returns the texts of the files by their names.
+// render returns the content of each file, by file name.
 func (o Options) render() (map[string][]byte, error) {
 	values := map[string]any{
 		"Name": o.Name, "Module": o.Module, "Program": program(o.Module), "Version": o.Version, "Replace": filepath.ToSlash(o.Replace),
@@ -163,14 +160,14 @@ func (o Options) render() (map[string][]byte, error) {
 	entries, err := fs.ReadDir(templates, "templates/bankpb")
 	for _, entry := range entries {
 		text, readErr := templates.ReadFile("templates/bankpb/" + entry.Name())
-		texts[path.Join("bankpb", strings.TrimSuffix(entry.Name(), ".tmpl"))] = text // as protoc wrote it
+		texts[path.Join("bankpb", strings.TrimSuffix(entry.Name(), ".tmpl"))] = text // protoc's output is copied verbatim
 		err = errors.Join(err, readErr)
 	}
 	return texts, err
 }
 
-// program is what go build calls the program of a module: a last element that is
-// a major version is not its name.
+// program returns the name that "go build" gives to a module's executable. It is the last element of the path that is
+// not a major version, such as "shop" for "example.com/shop/v2".
 func program(module string) string {
 	dir, name := path.Split(module)
 	if dir != "" && majorForm.MatchString(name) {
@@ -179,7 +176,7 @@ func program(module string) string {
 	return name
 }
 
-// vacant returns nil when dir is empty or not there.
+// vacant returns nil if dir is empty or does not exist.
 func vacant(dir string) error {
 	entries, err := os.ReadDir(dir)
 	switch {
@@ -193,9 +190,9 @@ func vacant(dir string) error {
 	return nil
 }
 
-// place writes the files to a draft first, so that dir is there as a whole or not
-// at all. A directory that is there already keeps its owner, its mode and the links
-// to it: it may be the one that somebody stands in.
+// place writes the files to a temporary directory and then moves them to dir, so that dir gets either all files or
+// none. If dir already exists, it is filled and not replaced. It thus keeps its owner, its mode and the links to it,
+// and stays valid as a user's working directory.
 func place(dir string, texts map[string][]byte) error {
 	info, err := os.Stat(dir)
 	if err == nil && info.IsDir() {
@@ -206,14 +203,15 @@ func place(dir string, texts map[string][]byte) error {
 		return err
 	}
 	return withDraft(parent, texts, func(draft string) error {
-		if err := os.Chmod(draft, 0o755); err != nil { // MkdirTemp's is private
+		if err := os.Chmod(draft, 0o755); err != nil { // MkdirTemp creates it with mode 0700
 			return err
 		}
 		return os.Rename(draft, dir)
 	})
 }
 
-// fill moves the files into an empty directory.
+// fill writes the files into an existing empty directory. If it fails, it removes the files that it has already moved
+// there.
 func fill(dir string, texts map[string][]byte) error {
 	return withDraft(dir, texts, func(draft string) (err error) {
 		entries, err := os.ReadDir(draft)
@@ -232,8 +230,8 @@ func fill(dir string, texts map[string][]byte) error {
 	})
 }
 
-// withDraft writes the files to a new directory in parent and calls use, which may
-// move it; what is left of it then goes.
+// withDraft writes the files to a new temporary directory in parent, and calls use with that directory. use may move
+// the directory or its contents. Anything that remains is deleted afterwards.
 func withDraft(parent string, texts map[string][]byte, use func(draft string) error) (err error) {
 	draft, err := os.MkdirTemp(parent, ".qiao-new-")
 	if err != nil {

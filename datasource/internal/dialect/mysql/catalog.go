@@ -17,7 +17,7 @@ import (
 
 func (d *Dialect) IsTemporary(ctx context.Context, s dialect.Session, schemaName, table string) (bool, error) {
 	rows, err := s.Query(ctx, "SHOW CREATE TABLE "+d.QuoteTable(schemaName, table))
-	// If the table does not exist, looking it up gives the better error.
+	// Ignore the error. If the table does not exist, the later lookup reports a better one.
 	return err == nil && strings.HasPrefix(dialect.Text(rows[0][1]), "CREATE TEMPORARY"), nil
 }
 
@@ -41,17 +41,19 @@ func (d *Dialect) Function(ctx context.Context, q meta.Queryer, scratch dialect.
 	return f, err
 }
 
-// probeWait bounds hiddenWrites, which may wait for a migration that waits for the caller's local transaction.
+// probeWait is the timeout for hiddenWrites. Its query may wait for a migration that in turn waits for the caller's
+// local transaction.
 const probeWait = 15 * time.Second
 
-// hiddenWrites reports whether a function whose text is hidden may change rows. Before a statement runs, the server
-// opens all tables that its functions could use, and a read-only transaction fails if one is opened for writing. The
-// function itself does not run.
+// hiddenWrites reports whether a function whose source is hidden from the user may change rows. It finds out without
+// running the function, by selecting it with WHERE FALSE in a read-only transaction. Before a statement runs, the
+// server opens all tables that its functions could use, and a read-only transaction fails if a table is opened for
+// writing.
 func (d *Dialect) hiddenWrites(ctx context.Context, q meta.Queryer, scratch dialect.Scratch, call sqlparse.Call) (bool, error) {
 	rows, err := q.Query(ctx, `SELECT specific_schema FROM information_schema.parameters
 		WHERE routine_type = 'FUNCTION' AND specific_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND specific_name = ?`,
 		call.Schema, call.Name)
-	if err != nil || len(rows) == 0 { // there is a row for the result, and one for each parameter
+	if err != nil || len(rows) == 0 { // there is one row for the function's result, and one for each parameter
 		return true, err
 	}
 	name := d.QuoteTable(dialect.Text(rows[0][0]), call.Name)

@@ -15,7 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// cast is a conversion that is left to the server. Its SQL has uses placeholders, all for arg.
+// cast is a conversion that the server has to compute. sql is the expression, and uses is its number of placeholders,
+// each of which takes arg. column names the target column, for error messages.
 type cast struct {
 	sql    string
 	arg    any
@@ -23,11 +24,12 @@ type cast struct {
 	column string
 }
 
-// number matches the texts that are numbers without a warning.
+// number matches the texts that MySQL converts to a number without a warning.
 var number = regexp.MustCompile(`^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d{1,3})?$`)
 
-// convert returns what a column holds after v was stored in it without a warning: a value as the column's select list
-// gives it, or a cast. It returns nil if that is not certain.
+// convert predicts the value that column c holds after v is stored in it without a warning. It returns the value as the
+// column's select list would, or a cast if the server must compute it. It returns nil if the value cannot be predicted
+// with certainty.
 func convert(table *schema.Table, c schema.Column, v any) any {
 	literal, inText := v.(dialect.Literal)
 	if inText {
@@ -74,7 +76,8 @@ func convertNumber(c schema.Column, v any) any {
 			f = math.Floor(f) + math.RoundToEven((f-math.Floor(f))*unit)/unit
 		}
 		return f
-	case base == "year" && (f < 1901 || !exact.IsInt()) && v != int64(0): // two digits mean different years as text and as number
+	case base == "year" && (f < 1901 || !exact.IsInt()) && v != int64(0):
+		// a two-digit year means different years as a text and as a number
 		return nil
 	case base != "decimal" && double && math.Abs(f) >= 1<<53:
 		return nil
@@ -91,7 +94,7 @@ func convertTemporal(c schema.Column, v any) any {
 	switch v.(type) {
 	case string, []byte:
 		v = dialect.Text(v)
-	case time.Time: // the driver chooses its zone
+	case time.Time: // the driver chooses the time zone
 	default:
 		return nil
 	}
@@ -117,7 +120,7 @@ func convertString(table *schema.Table, c schema.Column, v any) any {
 		if strings.ContainsAny(text, "eIN") || text == "-0" || length > 0 && len(text) > length {
 			return nil
 		}
-	case []byte: // a driver may send it as bytes, which are not converted to the column's character set
+	case []byte: // a driver may send the value as bytes, which the server does not convert to the column's character set
 		if !image.IsBinary(c) && !isASCII(text) {
 			charset := "SELECT CHARSET(MAX(" + schema.MySQL.Quote(c.Name) + ")) FROM " + table.Quoted(schema.MySQL) + " WHERE FALSE"
 			return cast{sql: "IF((" + charset + ") LIKE 'utf8%', CAST(? AS BINARY), NULL)", arg: convertString(table, c, text), uses: 1}
@@ -152,7 +155,8 @@ func membersOf(c schema.Column) []string {
 	return strings.Split(list, "','")
 }
 
-// convertMembers may differ from the stored text in case, where the column's collation ignores that.
+// convertMembers predicts the stored value of an ENUM or SET, or returns nil. If the column's collation ignores case,
+// the result may differ from the stored text in case.
 func convertMembers(c schema.Column, v any) any {
 	members := membersOf(c)
 	position := func(text string) int {
@@ -198,11 +202,12 @@ func convertBits(c schema.Column, v any) any {
 	return bits[len(bits)-(width+7)/8:]
 }
 
-// baseType is "decimal" for "decimal(10,2) unsigned", and sizes are 10 and 2.
+// baseType returns the column's type without sizes and attributes: "decimal" for "decimal(10,2) unsigned".
 func baseType(c schema.Column) string {
 	return c.DatabaseType[:strings.IndexAny(c.DatabaseType+" ", "( ")]
 }
 
+// sizes returns the numbers in the column's type: 10 and 2 for "decimal(10,2)".
 func sizes(c schema.Column) (length, scale int) { return dialect.TypeSizes(c.DatabaseType) }
 
 func isASCII(text string) bool {

@@ -9,24 +9,25 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// Error numbers.
+// Error numbers of MySQL and MariaDB.
 const (
-	errRowChanged        = 1020 // MariaDB's innodb_snapshot_isolation
+	errRowChanged        = 1020 // raised under MariaDB's innodb_snapshot_isolation
 	errNoColumn          = 1054
 	errDuplicate         = 1062
 	errDenied            = 1142
 	errLockTimeout       = 1205
 	errLocksFull         = 1206
 	errDeadlock          = 1213
-	errNoParentHidden    = 1216 // for a user who may not see the other table
+	errNoParentHidden    = 1216 // errNoParent for a user who may not see the other table
 	errHasChildrenHidden = 1217
-	errTableChanged      = 1412 // since the transaction's snapshot
+	errTableChanged      = 1412 // the table's definition has changed since the transaction's snapshot
 	errHasChildren       = 1451
 	errNoParent          = 1452
 )
 
 func (*Dialect) Classify(err error) (class dialect.Class) {
-	if wrap.RefusedByMySQL(err) || errors.Is(err, driver.ErrBadConn) { // with which the driver says that it wrote nothing
+	if wrap.RefusedByMySQL(err) || errors.Is(err, driver.ErrBadConn) {
+		// The driver returns ErrBadConn only if it has sent nothing.
 		class = dialect.NotCommitted
 	}
 	if sqlerr.FailedCertification(err) {

@@ -14,10 +14,10 @@ import (
 
 var _ dialect.KeyFinder = (*Dialect)(nil)
 
-// GeneratedKeys relies on InnoDB giving consecutive keys to a statement whose rows are counted beforehand, in every
-// innodb_autoinc_lock_mode.
+// GeneratedKeys implements dialect.KeyFinder. It relies on InnoDB assigning consecutive keys to a statement whose
+// number of rows is known in advance, which holds in every innodb_autoinc_lock_mode.
 func (*Dialect) GeneratedKeys(ctx context.Context, s dialect.Session, reported int64, n int) (first, step int64, err error) {
-	if n == 1 { // with NO_AUTO_VALUE_ON_ZERO its key may be 0
+	if n == 1 { // with NO_AUTO_VALUE_ON_ZERO, a single row's key may be 0
 		return reported, 1, nil
 	}
 	if reported == 0 {
@@ -49,8 +49,8 @@ func (*Dialect) ZeroIsKey(ctx context.Context, s dialect.Session) (bool, error) 
 
 func (*Dialect) LastInsertID() string { return "SELECT LAST_INSERT_ID()" }
 
-// Evaluate returns hexadecimal digits behind "b" for bytes or "t" for text. The inner CONCAT converts types such as
-// MariaDB's UUID.
+// Evaluate returns a result column that encodes the expression's value in hexadecimal, with the prefix "b" for bytes or
+// "t" for text. The inner CONCAT converts types such as MariaDB's UUID to text.
 func (*Dialect) Evaluate(expression string) string {
 	return "(SELECT IF(CHARSET(v) = 'binary', CONCAT('b', HEX(v)), CONCAT('t', HEX(CONVERT(v USING utf8mb4)))) " +
 		"FROM (SELECT CONCAT(" + expression + ") AS v) AS e)"
@@ -61,7 +61,7 @@ func (*Dialect) Evaluated(c schema.Column, v any) (value any, literal string, er
 	raw, err := hex.DecodeString(digits)
 	switch {
 	case kind == 'b':
-		return raw, "CAST(X'" + digits + "' AS BINARY)", err // else it might be taken for a number
+		return raw, "CAST(X'" + digits + "' AS BINARY)", err // without the CAST, the literal might be read as a number
 	case strings.HasPrefix(c.DatabaseType, "bit"):
 		return nil, "", sqlparse.Refuse("a computed value for a column of bits, which takes a number and its text for different bits",
 			"compute it first, and pass it as an argument")

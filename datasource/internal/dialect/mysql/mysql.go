@@ -1,4 +1,9 @@
-// Package mysql is AT's dialect for MySQL and MariaDB.
+// Package mysql implements dialect.Dialect for MySQL and MariaDB. Package dialect documents the methods; the comments
+// here explain the reasons that are specific to these servers.
+//
+// Start with [Dialect.Open], which detects the server's variant and its capabilities. The phasetwo files have the SQL
+// for the undo log and the rollback. predict.go and convert.go predict the stored values of rows inserted into a table
+// without a key.
 package mysql
 
 import (
@@ -23,12 +28,15 @@ type Dialect struct {
 	tables *meta.Cache
 	caps   dialect.Capabilities
 
+	// database is the name of the data source's database.
 	database string
 	// foldsNames means that names of databases and tables are case-insensitive.
 	foldsNames bool
-	// settings are those of AT's own sessions that not every server has.
+	// settings holds the assignments for AT's internal sessions that this server accepts but not every server does.
+	// Each assignment starts with a comma.
 	settings string
-	// syncSettings make a session see all that is committed, also at other nodes.
+	// syncSettings holds the assignments that make a session see all committed transactions, including those of other
+	// cluster nodes.
 	syncSettings string
 	// timesSelects means that the server has max_execution_time.
 	timesSelects bool
@@ -36,7 +44,7 @@ type Dialect struct {
 	maxPacket int
 }
 
-// New returns the dialect of one database.
+// New returns a Dialect for one database. Call its Open method before use.
 func New(parser sqlparse.Parser) (*Dialect, error) {
 	if parser == nil {
 		return nil, errors.New("this program lacks the parser of MySQL's statements: build it without the tag qiao_no_mysql_parser")
@@ -54,13 +62,14 @@ func (d *Dialect) Capabilities() dialect.Capabilities { return d.caps }
 func (d *Dialect) Tables() *meta.Cache                { return d.tables }
 func (*Dialect) ResourceIDForm() string               { return "jdbc:mysql://host:port/database" }
 
-// insertReturns matches MariaDB from 10.5 on.
+// insertReturns matches the versions that support INSERT … RETURNING: MariaDB 10.5 and later.
 var insertReturns = regexp.MustCompile(`^(5\.5\.5-)?(10\.([5-9]|\d\d)|1[1-9]|[2-9]\d)\..*MariaDB`)
 
 func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string) (string, error) {
 	d.probeIsolation(ctx, s)
 	d.probeSync(ctx, s)
-	// ShardingSphere-Proxy answers a query that begins with DATABASE() by itself, with this column only.
+	// DATABASE() must not come first. ShardingSphere-Proxy would handle such a query itself, and return only that
+	// column.
 	rows, err := s.Query(ctx, "SELECT @@lower_case_table_names, DATABASE(), VERSION()")
 	if err != nil {
 		return "", fmt.Errorf("ask for the current database: %w", err)
@@ -72,31 +81,36 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 	d.caps.CatalogSnapshots = !strings.Contains(dialect.Text(rows[0][2]), "MariaDB")
 	d.caps.InsertReturns = insertReturns.MatchString(dialect.Text(rows[0][2]))
 
-	// A Galera node may abort a transaction between two statements of one text, report nothing, and run the rest.
-	// Servers without these features do not know the variables. The errors can be ignored here, because the caller's
-	// dialect.ProbeSession reports the transient ones.
+	// Pipelining is unsafe on Galera: a node may abort a transaction between two statements of one text, report
+	// nothing, and run the rest.
+	//
+	// Servers without these features do not know the variables below. The errors can be ignored here, because the
+	// caller's dialect.ProbeSession reports the transient ones.
 	galera, _ := dialect.QueryText(ctx, s, "SELECT @@wsrep_on")
 	native, _ := dialect.QueryText(ctx, s, "SELECT @@innodb_native_foreign_keys")
 	d.caps.Pipelining, d.caps.ReplaceKeepsReferences = galera != "1", native == "0"
 	d.caps.XA = galera != "1"
-	// A group with a single primary counts too: a new primary may take writes while it applies those of the former one.
+	// This includes a group with a single primary, because a new primary may accept writes while it still applies the
+	// former primary's writes.
 	group, _ := dialect.QueryText(ctx, s, "SELECT @@group_replication_group_name")
 	d.caps.SavepointsHideAborts = group != ""
-	product, _ := dialect.QueryText(ctx, s, "select @@version_comment limit 1") // the spelling that proxies answer themselves
+	// Proxies recognize exactly this spelling, and reply with their own name.
+	product, _ := dialect.QueryText(ctx, s, "select @@version_comment limit 1")
 	imitation := dialect.ImitatesMySQL(product + dialect.Text(rows[0][2]))
 	d.caps.OneTrip = d.caps.Pipelining && !imitation
 	d.caps.CountChecks = d.caps.OneTrip
-	if !imitation { // which may accept a setting, and fail later statements for it
+	if !imitation { // An imitation may accept a setting, and then fail later statements because of it.
 		d.probeTimeLimits(ctx, s)
 	}
-	// MySQL 9.6.0 runs cascades above InnoDB, and can crash in one after such a read of the referring table.
+	// MySQL 9.6.0 runs cascades in the SQL layer instead of in InnoDB. It can crash in a cascade after a UNION lookup
+	// on the referring table.
 	d.caps.UnionLookups = native != "0"
 	d.caps.CountsCascades = native == "0"
 	return resourceID, nil
 }
 
 func (*Dialect) Fingerprint(ctx context.Context, s dialect.Session) dialect.Fingerprint {
-	// A copy of a server's files differs from the original only in its host name.
+	// The host name is included because it is the only difference between a server and a copy of its files.
 	return dialect.Fingerprint{Server: dialect.HashAnswer(ctx, s,
 		"SELECT CONCAT_WS(' ', @@hostname, @@port, @@datadir, table_schema, UNIX_TIMESTAMP(create_time)) "+
 			"FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = 'undo_log' AND create_time IS NOT NULL")}

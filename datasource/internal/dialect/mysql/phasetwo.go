@@ -8,10 +8,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// strictMode keeps 0 in an AUTO_INCREMENT column, and lets dates such as 0000-00-00 be written back.
+// strictMode is the sql_mode of AT's internal sessions. It keeps a 0 in an AUTO_INCREMENT column, and lets dates such
+// as 0000-00-00 be written back.
 const strictMode = "'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'"
 
-// SessionSetup makes a session that takes every character and has one sql_mode, whatever the DSN says.
+// SessionSetup returns a SET statement that gives the session the character set utf8mb4 and a fixed sql_mode, whatever
+// the DSN says.
 func (d *Dialect) SessionSetup(synced bool) string {
 	const setup = "SET character_set_client = utf8mb4, character_set_connection = utf8mb4, character_set_results = utf8mb4, " +
 		"sql_mode = " + strictMode + ", sql_select_limit = 9223372036854775807, sql_safe_updates = 0"
@@ -21,8 +23,9 @@ func (d *Dialect) SessionSetup(synced bool) string {
 	return setup + d.settings
 }
 
-// probeSync finds the settings of a Galera cluster or a replication group. On a node that is behind, a rollback might
-// find a row as it was before the rollback of a later change, and skip it or call it dirty.
+// probeSync finds the settings that make reads wait for the other nodes of a Galera cluster or a replication group.
+// Without them, a rollback on a lagging node might not yet see the rollback of a later change to the same row. It would
+// then skip the row, or report it as dirty.
 func (d *Dialect) probeSync(ctx context.Context, s dialect.Session) {
 	const consistency = "@@group_replication_consistency"
 	for _, setting := range []string{
@@ -36,7 +39,7 @@ func (d *Dialect) probeSync(ctx context.Context, s dialect.Session) {
 	}
 }
 
-// RowTag is a checksum, because InnoDB hides its row IDs.
+// RowTag returns a checksum of the row's columns, because InnoDB does not expose its row IDs.
 func (d *Dialect) RowTag(table *schema.Table) string {
 	sums := "''"
 	for _, c := range table.Columns {
@@ -51,9 +54,11 @@ func (*Dialect) DeleteSome(table *schema.Table, where string, n int64) string {
 	return fmt.Sprintf("DELETE FROM %s WHERE %s LIMIT %d", table.Quoted(schema.MySQL), where, n)
 }
 
-// probeIsolation chooses READ COMMITTED, under which phase two takes no gap locks, and sees the catalogue as it is now.
-// A gap lock on undo_log would block the commits of phase one, and a side connection must tell committed rows from others.
-// A binary log of statements does not allow that level.
+// probeIsolation selects READ COMMITTED for AT's internal sessions. At that level, phase two takes no gap locks and
+// sees the current catalogue. A gap lock on undo_log would block the commits of phase one. Side connections need the
+// level too, to distinguish committed rows from uncommitted rows.
+//
+// The level is left unchanged if the server writes a statement-based binary log, which does not allow READ COMMITTED.
 func (d *Dialect) probeIsolation(ctx context.Context, s dialect.Session) {
 	if allowed, _ := dialect.QueryText(ctx, s, "SELECT NOT @@log_bin OR @@binlog_format <> 'STATEMENT'"); allowed != "1" {
 		return

@@ -15,10 +15,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
-// stagedSize is the length from which a value is worth a variable. No key is so long.
+// stagedSize is the smallest value, in bytes, that stage moves into a session variable. No key is this long.
 const stagedSize = 4096
 
-// checkRow refuses a value that no variable can hold, and a row whose statement is too long even without its values.
+// checkRow refuses a row that a rollback could not write back within max_allowed_packet. That is the case if one value
+// is too long even for a session variable, or if the statement is too long even without its values.
 func (d *Dialect) checkRow(table *schema.Table, row image.Row) error {
 	refuse := func(what string, size int) error {
 		return sqlparse.Refuse(
@@ -37,15 +38,16 @@ func (d *Dialect) checkRow(table *schema.Table, row image.Row) error {
 	if !long {
 		return nil
 	}
-	st, err := undo.Inverse(schema.MySQL, table, sqlparse.Delete, []image.Row{row}) // it spells out the numbers of JSON documents
+	// The statement can be long, because its text spells out the numbers in JSON documents.
+	st, err := undo.Inverse(schema.MySQL, table, sqlparse.Delete, []image.Row{row})
 	if len(st.SQL) > d.maxPacket*9/10 {
 		return refuse("the statement for a row", len(st.SQL))
 	}
 	return err
 }
 
-// stage moves the long arguments of a statement into variables of the session, if they might not fit into its packet.
-// release are the assignments that free them.
+// stage moves the long arguments of a statement into session variables, if the statement might not fit into one packet.
+// It returns the rewritten statement. release lists the assignments that free the variables afterwards.
 func (d *Dialect) stage(ctx context.Context, s dialect.Session, st dialect.Statement) (_ dialect.Statement, release []string, err error) {
 	size := len(st.SQL)
 	for _, arg := range st.Args {
@@ -80,7 +82,7 @@ func (d *Dialect) stage(ctx context.Context, s dialect.Session, st dialect.State
 	return dialect.Statement{SQL: text.String(), Args: args}, release, nil
 }
 
-// upload sets a variable piece by piece.
+// upload sets a session variable to value, in pieces that each fit into a packet.
 func (d *Dialect) upload(ctx context.Context, s dialect.Session, variable string, value []byte) error {
 	head := "x''"
 	for piece := range slices.Chunk(value, d.maxPayload()) {
@@ -89,7 +91,7 @@ func (d *Dialect) upload(ctx context.Context, s dialect.Session, variable string
 		}
 		head = variable
 	}
-	// CONCAT gives NULL for a result that is too long, without an error.
+	// Check the length, because CONCAT silently returns NULL if its result is too long.
 	length, err := dialect.QueryText(ctx, s, "SELECT LENGTH("+variable+")")
 	if err == nil && length != strconv.Itoa(len(value)) {
 		return fmt.Errorf("the server does not take a value of %d bytes: raise max_allowed_packet", len(value))

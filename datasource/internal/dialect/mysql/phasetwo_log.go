@@ -36,10 +36,10 @@ func (d *Dialect) OpenUndoTable(ctx context.Context, s dialect.Session) (dialect
 	return undoTable{d.maxPayload(), id}, err
 }
 
-// maxPayload is how many bytes of arguments certainly fit into a packet. A driver that writes them into the text
-// doubles what it escapes.
+// maxPayload returns how many bytes of arguments certainly fit into a packet. It is less than half of the packet,
+// because a driver that interpolates arguments doubles each byte that it escapes.
 func (d *Dialect) maxPayload() int {
-	const driverPacket = 64 << 20 // the driver's default limit, whatever the server takes
+	const driverPacket = 64 << 20 // the driver's default limit, even if the server accepts more
 	return min(d.maxPacket, driverPacket) * 2 / 5
 }
 
@@ -51,13 +51,14 @@ func (t undoTable) Insert(_ context.Context, _ dialect.Session, values []any) (d
 	if t.id == "" {
 		return dialect.Statement{SQL: "INSERT INTO undo_log (" + dialect.UndoColumns + ") VALUES (" + placeholders, Args: values}, nil
 	}
-	return dialect.Statement{ // negative IDs are nobody else's, and do not move the counter
+	return dialect.Statement{
+		// Pass a random negative ID. It cannot collide with generated IDs, and does not advance AUTO_INCREMENT.
 		SQL:  "INSERT INTO undo_log (" + t.id + ", " + dialect.UndoColumns + ") VALUES (?, " + placeholders,
 		Args: append([]any{-1 - rand.Int64N(math.MaxInt64)}, values...),
 	}, nil
 }
 
-// Where uses OR, because MariaDB scans and locks the whole table for a single tuple behind IN.
+// Where joins the keys with OR, because MariaDB scans and locks the whole table for an IN list with a single tuple.
 func (undoTable) Where(keys []dialect.UndoKey) (string, []any) {
 	const one = "(xid = ? AND branch_id = ?)"
 	return "(" + one + strings.Repeat(" OR "+one, len(keys)-1) + ")", dialect.UndoArgs(keys)

@@ -19,12 +19,14 @@ func (d *Dialect) Restoration() dialect.Restoration {
 		LossyJava: true, RetypeKeepsUnit: true, Write: d.write, CheckRow: d.checkRow, MayOverlook: mayOverlook,
 		BitTypes: []string{"bit"}, TimeTypes: []string{"date", "time", "datetime", "timestamp"},
 		Zoned: func(declared string) bool { return strings.HasPrefix(declared, "timestamp") },
-		// Without EnterUTC, times are converted in the zone of the DSN, as those of the application are.
+		// Without EnterUTC, the session converts times in the DSN's zone, as the application's sessions do.
 		LocalZone: `SELECT 1 FROM (SELECT NOW() AS t UNION SELECT NOW() - INTERVAL 6 MONTH) AS seasons
 			WHERE t <> CONVERT_TZ(t, @@time_zone, @qiao_time_zone)`,
 	}
 }
 
+// write implements Restoration.Write. It stages long arguments in session variables. If strict mode rejects a row
+// because of an invalid ENUM value, it writes the rows again without strict mode.
 func (d *Dialect) write(ctx context.Context, s dialect.Session, table *schema.Table, rows []image.Row, st dialect.Statement) (n int64, err error) {
 	const errTruncated = 1265
 	st, release, err := d.stage(ctx, s, st)
@@ -49,8 +51,8 @@ func (d *Dialect) write(ctx context.Context, s dialect.Session, table *schema.Ta
 	return n, wrap.Also(err, reset)
 }
 
-// hasInvalidEnum reports whether a row has the empty text in an ENUM without that value. MySQL stores it in place of
-// an invalid one, unless it is strict.
+// hasInvalidEnum reports whether a row has an empty string in an ENUM column that has no empty member. MySQL stores the
+// empty string in place of an invalid value when strict mode is off.
 func hasInvalidEnum(table *schema.Table, rows []image.Row) bool {
 	return slices.ContainsFunc(slices.Concat(rows...), func(f image.Field) bool {
 		c, _ := table.Column(f.Name)
@@ -59,7 +61,9 @@ func hasInvalidEnum(table *schema.Table, rows []image.Row) bool {
 	})
 }
 
-// mayOverlook lists the keys for which package meta does not always search, because that would cost too much.
+// mayOverlook reports whether key is a kind of foreign key that package meta does not always search for, because the
+// search would cost too much. That applies to keys from another database, keys to non-unique columns, and all keys in a
+// database with many tables.
 func mayOverlook(ctx context.Context, s dialect.Session, table *schema.Table, key schema.Reference) (bool, error) {
 	if key.Schema != "" || slices.ContainsFunc(key.To, func(c string) bool { return !table.IsKey(c) && !table.IsUnique(c) }) {
 		return true, nil

@@ -14,18 +14,19 @@ import (
 
 var _ dialect.RowPredictor = (*Dialect)(nil)
 
-// castsPerQuery bounds the result columns of one query.
+// castsPerQuery limits the number of result columns in one query of resolve.
 const castsPerQuery = 500
 
-// PredictRows converts most values itself, and asks the server for those whose syntax or rounding depends on the session.
+// PredictRows implements dialect.RowPredictor. It converts most values itself, and asks the server to convert the
+// values whose syntax or rounding depends on the session.
 func (d *Dialect) PredictRows(ctx context.Context, s dialect.Session, table *schema.Table, columns []schema.Column, rows [][]any) (strict bool, err error) {
 	var mode, charset any = cast{sql: "@@sql_mode"}, cast{sql: "@@character_set_client"}
 	open, ascii := []*any{&mode, &charset}, true
 	for _, row := range rows {
 		for i, c := range columns {
 			if base := baseType(c); row[i] == nil && !c.Nullable && base == "enum" {
-				row[i] = int64(1) // its implicit default
-			} else if row[i] == nil && (c.Nullable || base != "timestamp") { // which may take NULL for the time
+				row[i] = int64(1) // the implicit default of a NOT NULL ENUM is its first member
+			} else if row[i] == nil && (c.Nullable || base != "timestamp") { // a NOT NULL TIMESTAMP may replace NULL with the current time
 				continue
 			}
 			ascii = ascii && (image.IsBinary(c) || isASCII(dialect.Text(row[i])))
@@ -50,7 +51,7 @@ func (d *Dialect) PredictRows(ctx context.Context, s dialect.Session, table *sch
 	return strings.Contains(dialect.Text(mode), "STRICT_"), nil
 }
 
-// resolve replaces casts with their results.
+// resolve has the server compute the casts, and replaces each cast with its result.
 func (d *Dialect) resolve(ctx context.Context, s dialect.Session, table *schema.Table, casts []*any) error {
 	var list []string
 	var args []any
@@ -59,7 +60,7 @@ func (d *Dialect) resolve(ctx context.Context, s dialect.Session, table *schema.
 		list = append(list, k.sql)
 		args = append(args, slices.Repeat([]any{k.arg}, k.uses)...)
 	}
-	// The lock is on no table: it keeps proxies from asking a replica.
+	// FOR UPDATE locks nothing here. It only keeps proxies from sending the query to a replica.
 	result, err := s.Query(ctx, "SELECT "+strings.Join(list, ", ")+" LIMIT 1 FOR UPDATE", args...)
 	if err != nil {
 		return fmt.Errorf("convert the values for table %s: %w", table.Name, err)
@@ -77,7 +78,8 @@ func (*Dialect) SelectArgs(ctx context.Context, s dialect.Session, query dialect
 	refuse := func(what string) error {
 		return sqlparse.Refuse("an INSERT … SELECT into table "+table.Name+" that gives no primary key, with "+what, sqlparse.RemedyValues)
 	}
-	if !strings.HasSuffix(query.SQL, " LOCK IN SHARE MODE") { // alone, it might read the transaction's snapshot
+	if !strings.HasSuffix(query.SQL, " LOCK IN SHARE MODE") {
+		// Without a locking clause, the query might read the transaction's snapshot when it runs on its own.
 		return nil, refuse("a query that is no plain SELECT")
 	}
 	rows, ordered, err := dialect.SelectIntegers(ctx, s, query)
@@ -107,7 +109,8 @@ func (*Dialect) SelectArgs(ctx context.Context, s dialect.Session, query dialect
 	return rows, err
 }
 
-// Adjusted ignores notes, which are about rounding and trailing blanks, unless they may have crowded out a warning.
+// Adjusted implements dialect.RowPredictor. It ignores notes, which only concern rounding and trailing spaces, unless
+// there are so many that the server may have dropped a warning.
 func (*Dialect) Adjusted(ctx context.Context, s dialect.Session) (string, error) {
 	const keptWarnings = 64 // the smallest default of max_error_count
 	const valuesDeprecated = "1287"

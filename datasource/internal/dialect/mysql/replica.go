@@ -22,5 +22,6 @@ func (*Dialect) IsReplica(ctx context.Context, s dialect.Session) (bool, error) 
 	}), nil
 }
 
-// ReplicaRejectsLocks is false because shared locks, and all locks of privileged users, are allowed there.
+// ReplicaRejectsLocks returns false, because a replica allows shared locks, and allows privileged users to take any
+// lock.
 func (*Dialect) ReplicaRejectsLocks() bool { return false }

@@ -27,8 +27,8 @@ func (*Dialect) QuoteMode(ctx context.Context, s dialect.Session) (sqlparse.Mode
 	return sqlparse.ModeOf(mode), nil
 }
 
-// SearchPath refuses a session in another database. Phase two would find no undo record, and conclude that the branch
-// changed nothing.
+// SearchPath refuses a session that has switched to another database. Phase two would not find its undo record, and
+// would conclude that the branch changed nothing.
 func (d *Dialect) SearchPath(ctx context.Context, s dialect.Session) (string, error) {
 	name, err := dialect.QueryText(ctx, s, "SELECT DATABASE()")
 	if err != nil {

@@ -15,7 +15,7 @@ func (*Dialect) CanonicalKey(c schema.Column, given any) (any, bool) {
 	switch v := value.(type) {
 	case bool:
 		value = map[bool]int64{true: 1}[v]
-	case time.Time: // the driver chooses its zone
+	case time.Time: // the driver chooses the time zone
 		return nil, false
 	}
 	switch baseType(c) {

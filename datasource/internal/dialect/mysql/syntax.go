@@ -22,7 +22,7 @@ func (d *Dialect) CheckSchema(schemaName, table string) error {
 		schemaName, table, d.database), "use a data source of that database")
 }
 
-// LastStatementFunction refuses ROW_COUNT anywhere, because an after image follows each change.
+// LastStatementFunction always rejects ROW_COUNT, because AT reads an after image after each change.
 func (*Dialect) LastStatementFunction(name string, _ bool) string {
 	if name == "row_count" {
 		return "RowsAffected of its result"
@@ -33,17 +33,17 @@ func (*Dialect) LastStatementFunction(name string, _ bool) string {
 func (*Dialect) Begin() string                         { return "START TRANSACTION" }
 func (*Dialect) ForUpdate(dialect.Lock, string) string { return " FOR UPDATE" }
 
-// NoLimit overrides sql_select_limit.
+// NoLimit returns a LIMIT clause that overrides sql_select_limit.
 func (*Dialect) NoLimit() string { return " LIMIT 9223372036854775807" }
 
 func (d *Dialect) UnionAll(queries []string) string {
-	if len(queries) == 1 { // MySQL 8.0 would replace its LIMIT by an outer one, and lock no rows
+	if len(queries) == 1 { // For a single query, MySQL 8.0 would replace its LIMIT with the outer LIMIT, and lock no rows.
 		return queries[0]
 	}
 	return "(" + strings.Join(queries, ") UNION ALL (") + ")" + d.NoLimit()
 }
 
-// AnyOf locks the rows, because a plain read would see the transaction's snapshot.
+// AnyOf adds FOR UPDATE to each query, because a plain read would see the transaction's snapshot.
 func (d *Dialect) AnyOf(queries []string) string {
 	locking := make([]string, len(queries))
 	for i, query := range queries {

@@ -10,8 +10,10 @@ import (
 
 var _ dialect.LockChecker = (*Dialect)(nil)
 
-// CheckSharedLocks recognizes TiDB by its variables, because an operator can change its version. By default TiDB rejects
-// LOCK IN SHARE MODE. With tidb_enable_noop_functions it ignores the clause, so AT's reads could see outdated rows.
+// CheckSharedLocks returns an error for a TiDB server that does not take locks for LOCK IN SHARE MODE. By default TiDB
+// rejects that clause. With tidb_enable_noop_functions it ignores the clause, so AT's reads could see outdated rows.
+//
+// TiDB is recognized by its variables, because an operator can change its version string.
 func (*Dialect) CheckSharedLocks(ctx context.Context, s dialect.Session) error {
 	const promotion = "tidb_enable_shared_lock_promotion"
 	rows, err := s.Query(ctx, "SHOW VARIABLES WHERE Variable_name IN ('tidb_enable_noop_functions', '"+promotion+"')")

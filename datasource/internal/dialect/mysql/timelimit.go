@@ -7,14 +7,15 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// probeTimeLimits lifts the server's limit on the time of statements for AT's own sessions. A rollback that it interrupts
-// would never finish.
+// probeTimeLimits disables the server's statement timeouts for AT's internal sessions. A rollback that always ran into
+// a timeout would never finish.
 func (d *Dialect) probeTimeLimits(ctx context.Context, s dialect.Session) {
 	d.timesSelects = d.trySetting(ctx, s, "max_execution_time = 0")
-	d.trySetting(ctx, s, "max_statement_time = 0") // MariaDB's, which is for writes too
+	d.trySetting(ctx, s, "max_statement_time = 0") // MariaDB's timeout, which also applies to writes
 }
 
-// trySetting reports whether the server has a setting, which AT's own sessions then get.
+// trySetting runs SET with the given assignment, and reports whether the server accepted it. If so, all of AT's
+// internal sessions get the setting.
 func (d *Dialect) trySetting(ctx context.Context, s dialect.Session, setting string) bool {
 	_, err := s.Exec(ctx, "SET "+setting)
 	if err == nil {
@@ -25,7 +26,8 @@ func (d *Dialect) trySetting(ctx context.Context, s dialect.Session, setting str
 
 var _ dialect.SelectTimer = (*Dialect)(nil)
 
-// Untimed allows 24 days, because 0 would stand for the session's max_execution_time.
+// Untimed adds a hint that sets the query's timeout to 24 days. A hint of 0 would not work, because it stands for the
+// session's max_execution_time.
 func (d *Dialect) Untimed(query string, mode sqlparse.Mode) string {
 	if !d.timesSelects {
 		return query

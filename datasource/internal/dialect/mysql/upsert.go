@@ -25,10 +25,13 @@ func (*Dialect) CanGuard(table *schema.Table) bool { return guardColumn(table) !
 
 func (*Dialect) ForShare() string { return " LOCK IN SHARE MODE" }
 
-// FailUnless overflows an integer, which is an error in every sql_mode.
+// FailUnless implements dialect.UpsertGuard. The assignment fails by overflowing an integer, which is an error in every
+// sql_mode.
 func (d *Dialect) FailUnless(qualifier string, table *schema.Table, keys [][]any) dialect.Statement {
 	column := d.Quote(qualifier) + "." + d.Quote(guardColumn(table))
-	known, args := "LENGTH("+column+") < 0", []any(nil) // the server would evaluate a constant without any conflict
+	// This condition is always false, but is not a constant. The server would evaluate a constant, and fail, even if no
+	// row conflicts.
+	known, args := "LENGTH("+column+") < 0", []any(nil)
 	if len(keys) > 0 {
 		known, args = d.WhereKeys(qualifier, table, keys)
 	}

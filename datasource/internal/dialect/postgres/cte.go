@@ -14,12 +14,14 @@ import (
 const (
 	// mainQuery names the application's statement within the WITH clause.
 	mainQuery = `"qiao:statement"`
-	// reportColumns counts the columns of writer.report.
+	// reportColumns is the number of columns in writer.report.
 	reportColumns = 6
 )
 
-// CTE moves the statement into a WITH clause. The query around it sees the snapshot from before the statement, and so
-// the old version of each row, whose xmax names the transaction that has replaced it.
+// CTE implements dialect.ImageReturner. It moves the statement into a WITH clause, whose RETURNING columns give the new
+// version of each row. The outer query still sees the snapshot from before the statement, so it can read the old
+// version of each updated row. The old version's xmax identifies the transaction that replaced it, which shows whether
+// it is the right before image.
 func (*Dialect) CTE(statement *sqlparse.Wrapped, tables []*schema.Table) dialect.CTE {
 	var with []string
 	selects := []string{"SELECT m.*, '', NULL, NULL, NULL, NULL, NULL FROM " + mainQuery + " AS m"}
@@ -61,9 +63,11 @@ func (*Dialect) CTE(statement *sqlparse.Wrapped, tables []*schema.Table) dialect
 	}
 }
 
+// decodeReport converts the columns of writer.report. visible is the number of the query whose rows the application
+// sees, or -1.
 func decodeReport(tables []*schema.Table, visible int, report []any) (dialect.ChangedRow, error) {
 	number, err := strconv.Atoi(dialect.Text(report[0]))
-	if err != nil { // a row of a main query that only reads
+	if err != nil { // The row comes from a main query that only reads.
 		return dialect.ChangedRow{Visible: true}, nil
 	}
 	table := tables[number]
@@ -84,7 +88,7 @@ func decodeReport(tables []*schema.Table, visible int, report []any) (dialect.Ch
 	return changed, err
 }
 
-// writer is a query that changes rows of one table.
+// writer is one query of the statement that changes the rows of a table.
 type writer struct {
 	sqlparse.Query
 	table *schema.Table
@@ -97,11 +101,12 @@ func (c writer) added() []string {
 	switch {
 	case c.Merges:
 		action = "merge_action()"
-	case c.Changes[0].Conflict == sqlparse.Change && !c.table.Partitioned: // in partitions, the caller tells them apart
+	case c.Changes[0].Conflict == sqlparse.Change && !c.table.Partitioned:
+		// for a partitioned table, the caller distinguishes inserts from updates
 		action = "CASE WHEN CAST(" + q + ".xmax AS text) = '0' THEN 'INSERT' ELSE 'UPDATE' END"
 	}
 	xmin := "CAST(" + q + ".xmin AS text)"
-	if c.table.Partitioned { // a row that is inserted into a partition has none yet
+	if c.table.Partitioned { // a row that is inserted into a partition has no xmin yet
 		xmin = "CASE WHEN " + action + " = 'UPDATE' THEN " + xmin + " END"
 	}
 	added := []string{
@@ -116,7 +121,7 @@ func (c writer) added() []string {
 	return added
 }
 
-// results are the columns that the statement's other queries read.
+// results returns the names of the query's own RETURNING columns, which the statement's other queries may read.
 func (c writer) results() (names []string) {
 	for _, name := range c.Results {
 		if name != "*" {
@@ -130,17 +135,25 @@ func (c writer) results() (names []string) {
 	return names
 }
 
-// report lists for each row: the number of the query, what it did, the
-// row's table, the row as it is and as it was, and whether that is the version which it replaced.
-// A version that several transactions have locked names them all.
+// report returns the select list that describes each changed row. Its six columns are:
+//
+//   - the number of the query
+//   - the action: INSERT, UPDATE or DELETE
+//   - the OID of the row's table
+//   - the row that the query returned
+//   - the row's old version
+//   - 'yes' if that old version is the one that this statement replaced
+//
+// If several transactions have locked the old version, its xmax is a multixact that lists them all, so the last column
+// checks the members too.
 func (c writer) report(number int) string {
 	return fmt.Sprintf(`CAST('%d' AS text), m."qiao:action", m."qiao:tableoid", m."qiao:image", b.was,
 		CASE WHEN b.ended = m."qiao:xmin" THEN 'yes' WHEN b.ended IS NULL OR b.ended = '0' THEN 'no'
 			WHEN EXISTS (SELECT 1 FROM pg_catalog.pg_get_multixact_members(CAST(b.ended AS xid)) AS x WHERE x.mode IN ('upd', 'nokeyupd') AND CAST(x.xid AS text) = m."qiao:xmin") THEN 'yes' ELSE 'no' END`, number)
 }
 
-// joinOld joins the row as it was before the statement. OFFSET 0 keeps the planner from reading it
-// before the row is changed.
+// joinOld returns the join that reads each updated row as it was before the statement. OFFSET 0 keeps the query planner
+// from reading the old row before the row is changed.
 func (c writer) joinOld() string {
 	same := []string{`m."qiao:action" = 'UPDATE'`}
 	for i, name := range c.table.PrimaryKey {

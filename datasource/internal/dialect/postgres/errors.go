@@ -11,7 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// errReplaced means that the version of a row which a CTE read is not the one that it changed.
+// errReplaced means that the old row version that a CTE read is not the version that it changed, so the before image is
+// wrong.
 var errReplaced = errors.New("another transaction changed a row at the same time, or the row got another key; try the transaction again")
 
 var _ dialect.SnapshotWriter = (*Dialect)(nil)
@@ -25,11 +26,12 @@ func (*Dialect) Classify(err error) (class dialect.Class) {
 		return 0
 	}
 	state, message := sqlerr.SQLState(err), err.Error()
-	if state != "" && !strings.HasPrefix(state, "08") && !strings.HasPrefix(state, "57P") { // these end the session
+	if state != "" && !strings.HasPrefix(state, "08") && !strings.HasPrefix(state, "57P") {
+		// the excluded classes end the session
 		class = dialect.Recoverable
 	}
-	// pgx also calls a connection safe to retry that broke while it waited. driver.ErrBadConn proves nothing either:
-	// lib/pq returns it for a COMMIT without an answer.
+	// SafeToRetry alone is not enough, because pgx also reports it for a connection that broke while waiting for the
+	// response. driver.ErrBadConn proves nothing either: lib/pq returns it for a COMMIT that got no response.
 	unsent := pgconn.SafeToRetry(err) && !errors.Is(err, pgconn.ErrConnClosed)
 	if unsent || wrap.RefusedByPostgreSQL(err) || strings.Contains(message, "commit unexpectedly resulted in rollback") {
 		class |= dialect.NotCommitted
@@ -47,7 +49,8 @@ func (*Dialect) Classify(err error) (class dialect.Class) {
 		class |= dialect.Constraint
 	case state == "42501": // insufficient_privilege
 		class |= dialect.Denied
-	// An image's select list depends on the types, so a changed one shows as any of the errors of analysis.
+	// An image's select list depends on the column types, so a changed type can cause any error of class 42 except a
+	// syntax error.
 	case strings.HasPrefix(state, "42") && state != "42601", state == "0A000" && strings.Contains(message, "cached plan"):
 		class |= dialect.StaleSchema
 	case errors.Is(err, errReplaced), strings.Contains(message, "MultiXactId"):

@@ -11,8 +11,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// SessionSetup bounds lock waits as MySQL does, unless the DSN has a limit: a waiting rollback holds one of few
-// connections. It lifts the time-outs that would end a large rollback every time; the second exists since version 17.
+// SessionSetup returns a query that configures one of AT's internal sessions.
+//
+// It limits lock waits to 50 s, as MySQL does, unless the DSN sets a limit. A waiting rollback occupies one of only a
+// few connections. It also disables statement_timeout and transaction_timeout, which would abort a large rollback on
+// every attempt. transaction_timeout exists since PostgreSQL 17.
 func (*Dialect) SessionSetup(bool) string {
 	return `SELECT set_config('bytea_output', 'hex', false),
 	set_config('lock_timeout', CASE current_setting('lock_timeout') WHEN '0' THEN '50s' ELSE current_setting('lock_timeout') END, false),
@@ -24,7 +27,7 @@ func (*Dialect) Restoration() dialect.Restoration {
 	return dialect.Restoration{
 		DeferConstraints: "SET CONSTRAINTS ALL DEFERRED", SkipTakenKey: skipTakenKey,
 		HidesRows:    "SELECT 1 WHERE pg_catalog.row_security_active($1::text)",
-		OneStatement: true, // foreign keys are checked at its end
+		OneStatement: true, // foreign keys are checked at the end of the statement
 		TableName:    recordedName, Retype: image.Retyped, ChangedRows: changedRows, ColumnSlots: columnSlots,
 		Zoned:     func(declared string) bool { return strings.Contains(declared, "with time zone") },
 		LocalZone: "SELECT 1 WHERE extract(timezone FROM now()) <> 0 OR extract(timezone FROM now() - INTERVAL '6 months') <> 0",
@@ -39,8 +42,9 @@ func skipTakenKey(table *schema.Table) string {
 	return " ON CONFLICT (" + strings.Join(key, ", ") + ") DO NOTHING"
 }
 
-// recordedName takes the schema from the images if the statement named none. They have it unless it is "public".
-// Without any, search_path finds the table, as it does for Java.
+// recordedName implements Restoration.TableName. If the statement did not name a schema, it takes the schema from the
+// images' table name, which includes it unless it is "public". If neither name has a schema, search_path finds the
+// table, as it does for Java.
 func recordedName(entry, images string) (schemaName, name string) {
 	schemaName, name, err := sqlparse.TableName(schema.PostgreSQL, entry)
 	if err != nil {
@@ -52,8 +56,8 @@ func recordedName(entry, images string) (schemaName, name string) {
 	return schemaName, name
 }
 
-// changedRows reads the statistics of a table and its partitions. They need no privilege, include what foreign keys
-// did, and only grow within a transaction.
+// changedRows implements Restoration.ChangedRows with the transaction's statistics for a table and its partitions. The
+// statistics need no privilege, include changes made by foreign keys, and only grow within a transaction.
 func changedRows(ctx context.Context, s dialect.Session, schemaName, table string) (int64, error) {
 	count, err := dialect.QueryText(ctx, s, `SELECT
 		sum(pg_catalog.pg_stat_get_xact_tuples_deleted(p.oid) + pg_catalog.pg_stat_get_xact_tuples_updated(p.oid))::text
@@ -70,10 +74,12 @@ func changedRows(ctx context.Context, s dialect.Session, schemaName, table strin
 	return dialect.Int(count)
 }
 
-// RowTag includes xmin, because another row may take the place of a deleted one.
+// RowTag returns the row's physical location together with its xmin, because another row may reuse the location of a
+// deleted row.
 func (*Dialect) RowTag(*schema.Table) string { return "concat(tableoid, ctid, xmin)" }
 
-// DeleteSome locks below the LIMIT, so that rows which others delete meanwhile do not count. Partitions repeat ctids.
+// DeleteSome locks the rows before the LIMIT is applied, so that rows which other transactions delete meanwhile do not
+// count toward n. It also matches tableoid, because a ctid is unique only within one partition.
 func (*Dialect) DeleteSome(table *schema.Table, where string, n int64) string {
 	return fmt.Sprintf(`WITH chosen AS MATERIALIZED (SELECT tableoid AS part, ctid AS place FROM %s WHERE %s LIMIT %d FOR UPDATE)
 		DELETE FROM %[1]s WHERE ctid = ANY (ARRAY(SELECT place FROM chosen)) AND (tableoid, ctid) IN (TABLE chosen)`,

@@ -11,7 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// undoTable is the undo_log that new connections find. The application's may change their search_path.
+// undoTable implements dialect.UndoTable for the undo_log that a new connection finds. It qualifies the name with the
+// schema, because the application's connections may change their search_path.
 type undoTable struct{ schema, quoted, insert string }
 
 func (d *Dialect) OpenUndoTable(ctx context.Context, s dialect.Session) (dialect.UndoTable, error) {
@@ -24,7 +25,8 @@ func (d *Dialect) OpenUndoTable(ctx context.Context, s dialect.Session) (dialect
 	insert := "INSERT INTO " + quoted + " (" + dialect.UndoColumns + ") VALUES ($1, $2, $3, $4, $5, now(), now())"
 	table := undoTable{name, quoted, insert}
 	missing, err := table.MissingPrivileges(ctx, s)
-	d.own.writesRecords = err == nil && len(missing) == 0 // the first change reports either
+	// The first change reports an error or a missing privilege, so neither is returned here.
+	d.own.writesRecords = err == nil && len(missing) == 0
 	return table, nil
 }
 
@@ -36,12 +38,13 @@ func (t undoTable) Insert(_ context.Context, _ dialect.Session, values []any) (d
 	return dialect.Statement{SQL: t.insert, Args: values}, nil
 }
 
-// customPlan is a true condition that keeps the server from caching a generic plan: it costs much unless $1 is known.
-// undo_log is empty after each vacuum, and a plan made then would go on scanning it while it fills with dead rows.
+// customPlan is an always-true condition that keeps the server from caching a generic plan, because it looks expensive
+// unless $1 is known. undo_log is empty after each vacuum. A generic plan made at that time would go on scanning the
+// table while it fills with dead rows.
 const customPlan = "($1::text IS NOT NULL OR (SELECT count(*) FROM generate_series(1, 1000000)) > 0)"
 
-// Where passes several keys in arrays, so that a connection need not prepare a statement for each number of them.
-// Planning is most of the cost, so they are paired without a subquery.
+// Where passes several keys as two arrays, so that a connection need not prepare a statement for each number of keys.
+// Planning is most of the cost, so XIDs and branch IDs are paired with array_positions instead of a subquery.
 func (undoTable) Where(keys []dialect.UndoKey) (string, []any) {
 	values := dialect.UndoArgs(keys)
 	if len(keys) == 1 {
@@ -49,7 +52,7 @@ func (undoTable) Where(keys []dialect.UndoKey) (string, []any) {
 	}
 	_, arrays := image.RowSet(make([]schema.Column, 2), len(keys), 1, func(row, column int) any { return values[2*row+column] })
 	indexed := "xid = ANY ($1::text::text[])"
-	if len(keys) <= 4 { // the index is searched for each combination
+	if len(keys) <= 4 { // Only for few keys, because the index is searched for each combination of XID and branch ID.
 		indexed += " AND branch_id = ANY ($2::text::bigint[])"
 	}
 	return indexed + " AND " + customPlan +

@@ -1,4 +1,9 @@
-// Package postgres is AT's dialect for PostgreSQL.
+// Package postgres implements dialect.Dialect for PostgreSQL. Package dialect documents the methods; the comments here
+// explain the reasons that are specific to PostgreSQL.
+//
+// Start with [Dialect.Open], which checks the server's version and settings. returning.go and cte.go make statements
+// return their own images. session.go handles roles and search paths. The phasetwo files have the SQL for the undo log
+// and the rollback.
 package postgres
 
 import (
@@ -22,14 +27,14 @@ type Dialect struct {
 	own    ownSession
 }
 
-// New returns the dialect of one database.
+// New returns a Dialect for one database. Call its Open method before use.
 func New() *Dialect {
 	return &Dialect{
 		Codec: dialect.Codec{Dialect: schema.PostgreSQL}, tables: meta.New(schema.PostgreSQL),
 		caps: dialect.Capabilities{
 			RowLocks: true, ErrorAborts: true, ExactSavepoints: true, XA: true, ReturnsImages: true, ShortRows: true,
 			TransactionalDDL: true, TransactionalSettings: true, Pipelining: true, AtomicScripts: true, InsertReturns: true, StatementTriggers: true,
-			MaxKeys: math.MaxInt32, // they travel as arrays
+			MaxKeys: math.MaxInt32, // keys are passed as arrays, so there is no limit
 		},
 	}
 }
@@ -38,7 +43,7 @@ func (d *Dialect) Capabilities() dialect.Capabilities { return d.caps }
 func (d *Dialect) Tables() *meta.Cache                { return d.tables }
 func (*Dialect) ResourceIDForm() string               { return "jdbc:postgresql://host:port/database" }
 
-// oldestVersion is the oldest whose catalogue package meta can read.
+// oldestVersion is the oldest major version of PostgreSQL whose catalogue package meta can read.
 const oldestVersion = 12
 
 func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string) (string, error) {
@@ -61,7 +66,8 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 	}
 	d.own = newOwnSession(dialect.Text(rows[0][3]), version)
 	d.caps.MergeReturns, d.caps.ReturnsOld = version >= 17, version >= 18
-	// Pgpool-II routes the statements of a batch to different servers, and may then hang. Only it knows this command.
+	// Turn pipelining off behind Pgpool-II, which routes the statements of a batch to different servers and may then
+	// hang. Only Pgpool-II accepts this command.
 	_, unknown := s.Exec(ctx, "SHOW pool_version")
 	d.caps.Pipelining = unknown != nil
 	d.caps.CountChecks = d.caps.Pipelining
@@ -70,7 +76,7 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 
 func (*Dialect) Fingerprint(ctx context.Context, s dialect.Session) dialect.Fingerprint {
 	return dialect.Fingerprint{
-		// A copy of a server's files differs from the original only in the time of its start.
+		// The start time is included because it is the only difference between a server and a copy of its files.
 		Server: dialect.HashAnswer(ctx, s, "SELECT concat_ws(' ', "+
 			"extract(epoch FROM pg_postmaster_start_time()), current_database(), current_schema(), to_regclass('undo_log')::oid)"),
 		Lineage: dialect.HashAnswer(ctx, s,

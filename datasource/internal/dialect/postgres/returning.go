@@ -13,13 +13,14 @@ var _ dialect.ImageReturner = (*Dialect)(nil)
 func (d *Dialect) RowOrigin(table *schema.Table, qualifier string) string {
 	qualifier = d.Quote(qualifier)
 	xmax := "CAST(" + qualifier + ".xmax AS text)"
-	if table.Partitioned { // a new row of a partition has none
+	if table.Partitioned { // a new row in a partition has no xmax
 		xmax = "'0'"
 	}
 	return tableOID(table, qualifier) + ` AS "qiao:tableoid", ` + xmax + ` AS "qiao:xmax"`
 }
 
-// tableOID is the expression for the OID of a row's table. For a row of a partition it is that of the partitioned table.
+// tableOID returns the expression for the OID of a row's table. For a row in a partition, it yields the OID of the
+// partitioned table.
 func tableOID(table *schema.Table, qualifier string) string {
 	oid := "CAST(" + qualifier + ".tableoid AS text)"
 	if !table.Partitioned {

@@ -15,14 +15,15 @@ import (
 
 var _ dialect.SessionSwitcher = (*Dialect)(nil)
 
-// ownSession describes AT's own connections.
+// ownSession holds the role and settings of AT's internal connections.
 type ownSession struct {
-	// text is their meta.PostgresSession, and settings the same by name.
+	// text is the value of meta.PostgresSession on those connections. settings holds the same values by name.
 	text     string
 	settings map[string]string
-	// maySetRole is the argument of pg_has_role for the permission to SET ROLE.
+	// maySetRole is the privilege name with which pg_has_role tests the permission to SET ROLE. It depends on the
+	// server's version.
 	maySetRole string
-	// writesRecords means that their role has all privileges on undo_log.
+	// writesRecords means that the role has all privileges on undo_log.
 	writesRecords bool
 }
 
@@ -36,7 +37,7 @@ func newOwnSession(text string, version int64) ownSession {
 
 func parseSession(text string) map[string]string {
 	var values [3]string
-	_ = json.Unmarshal([]byte(text), &values) // the server has built it
+	_ = json.Unmarshal([]byte(text), &values) // the server built this JSON, so it is valid
 	return map[string]string{"role": values[0], "search_path": values[1], "client_encoding": values[2]}
 }
 
@@ -52,7 +53,8 @@ func (d *Dialect) Path(session string) string {
 	return session
 }
 
-// Recorded includes the data source's own settings only where they matter, for a process with another DSN.
+// Recorded implements dialect.SessionSwitcher. It always returns settings that differ from the data source's defaults.
+// It returns the defaults only where they can affect the rollback, which may run in a process with a different DSN.
 func (d *Dialect) Recorded(path string, table *schema.Table) map[string]string {
 	switch {
 	case path != "":
@@ -81,7 +83,8 @@ func (*Dialect) TableSettings(ctx context.Context, s dialect.Session, table *sch
 	return values, nil
 }
 
-// Switch relies on a select list being evaluated from left to right.
+// Switch implements dialect.SessionSwitcher. It changes all settings in one query, and relies on the select list being
+// evaluated from left to right.
 func (d *Dialect) Switch(ctx context.Context, s dialect.Session, path string, from, to map[string]string) (string, error) {
 	value := func(settings map[string]string, name string) any {
 		if v, ok := settings[name]; ok {
@@ -89,7 +92,7 @@ func (d *Dialect) Switch(ctx context.Context, s dialect.Session, path string, fr
 		} else if v, ok := d.own.settings[name]; ok {
 			return v
 		}
-		return nil // resets it
+		return nil // NULL resets the setting
 	}
 	names := slices.AppendSeq(slices.Collect(maps.Keys(from)), maps.Keys(to))
 	slices.Sort(names)
@@ -116,8 +119,9 @@ func (d *Dialect) Switch(ctx context.Context, s dialect.Session, path string, fr
 	return d.Path(dialect.Text(rows[0][len(list)])), nil
 }
 
-// AsOwnRole spares the application's roles any privilege on undo_log, which has the rows of all tenants. Deferred
-// triggers run after the INSERT, and need the application's role again.
+// AsOwnRole implements dialect.SessionSwitcher. Thanks to the switch, the application's roles need no privilege on
+// undo_log, which holds rows of all tenants. The INSERT switches back, because deferred triggers run after it and need
+// the application's role.
 func (d *Dialect) AsOwnRole(ctx context.Context, s dialect.Session, path string, insert dialect.Statement) (dialect.Statement, error) {
 	own := d.own.settings["role"]
 	if path == "" || !d.own.writesRecords || parseSession(path)["role"] == own {

@@ -11,7 +11,8 @@ import (
 func (*Dialect) QuoteMode(context.Context, dialect.Session) (sqlparse.Mode, error) { return 0, nil }
 func (*Dialect) ForeignKeysAct(context.Context, dialect.Session) (bool, error)     { return true, nil }
 
-// PhantomLevel is empty, because a statement returns each row that it changed.
+// PhantomLevel always returns "". A statement returns each row that it changed, so AT cannot miss a row at any
+// isolation level.
 func (*Dialect) PhantomLevel(context.Context, dialect.Session, sql.IsolationLevel) (string, error) {
 	return "", nil
 }

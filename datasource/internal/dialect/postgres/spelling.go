@@ -54,9 +54,11 @@ func isSentAsText(given, plain any) bool {
 	return driver.IsValue(plain) && !isTime
 }
 
-// ConvertKey passes the argument on in its own Go type, because pgx encodes a time.Duration or a net.IP by that type.
+// ConvertKey implements dialect.KeySpeller. It passes the argument on with its original Go type, because pgx chooses
+// the encoding of a time.Duration or a net.IP by that type.
 func (d *Dialect) ConvertKey(c schema.Column, given any, first int) dialect.Statement {
-	if _, isInteger := given.(int64); isInteger { // it may be a literal for a type that pgx encodes no integers as
+	if _, isInteger := given.(int64); isInteger {
+		// Send integers as text. The value may be a literal for a column type that pgx cannot encode an integer as.
 		given = dialect.Text(given)
 	}
 	expression := strings.Replace(image.SelectArgument(d.ID(), c), d.Placeholder(1), d.Placeholder(first), 1)

@@ -36,12 +36,14 @@ func (d *Dialect) ForUpdate(lock dialect.Lock, of string) string {
 	return " FOR UPDATE" + of
 }
 
-// UnionAll uses subqueries, because no rows can be locked directly below a UNION.
+// UnionAll wraps each query in a subquery, because PostgreSQL does not allow a locking clause directly in an operand of
+// UNION.
 func (*Dialect) UnionAll(queries []string) string {
 	return "SELECT * FROM (" + strings.Join(queries, ") AS part UNION ALL SELECT * FROM (") + ") AS part"
 }
 
-// AnyOf takes no locks. Pgpool-II sends it to the primary because the function is volatile.
+// AnyOf combines the queries without taking locks. Pgpool-II sends the result to the primary, because pg_is_in_recovery
+// is a volatile function.
 func (d *Dialect) AnyOf(queries []string) string {
 	return d.UnionAll(queries) + " UNION ALL SELECT -1 WHERE pg_catalog.pg_is_in_recovery()"
 }
@@ -50,8 +52,9 @@ func (*Dialect) WhereRefers(parent *schema.Table, key schema.Reference, values [
 	return image.WhereKeys(schema.PostgreSQL, dialect.Referrer(parent, key), values, first)
 }
 
-// SelectList varies with the types of the columns. A driver would otherwise use a statement that it prepared before a
-// migration, which the server refuses.
+// SelectList prefixes the select list with a comment that holds a hash of the column types. After a migration changes a
+// type, the SQL text therefore changes too. Otherwise a driver would reuse a statement that it prepared before the
+// migration, and the server would reject it.
 func (d *Dialect) SelectList(qualifier string, columns []schema.Column) string {
 	types := make([]byte, 0, 16*len(columns))
 	for _, c := range columns {

@@ -8,8 +8,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// writtenTables uses only functions, which see the present catalogue whatever the snapshot. Without track_counts, the
-// lock stands for a row.
+// writtenTables is the query for WrittenTables. It uses only functions, because they see the current catalogue whatever
+// the transaction's snapshot is. If track_counts is off, each table that is locked for writing counts as having one
+// written row.
 const writtenTables = `SELECT t.object_names[1], t.object_names[2], root.object_names[1], root.object_names[2],
 	(pg_stat_get_xact_tuples_inserted(l.relation) + pg_stat_get_xact_tuples_updated(l.relation) +
 		pg_stat_get_xact_tuples_deleted(l.relation) + (NOT current_setting('track_counts')::bool)::int)::text,

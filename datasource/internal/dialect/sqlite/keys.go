@@ -13,7 +13,8 @@ import (
 
 var _ dialect.KeyFinder = (*Dialect)(nil)
 
-// GeneratedKeys counts back, because SQLite reports the last key.
+// GeneratedKeys returns the first of the n keys that an INSERT has generated, and the step between them. SQLite reports
+// the last key, so it counts back: if 3 rows were inserted and 12 is reported, the first key is 10.
 func (*Dialect) GeneratedKeys(_ context.Context, _ dialect.Session, reported int64, n int) (first, step int64, err error) {
 	if reported == 0 {
 		return 0, 0, errors.New("the database generated none")
@@ -26,6 +27,8 @@ func (*Dialect) ZeroIsKey(context.Context, dialect.Session) (bool, error)   { re
 func (*Dialect) LastInsertID() string                                       { return "SELECT last_insert_rowid()" }
 func (*Dialect) Evaluate(expression string) string                          { return "(" + expression + ")" }
 
+// Evaluated returns v unchanged, together with a SQL literal for it. Text is written in hexadecimal, so that it needs
+// no escaping.
 func (*Dialect) Evaluated(_ schema.Column, v any) (value any, literal string, err error) {
 	switch v := v.(type) {
 	case int64:

@@ -17,7 +17,8 @@ func (*Dialect) Restoration() dialect.Restoration {
 	return dialect.Restoration{DeferConstraints: "PRAGMA defer_foreign_keys = 1"}
 }
 
-// RowTag is a name of the row ID that no column hides.
+// RowTag returns an expression that selects the table's row ID. SQLite has three names for the row ID, and a column of
+// the same name hides each. RowTag picks a name that is not hidden, or returns "NULL" if all three are.
 func (*Dialect) RowTag(table *schema.Table) string {
 	id := "NULL"
 	for _, name := range []string{"oid", "_rowid_", "rowid"} {
@@ -37,12 +38,15 @@ func (*Dialect) OpenUndoTable(context.Context, dialect.Session) (dialect.UndoTab
 	return undoTable{}, nil
 }
 
+// undoTable implements dialect.UndoTable: it builds the statements for the table undo_log.
 type undoTable struct{}
 
 func (undoTable) Name() string    { return "undo_log" }
 func (undoTable) MaxContent() int { return 0 }
 
-// Insert gives the row the last generated key. A record that has this key gets another: nothing refers to it.
+// Insert returns the statement that inserts an undo record. The record takes last_insert_rowid() as its row ID, so the
+// insert leaves that value unchanged. If an existing record has this row ID, Insert first moves that record to an
+// unused one. This is safe because nothing refers to the row IDs of undo records.
 func (undoTable) Insert(ctx context.Context, s dialect.Session, values []any) (dialect.Statement, error) {
 	const now = "strftime('%Y-%m-%d %H:%M:%f', 'now')"
 	_, err := s.Exec(ctx, "UPDATE undo_log SET rowid = (SELECT MIN(rowid) FROM undo_log) - 1 WHERE rowid = last_insert_rowid()")
@@ -50,7 +54,9 @@ func (undoTable) Insert(ctx context.Context, s dialect.Session, values []any) (d
 		" VALUES (last_insert_rowid(), ?, ?, ?, ?, ?, " + now + ", " + now + ")"}, err
 }
 
-// Where avoids OR, of which SQLite takes at most a thousand terms. Without the SELECT it would scan the table.
+// Where returns a condition that matches the undo records with the given keys. It uses a VALUES list instead of OR,
+// because SQLite accepts at most a thousand OR terms. The list is wrapped in a SELECT, without which SQLite would scan
+// the table.
 func (undoTable) Where(keys []dialect.UndoKey) (string, []any) {
 	if len(keys) == 1 {
 		return "xid = ? AND branch_id = ?", dialect.UndoArgs(keys)

@@ -13,7 +13,7 @@ import (
 func (*Dialect) QuoteMode(context.Context, dialect.Session) (sqlparse.Mode, error) { return 0, nil }
 func (*Dialect) SearchPath(context.Context, dialect.Session) (string, error)       { return "", nil }
 
-// PhantomLevel is empty, because there is one writer at a time.
+// PhantomLevel always returns "". SQLite allows one writer at a time, so no other transaction can insert a phantom row.
 func (*Dialect) PhantomLevel(context.Context, dialect.Session, sql.IsolationLevel) (string, error) {
 	return "", nil
 }
@@ -23,7 +23,8 @@ func (*Dialect) ForeignKeysAct(ctx context.Context, s dialect.Session) (bool, er
 	return len(on) > 0, err
 }
 
-// ScriptArgs tries whether one argument serves two statements, since drivers differ.
+// ScriptArgs reports whether each statement of a multi-statement text takes its arguments from the start of the list.
+// Drivers differ in this, so it runs two statements with a single argument and sees whether that works.
 func (*Dialect) ScriptArgs(ctx context.Context, s dialect.Session, withArgs bool) (bool, error) {
 	if !withArgs {
 		return false, nil
@@ -40,7 +41,7 @@ func (*Dialect) IsTemporary(ctx context.Context, s dialect.Session, schemaName, 
 	return len(rows) > 0, err
 }
 
-// Function finds nothing, because SQLite has no stored functions.
+// Function returns the zero value, because SQLite has no stored functions.
 func (*Dialect) Function(context.Context, meta.Queryer, dialect.Scratch, sqlparse.Call) (dialect.Function, error) {
 	return dialect.Function{}, nil
 }

@@ -8,7 +8,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// CanonicalKey accepts the values whose storage class the column's affinity leaves unchanged.
+// CanonicalKey returns the given key value, and reports whether SQLite would store it as it is. That is so if the
+// column's type affinity does not change the value's storage class. For example, an INTEGER column keeps 42, but
+// converts the text "42".
 func (*Dialect) CanonicalKey(c schema.Column, given any) (any, bool) {
 	value, affinity := dialect.Plain(given), affinityOf(c)
 	switch v := value.(type) {
@@ -24,10 +26,12 @@ func (*Dialect) CanonicalKey(c schema.Column, given any) (any, bool) {
 	return nil, false
 }
 
-// maybeNumber matches at least the texts that a numeric affinity converts. Dates and UUIDs do not match.
+// maybeNumber matches every text that a numeric affinity converts to a number, and a few more. Dates and UUIDs do not
+// match.
 var maybeNumber = regexp.MustCompile(`^[[:space:]]*[+-]?[\d.]+([eE][+-]?\d+)?[[:space:]]*$`)
 
-// ConvertKey applies the column's affinity. Unlike a CAST, an affinity converts a value only if the result equals it.
+// ConvertKey returns an expression that converts a key value as the column's type affinity would. A plain CAST is not
+// enough, because a numeric affinity converts a value only if the result equals the original.
 func (d *Dialect) ConvertKey(c schema.Column, given any, _ int) dialect.Statement {
 	var stored string
 	switch affinityOf(c) {
@@ -44,7 +48,8 @@ func (d *Dialect) ConvertKey(c schema.Column, given any, _ int) dialect.Statemen
 	return dialect.Statement{SQL: "(SELECT " + list + " FROM (SELECT " + stored + " AS k FROM (SELECT ? AS v)))", Args: []any{given}}
 }
 
-// affinityOf returns "" for a column without an affinity. INTEGER counts as NUMERIC, which stores values in the same way.
+// affinityOf returns the column's type affinity: "TEXT", "REAL", "NUMERIC", or "" for none. It reports INTEGER as
+// NUMERIC, because both store values in the same way.
 func affinityOf(c schema.Column) string {
 	switch {
 	case image.IsBinary(c), c.DatabaseType == "any":

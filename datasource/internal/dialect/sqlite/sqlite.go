@@ -1,4 +1,8 @@
-// Package sqlite is AT's dialect for SQLite.
+// Package sqlite is AT's dialect for SQLite. It supplies the SQL syntax, the capabilities and the error classes that
+// the planner, the executor and the rollback need for this database.
+//
+// SQLite has no row locks: a writer locks the whole database. It also has no stored functions and few session settings,
+// so many methods return constants. Start with [Dialect]; package dialect documents the interfaces that it implements.
 package sqlite
 
 import (
@@ -17,11 +21,12 @@ import (
 type Dialect struct {
 	dialect.Codec
 	tables *meta.Cache
-	// parsesTexts means that the driver turns any text that looks like a time into one.
+	// parsesTexts is true if the driver converts any text that looks like a time into a time value. Open detects this,
+	// and SelectList works around it.
 	parsesTexts bool
 }
 
-// New returns the dialect of one database.
+// New returns a Dialect for one database, with an empty table cache.
 func New() *Dialect {
 	return &Dialect{Codec: dialect.Codec{Dialect: schema.SQLite}, tables: meta.New(schema.SQLite)}
 }
@@ -29,18 +34,19 @@ func New() *Dialect {
 func (*Dialect) Capabilities() dialect.Capabilities {
 	return dialect.Capabilities{
 		RollbackProves: true, BareReturning: true, DynamicTypes: true, ReplaceDefaultsNull: true, TransactionalDDL: true,
-		InsertReturns: true, TriggersAssignLate: true, Embedded: true, MaxKeys: 300, // the depth of expressions is limited
+		InsertReturns: true, TriggersAssignLate: true, Embedded: true, MaxKeys: 300, // SQLite limits the depth of expressions
 	}
 }
 
 func (d *Dialect) Tables() *meta.Cache  { return d.tables }
 func (*Dialect) ResourceIDForm() string { return "" }
 
-// escapeID hides commas, which separate resource IDs on the wire.
+// escapeID percent-encodes commas, because the protocol uses them to separate resource IDs.
 var escapeID = strings.NewReplacer("%", "%25", ",", "%2C")
 
-// Open derives the resource ID from the file's path and an ID in the file. The ID distinguishes equal paths on two
-// hosts, and the path a copy from its original.
+// Open checks that the database is a file, and returns its resource ID. If resourceID is empty, Open derives it from
+// the file's path and from the ID stored in the table qiao_resource. The stored ID distinguishes databases with the
+// same path on two hosts. The path distinguishes a copy of a file from its original.
 func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string) (string, error) {
 	const day = "2000-01-01"
 	echo, err := dialect.QueryText(ctx, s, "SELECT '"+day+"'")
@@ -74,7 +80,7 @@ func (*Dialect) Fingerprint(ctx context.Context, s dialect.Session) dialect.Fing
 	}
 }
 
-// Primary result codes.
+// SQLite's primary result codes. They are the low byte of an extended result code.
 const (
 	codeError      = 1
 	codeBusy       = 5
@@ -93,7 +99,7 @@ func (*Dialect) Classify(err error) dialect.Class {
 		return dialect.StatementOnly
 	case codeBusy, codeLocked:
 		return dialect.Busy
-	case 0: // a driver without codes
+	case 0: // the driver provides no result codes
 		if err != nil && strings.Contains(err.Error(), "database is locked") {
 			return dialect.Busy
 		}

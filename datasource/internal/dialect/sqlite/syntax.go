@@ -21,7 +21,8 @@ func (*Dialect) LastStatementFunction(name string, afterUndoRecord bool) string 
 	return ""
 }
 
-// Begin takes the write lock at once: a transaction that reads first cannot wait for it later.
+// Begin returns BEGIN IMMEDIATE, which takes the write lock at once. A transaction that starts with a read cannot wait
+// for the write lock later.
 func (*Dialect) Begin() string { return "BEGIN IMMEDIATE" }
 
 func (*Dialect) CheckSchema(_, _ string) error         { return nil }
@@ -33,7 +34,8 @@ func (*Dialect) UnionAll(queries []string) string {
 	return "SELECT * FROM (" + strings.Join(queries, ") UNION ALL SELECT * FROM (") + ")"
 }
 
-// WhereRefers compares by the collation of the parent's column, as a foreign key does.
+// WhereRefers returns a condition that matches the rows whose foreign key has one of the values. It compares with the
+// collation of the parent table's column, as the foreign key itself does.
 func (d *Dialect) WhereRefers(parent *schema.Table, key schema.Reference, values [][]any, _ int) (string, []any) {
 	columns := dialect.Referrer(parent, key).Columns
 	equal := make([]string, len(columns))
@@ -58,7 +60,8 @@ func (d *Dialect) WhereRefers(parent *schema.Table, key schema.Reference, values
 	return one + strings.Repeat(" OR "+one, len(values)-1), args
 }
 
-// SelectList puts a letter before each text if the driver would parse it. FromRow removes that.
+// SelectList returns the select list that reads the columns for an image. If the driver converts texts that look like
+// times, the list prefixes each text with "t" to prevent that. FromRow removes the prefix.
 func (d *Dialect) SelectList(qualifier string, columns []schema.Column) string {
 	if !d.parsesTexts {
 		return d.Codec.SelectList(qualifier, columns)
@@ -70,6 +73,8 @@ func (d *Dialect) SelectList(qualifier string, columns []schema.Column) string {
 	return strings.Join(list, ", ")
 }
 
+// FromRow converts a result row of SelectList to an image row, and removes the prefix that SelectList may have added to
+// texts.
 func (d *Dialect) FromRow(table *schema.Table, columns []schema.Column, values []any) (image.Row, error) {
 	row, err := d.Codec.FromRow(table, columns, values)
 	for i, f := range row {

@@ -15,35 +15,44 @@ import (
 )
 
 const (
-	// maxLateRechecks bounds how often rows are read again after the deadline, because they were free but not proven clean.
+	// maxLateRechecks limits how often rows are read again after the deadline. A recheck happens when the rows are
+	// free, but the coordinator cannot prove that the statement saw committed values.
 	maxLateRechecks = 8
-	// maxUnconfirmed bounds the answers that a later attempt was to repeat, and has not. A statement whose keys are generated
-	// at random never does.
+	// maxUnconfirmed limits the answers that a later attempt was expected to repeat but did not. Without a limit, a
+	// statement with randomly generated keys would run forever, because it never repeats an answer.
 	maxUnconfirmed = 3
-	// rollbackWait is how long a rollback may take before the waiter's own locks are suspected.
+	// rollbackWait is how long to wait for a holder's rollback before assuming that the waiter's own database locks are
+	// blocking it.
 	rollbackWait = time.Second
 )
 
-// ErrWrong is in the error of a statement whose answer is known to be wrong, and which cannot run again.
+// ErrWrong is wrapped in the error of a statement whose answer is known to be wrong, and which cannot run again.
 var ErrWrong = errors.New("the statement has met a row whose undecided change is not committed")
 
-// rerun is how a statement can run again.
+// rerun describes how a statement can be run again if its answer turns out to be outdated. It also determines which
+// locks are held while the check waits. Parameters of this type are named how.
 type rerun uint8
 
 const (
-	// afterEnd: its local transaction has changed nothing and has ended, so the answer can wait for its proof.
+	// afterEnd means that the statement's local transaction has changed nothing and has already ended. The check can
+	// wait without locks, and keep the answer if it is proven.
 	afterEnd rerun = iota
-	// afterRestart: the transaction can give its locks up, and must then run the statement again.
+	// afterRestart means that the transaction can release its locks by a restart. The statement must then run again in
+	// any case.
 	afterRestart
-	// withSegment: its segment can be taken back, and leaves the waiting to the single statements.
+	// withSegment means that the statement's segment of a batch can be rolled back. The statements then run one by one,
+	// and do any waiting individually.
 	withSegment
-	// inPlace: it has had no effect, and will see current rows. The transaction keeps its locks.
+	// inPlace means that the statement has had no effect, and will see current rows if it runs again. The transaction
+	// keeps its locks while it waits.
 	inPlace
-	// never: it has changed other rows, has aborted the transaction, or would see the same snapshot.
+	// never means that the statement cannot run again: it has changed other rows, has aborted the transaction, or would
+	// see the same snapshot.
 	never
 )
 
-// seenSince returns the earliest time whose values the statement may have seen.
+// seenSince returns the earliest time from which the statement may have seen row values. That is the start of the
+// transaction if it may read from a snapshot or consists of this call only, and otherwise the start of the statement.
 func (a *Checker) seenSince(ctx context.Context, d *dependency, how rerun) time.Time {
 	if how == afterEnd || how == afterRestart || a.conn.UsesSnapshot(ctx) {
 		return a.tx.Began()
@@ -51,18 +60,23 @@ func (a *Checker) seenSince(ctx context.Context, d *dependency, how rerun) time.
 	return d.step.Began
 }
 
-// proves reports whether the rows have had only committed values since a moment.
+// proves reports whether the rows are free and have had only committed values since the given time.
 func (w *decisionWait) proves(since time.Time) bool {
 	return w.obstacle == nil && !w.cleanSince.IsZero() && w.cleanSince.Before(since)
 }
 
-// needsLastLook reports whether the rows are free, but the coordinator cannot tell since when. The same answer before
-// and after has to do then.
+// needsLastLook reports whether the rows were free at the first request, but the coordinator cannot say for how long
+// they have had only committed values. No proof is possible then. Instead, the answer is accepted if a second read (the
+// "last look") gives the same answer.
 func (w *decisionWait) needsLastLook() bool {
 	return w.obstacle == nil && w.cleanSince.IsZero() && !w.waited
 }
 
-// check returns nil if the answer stands, and retry.Outdated or Undecided if the statement must run again.
+// check verifies the statement's answer about the rows of d. It asks the coordinator about the rows, waits for a holder
+// if there is one, and reads the rows again if the answer is still unproven.
+//
+// It returns nil if the answer stands, and retry.Outdated or an *Undecided if the statement must run again. Any other
+// error fails the statement.
 func (a *Checker) check(ctx context.Context, d *dependency, how rerun) error {
 	if len(a.accepted) > 0 {
 		id := d.identity()
@@ -75,7 +89,7 @@ func (a *Checker) check(ctx context.Context, d *dependency, how rerun) error {
 	seen := a.seenSince(ctx, d, how)
 	if how == afterEnd {
 		read.stage = afterTransaction
-	} else if d.step.Unlocked && a.conn.LocksGaps(ctx) { // a search in the transaction would lock the gap that the query has spared
+	} else if d.step.Unlocked && a.conn.LocksGaps(ctx) { // The query has avoided gap locks. A search in its transaction would take one, so read as before the statement, without locks.
 		read.stage = beforeStatement
 	}
 	for waited := false; ; {
@@ -109,7 +123,7 @@ func (a *Checker) check(ctx context.Context, d *dependency, how rerun) error {
 			return err
 		case found == sameAnswer && w.needsLastLook():
 			return nil
-		case found == sameAnswer: // the next request proves it
+		case found == sameAnswer: // loop, so that the next request to the coordinator can prove this read
 		case how == never:
 			return a.judge(ctx, w, found, waited)
 		case w.needsLastLook() && len(a.unconfirmed) >= maxUnconfirmed:
@@ -120,6 +134,7 @@ func (a *Checker) check(ctx context.Context, d *dependency, how rerun) error {
 	}
 }
 
+// mayRecheck reports whether the rows may be read again. It counts rechecks after the deadline against maxLateRechecks.
 func (a *Checker) mayRecheck(w *decisionWait) bool {
 	if !w.needsLastLook() && time.Now().After(a.deadline) {
 		a.lateRechecks++
@@ -127,8 +142,9 @@ func (a *Checker) mayRecheck(w *decisionWait) bool {
 	return w.needsLastLook() || a.lateRechecks <= maxLateRechecks
 }
 
+// runAgain returns the error that makes the executor run the statement again.
 func (a *Checker) runAgain(w *decisionWait, how rerun) error {
-	if w.needsLastLook() { // which the next attempt is
+	if w.needsLastLook() { // the next attempt serves as the last look
 		a.accept(w.dependency, nil)
 		a.unconfirmed[w.identity()] = true
 	}
@@ -138,8 +154,9 @@ func (a *Checker) runAgain(w *decisionWait, how rerun) error {
 	return retry.Outdated
 }
 
-// judge decides about an answer that a query has not confirmed, of a statement that cannot run again. It fails only if
-// the answer is known to be wrong.
+// judge decides the outcome for a statement that cannot run again, and whose answer a recheck has not confirmed. It
+// fails the statement if the answer is known to be wrong. An answer that is merely unproven gets a warning, or is left
+// to undecided.
 func (a *Checker) judge(ctx context.Context, w *decisionWait, found finding, waited bool) error {
 	metHolder := waited || !w.cleanSince.IsZero()
 	switch {
@@ -155,8 +172,9 @@ func (a *Checker) judge(ctx context.Context, w *decisionWait, found finding, wai
 	return a.undecided(ctx, w.dependency, reason)
 }
 
-// hasCleanSnapshot reports whether the statement has read a snapshot in which no other transaction has an undo record of
-// its rows. Changes outside of the snapshot do not affect the answer.
+// hasCleanSnapshot reports whether the statement has read from a snapshot that contains no other transaction's undo
+// record for its rows. If so, the answer rests on committed values, because changes outside of the snapshot do not
+// affect it.
 func (a *Checker) hasCleanSnapshot(ctx context.Context, w *decisionWait) bool {
 	if !a.conn.UsesSnapshot(ctx) || !w.read.seesUndoLog() {
 		return false
@@ -165,25 +183,29 @@ func (a *Checker) hasCleanSnapshot(ctx context.Context, w *decisionWait) bool {
 	return f.known && !overlap(&w.locks, &f.moved) && (w.on == existence || !overlap(&w.locks, &f.updated))
 }
 
-// pins reports whether the transaction's locks in the database have kept the rows as the statement saw them.
+// pins reports whether the transaction's database locks have kept the rows unchanged since the statement saw them.
 func (a *Checker) pins(ctx context.Context, d *dependency, how rerun) bool {
 	caps := d.step.Session.Caps
 	return how != afterEnd && !d.step.Unlocked && (!caps.RowLocks || caps.ScanLocks && (d.on == existence || a.conn.LocksGaps(ctx)))
 }
 
-// await waits with whatever locks the transaction has. If these keep the holder from rolling back, waiting cannot correct
-// the answer. It is still worth it for existence, where a rollback proves the answer wrong.
+// await waits for the rows' holder while the transaction keeps its database locks. These locks may block the holder's
+// rollback, and then waiting cannot correct the answer, so the wait is kept short.
+//
+// A dependency on a row's existence still gets the full wait, because there the start of a rollback proves that the
+// answer is wrong.
 func (a *Checker) await(ctx context.Context, w *decisionWait, how rerun) error {
 	caps := w.step.Session.Caps
 	limit := a.timeLeft(w.dependency)
 	switch {
 	case how == afterEnd:
 		return w.await(ctx, limit, limit, true)
-	case w.read.aborted(), w.step.Unlocked: // which has released its locks, or taken none
+	case w.read.aborted(), w.step.Unlocked:
+		// An aborted transaction has released its locks, and an unlocked query has taken none.
 		return w.await(ctx, limit, limit, false)
-	case caps.ErrorAborts: // PostgreSQL locks a row that it misses only after it has waited for it
+	case caps.ErrorAborts: // PostgreSQL locks an unmatched row only if the statement had to wait for it
 		return w.await(ctx, limit, rollbackWait, false)
-	case !caps.RowLocks: // it has locked the whole database
+	case !caps.RowLocks: // the transaction has locked the whole database
 		limit = 0
 	case w.on == content:
 		limit = min(limit, a.conn.Source.HoldWait)
@@ -191,6 +213,7 @@ func (a *Checker) await(ctx context.Context, w *decisionWait, how rerun) error {
 	return w.await(ctx, limit, 0, false)
 }
 
+// timeLeft returns how long the statement may still wait for holders. It is zero for a statement with NOWAIT.
 func (a *Checker) timeLeft(d *dependency) time.Duration {
 	if d.step.Statement.Lock.Wait == sqlparse.NoWait {
 		return 0
@@ -198,8 +221,10 @@ func (a *Checker) timeLeft(d *dependency) time.Duration {
 	return time.Until(a.deadline)
 }
 
-// restartAndAwait waits without any lock. If that proves the answer, the next attempt may give it again unchecked: at a row
-// that writers hand to each other, each attempt would meet a holder.
+// restartAndAwait returns an *Undecided, which makes the transaction restart and wait for the holder without any locks.
+//
+// If the wait proves the answer, the next attempt may give the same answer without another check. Otherwise a statement
+// might never finish on a row that writers pass from one to the next, because every attempt would meet a holder.
 func (a *Checker) restartAndAwait(ctx context.Context, w *decisionWait, seen time.Time) error {
 	limit := a.timeLeft(w.dependency)
 	if limit <= 0 || w.waitedInVain(ctx) {
@@ -214,6 +239,8 @@ func (a *Checker) restartAndAwait(ctx context.Context, w *decisionWait, seen tim
 	}}
 }
 
+// accept records that a later attempt may give the answer of d without another check. warning is nil if the answer is
+// proven.
 func (a *Checker) accept(d *dependency, warning error) {
 	if a.accepted == nil {
 		a.accepted = map[string]error{}
@@ -222,7 +249,8 @@ func (a *Checker) accept(d *dependency, warning error) {
 	a.accepted[d.identity()] = warning
 }
 
-// giveUp follows a wait without a result. The statement fails only if its answer is known to be wrong.
+// giveUp handles a wait that has ended without a decision. It fails the statement if the answer is known to be wrong,
+// because the holder is rolling back a change to the row's existence. Otherwise it leaves the outcome to undecided.
 func (a *Checker) giveUp(ctx context.Context, w *decisionWait, how rerun) error {
 	if how != afterEnd && w.holderRollsBack() && w.inspected[w.holder().Holder] {
 		return a.conflict(w, w.holder())
@@ -234,9 +262,14 @@ func (a *Checker) conflict(w *decisionWait, conflict *rm.LockConflict) error {
 	return fmt.Errorf("table %s: %w; roll the local transaction back, and run it again: %w", w.target.Table.Name, ErrWrong, conflict)
 }
 
-// undecided is warn where another transaction or a fault is in the way, so that a retry can succeed. Under DecidedAnswers
-// the statement fails instead. It does not for rows that cannot be read again, which may be so each time.
-// It always fails after a wait that was shortened for the caller, so that a short time-out causes no more undecided answers.
+// undecided handles an answer that is unproven because of another transaction or a fault, so that a retry could
+// succeed. By default it reports a warning and lets the answer stand. If reason is nil, it does nothing.
+//
+// Under DecidedAnswers the statement fails instead, except when the rows cannot be read again, which could happen on
+// every retry.
+//
+// The statement also fails if its wait was shortened for the caller's timeout. A short timeout therefore never
+// increases the number of unproven answers.
 func (a *Checker) undecided(ctx context.Context, d *dependency, reason error) error {
 	strict := a.conn.Source.DecidedAnswers || errors.Is(reason, errCallerTimesOut)
 	if reason == nil || !strict || errors.Is(reason, errNoReader) {
@@ -249,7 +282,7 @@ func (a *Checker) undecided(ctx context.Context, d *dependency, reason error) er
 		"roll the local transaction back, and run it again: %w", d.target.Table.Name, reason)
 }
 
-// warn lets an answer stand without a proof, unless reason is nil.
+// warn reports a hazard for an answer that stands without a proof, unless reason is nil. It always returns nil.
 func (a *Checker) warn(ctx context.Context, d *dependency, reason error) error {
 	if reason != nil {
 		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardUndecided, XID: a.state.Scope().XID, Table: d.target.Table.Name, Cause: fmt.Sprintf(

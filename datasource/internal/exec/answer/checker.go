@@ -1,6 +1,14 @@
-// Package answer protects a statement's answer about the rows that it names and has left as they were, which no
-// registration checks, and the results of plain queries under preset 2. See "Answers" and "Committed reads"
-// in datasource/at/DESIGN.md.
+// Package answer checks that a statement's result does not rest on changes that another global transaction may still
+// roll back.
+//
+// A branch's registration protects the rows that a statement has changed. But the statement's answer (its row count,
+// rows or error) can also depend on rows that it has left unchanged. For example, an INSERT may fail with a duplicate
+// key on a row that another global transaction has inserted and later rolls back. [Checker] handles such statements: it
+// asks the coordinator about the rows that the statement names by key, waits for the transaction that holds their
+// global locks (the holder), and has the statement run again if its answer is outdated.
+//
+// [Query] does the same for the results of plain queries under preset 2. See "Answers" and "Committed reads" in
+// datasource/at/DESIGN.md.
 package answer
 
 import (
@@ -16,66 +24,77 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Tx is what a check may do to its local transaction.
+// Tx gives a check access to the statement's local transaction. Package exec implements it.
 type Tx interface {
 	// Began returns when the database's transaction was opened.
 	Began() time.Time
-	// Fail records the error of a statement.
+	// Fail records a statement's error in the transaction's state. changed is true if the statement may have changed
+	// rows.
 	Fail(err error, changed bool)
-	// EndEarly ends the database's transaction of a single statement that has changed no row. It can still restart.
+	// EndEarly commits or rolls back the database transaction of an autocommit statement that has changed no row, which
+	// releases its locks. The local transaction can still restart afterwards.
 	EndEarly(commit bool) error
-	// WithoutAbort keeps the error of a query from aborting the transaction.
+	// WithoutAbort runs query so that its failure does not abort the transaction, and returns its error.
 	WithoutAbort(ctx context.Context, query func() error) error
 }
 
-// Undecided is the error of a statement whose transaction must restart, and call Wait in between.
+// Undecided is the error that asks the executor to roll the transaction back, call Wait, and run the statement again in
+// a new database transaction.
 type Undecided struct {
 	Wait func() error
-	// Cause has the retry.Reason. Nil stands for retry.Undecided.
+	// Cause wraps the retry.Reason for running again. If it is nil, the reason is retry.Undecided.
 	Cause error
 }
 
 func (u *Undecided) Error() string { return u.Unwrap().Error() }
 func (u *Undecided) Unwrap() error { return cmp.Or[error](u.Cause, retry.Undecided) }
 
-// Checker checks the answers of all attempts at one statement, or at the statements of one call.
+// Checker checks the answers of one local transaction's statements. It keeps its deadline and its accepted answers
+// across all attempts at one statement, or across all statements of one call; see StartCall.
 type Checker struct {
 	tx    Tx
 	state txstate.View
 	conn  *session.Session
 	slow  *SlowHolders
 
-	// canStartOver means that it serves a call of several statements, before which the transaction was restartable.
+	// canStartOver is true during a call of several statements that began while the transaction was restartable. The
+	// whole call can then run again.
 	canStartOver bool
+	// deadline ends the wait for holders.
 	deadline     time.Time
 	lateRechecks int
-	// accepted has the identities of dependencies that need no further check: with nil if an earlier attempt has proved
-	// the answer, and otherwise with the reason for a warning.
+	// accepted holds the dependencies that need no further check, by identity. The value is nil if an earlier attempt
+	// has proved the answer. Otherwise it is the reason for a warning.
 	accepted map[string]error
-	// unconfirmed are those of them for which the statement has run again, and which no later attempt has had.
+	// unconfirmed holds the keys of accepted for which the statement was run again, and whose answer no later attempt
+	// has repeated.
 	unconfirmed map[string]bool
 }
 
-// NewChecker returns that of a new transaction.
+// NewChecker returns the Checker for a new local transaction.
 func NewChecker(tx Tx, state txstate.View, conn *session.Session, slow *SlowHolders) Checker {
 	return Checker{tx: tx, state: state, conn: conn, slow: slow}
 }
 
-// StartStatement precedes the first attempt at a text.
+// StartStatement must be called before the first attempt at a statement. It resets the Checker, unless the statement
+// belongs to a call that can start over.
 func (a *Checker) StartStatement(text string) {
-	if !a.canStartOver || a.conn.LeavesState(text) { // which a rollback would not take back
+	if !a.canStartOver || a.conn.LeavesState(text) {
+		// A rollback does not undo changes to the session, so a statement that makes any prevents the call from
+		// starting over.
 		a.reset()
 	}
 }
 
-// StartCall precedes statements whose results the application gets together. So if the transaction can restart before the
-// first, it can before each: the caller then runs all of them again after Undecided.
+// StartCall must be called before a group of statements whose results reach the application together, such as a batch.
+// If the transaction can restart before the first of them, it can also restart at any later one. After an Undecided
+// error, the caller must then run the whole group again.
 func (a *Checker) StartCall() {
 	a.reset()
 	a.canStartOver = a.state.Restartable()
 }
 
-// EndCall follows them.
+// EndCall ends the group of statements that StartCall began.
 func (a *Checker) EndCall() { a.canStartOver = false }
 
 func (a *Checker) reset() {
@@ -83,6 +102,7 @@ func (a *Checker) reset() {
 	a.deadline = time.Now().Add(a.waitLimit())
 }
 
+// waitLimit returns how long a statement may wait for holders in total.
 func (a *Checker) waitLimit() time.Duration {
 	if a.state.Implicit() {
 		return a.conn.Source.LockWait
@@ -90,7 +110,9 @@ func (a *Checker) waitLimit() time.Duration {
 	return a.conn.Source.QueueWait
 }
 
-// CheckStatement follows an attempt that has ended with outcome, which it returns if the answer stands.
+// CheckStatement checks the answer of an attempt that has ended with the error outcome, which is nil on success. If the
+// answer stands, it returns outcome. Otherwise it returns an error that asks for another attempt or fails the
+// statement.
 func (a *Checker) CheckStatement(ctx context.Context, s *strategy.Step, outcome error) error {
 	all := dependencies(ctx, s, outcome)
 	if len(all) == 0 {
@@ -119,14 +141,16 @@ func (a *Checker) CheckStatement(ctx context.Context, s *strategy.Step, outcome 
 	return outcome
 }
 
-// mayWriteUnrecorded reports whether a statement that has changed none of its rows may have changed others.
+// mayWriteUnrecorded reports whether a statement without recorded changes may still have written rows, for example
+// through triggers or functions.
 func mayWriteUnrecorded(s *strategy.Step) bool {
-	// An INSERT fires triggers for the rows that it skips.
+	// An INSERT fires triggers even for the rows that it skips.
 	fires := s.FiresTriggers() && (s.Statement.Kind == sqlparse.Insert || s.Session.Caps.StatementTriggers)
 	return fires || len(s.Statement.Calls) > 0 || s.Strategy == plan.Direct && plan.Writes(s.Statement)
 }
 
-// CheckSegment is CheckStatement for statements of a segment. Usually one request proves all their answers.
+// CheckSegment checks the answers of a segment's statements, like CheckStatement. It first merges their dependencies by
+// table, so that usually one request to the coordinator proves all answers.
 func (a *Checker) CheckSegment(ctx context.Context, steps []*strategy.Step, outcome error) error {
 	var all []*dependency
 	for _, s := range steps {

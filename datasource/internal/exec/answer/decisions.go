@@ -23,32 +23,42 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// leastQueryWait is how long the coordinator has for an answer although the statement's wait is used up.
+// leastQueryWait is the minimum timeout of a request to the coordinator. It applies even after the statement has used
+// up its wait.
 const leastQueryWait = time.Second
 
-// decisionWait is a wait for the decisions of the transactions that hold the rows of a dependency. It polls, and takes no
-// place in the queue, so it keeps nobody from the rows.
+// decisionWait waits until the global transactions that hold a dependency's rows have committed or rolled back. It
+// polls the coordinator and takes no place in the lock queue, so it does not delay other transactions that want the
+// rows.
 type decisionWait struct {
 	*dependency
 	read     reader
 	slow     *SlowHolders
 	deadline time.Time
-	locks    image.Locks
-	// group is the lock group whose members are no obstacle, if shares.
+	// locks holds the global lock keys of the rows being waited for.
+	locks image.Locks
+	// group is the lock group whose holders are ignored. It is valid only if shares is true.
 	group  string
 	shares bool
+	// cursor comes from the coordinator's first response, and makes later requests ignore newer transactions. It stays
+	// 0 if the coordinator does not support that.
 	cursor int64
-	// inspected has the holders whose undo records have been read, and whether these show that one has moved a row.
+	// inspected holds the XIDs of the holders whose undo records have been read. The value is true if the holder has
+	// inserted or deleted one of the rows, or changed its unique values.
 	inspected map[string]bool
 
-	// obstacle is nil if the rows were free at the last answer. Otherwise it is a lock conflict, or the lack of an answer.
+	// obstacle is nil if the rows were free at the last response. Otherwise it is the lock conflict, or the error that
+	// prevented a response.
 	obstacle error
-	// cleanSince is from when on they have had no dirty value, or zero if the coordinator cannot know.
+	// cleanSince is the time since which the rows have had no dirty value, that is, no value that was rolled back or
+	// replaced by a later branch. It is zero if the coordinator cannot know.
 	cleanSince time.Time
-	waited     bool
+	// waited is true once await has been called.
+	waited bool
 }
 
-// askFor finds the locks of a dependency's rows, and asks the coordinator once.
+// askFor computes the lock keys of a dependency's rows, and asks the coordinator whether they are free. It does not
+// wait; the returned decisionWait holds the response.
 func (a *Checker) askFor(ctx context.Context, d *dependency, read reader) (*decisionWait, error) {
 	w := &decisionWait{dependency: d, read: read, slow: a.slow, deadline: a.deadline}
 	switch locks, err := d.lockKeys(ctx, read); {
@@ -56,11 +66,12 @@ func (a *Checker) askFor(ctx context.Context, d *dependency, read reader) (*deci
 		w.locks = locks
 	case !errors.Is(err, errNoReader):
 		return nil, err
-	case !sqlerr.BadValue(err): // which no row can have
+	case !sqlerr.BadValue(err): // a bad value is no obstacle, because no row can have it
 		w.obstacle = err
 		return w, nil
 	}
-	if s := d.step; s.Threshold() && s.Locks.CoordinatorShares(ctx) { // no rollback of a debit can make it match
+	if s := d.step; s.Threshold() && s.Locks.CoordinatorShares(ctx) {
+		// Ignore pending debits, because the rollback of a debit cannot make a threshold update match.
 		w.group = counter.Group(d.target.Table)
 		w.shares = true
 		w.locks = s.Journal.WithoutOwn(w.locks)
@@ -79,6 +90,7 @@ func (w *decisionWait) keys() lockkey.Set {
 
 func (w *decisionWait) owner(ctx context.Context) string { return w.step.Locks.Owner(ctx) }
 
+// ask asks the coordinator once whether the rows are free, and updates obstacle, cursor and cleanSince.
 func (w *decisionWait) ask(ctx context.Context) {
 	source := w.step.Session.Source
 	keys := w.keys()
@@ -93,7 +105,9 @@ func (w *decisionWait) ask(ctx context.Context) {
 		}
 		decided, w.obstacle = source.Optional.DecisionChecker.CheckDecided(ctx, w.owner(ctx), source.ResourceID, keys.String(), query)
 	}
-	if w.shares && decided.Cursor == 0 && w.holder() != nil { // an older coordinator would have it wait for every debit
+	if w.shares && decided.Cursor == 0 && w.holder() != nil {
+		// An older coordinator also reports shared locks as conflicts. Ignore the conflict, or the statement would wait
+		// for every debit.
 		w.obstacle = nil
 	}
 	w.cursor = cmp.Or(w.cursor, decided.Cursor)
@@ -103,7 +117,7 @@ func (w *decisionWait) ask(ctx context.Context) {
 	}
 }
 
-// withinDeadline shortens a wait, so that the caller keeps half of its time for the rest of its work.
+// withinDeadline limits a wait to half of the time that ctx has left, so that the caller can still finish its work.
 func withinDeadline(ctx context.Context, wait time.Duration) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
 		return min(wait, time.Until(deadline)/2)
@@ -111,24 +125,28 @@ func withinDeadline(ctx context.Context, wait time.Duration) time.Duration {
 	return wait
 }
 
-// holder returns the conflict with a transaction that has not finished, or nil.
+// holder returns the lock conflict from the last response, which names the unfinished transaction that holds a row. It
+// returns nil if there was no conflict.
 func (w *decisionWait) holder() *rm.LockConflict {
 	conflict, _ := errors.AsType[*rm.LockConflict](w.obstacle)
 	return conflict
 }
 
-// holderRollsBack reports whether waiting is of use only without locks in the database.
+// holderRollsBack reports whether the holder is rolling back. Its rollback may need the rows, so waiting helps only if
+// the waiter holds no database locks.
 func (w *decisionWait) holderRollsBack() bool {
 	conflict := w.holder()
 	return conflict != nil && conflict.FailFast && !conflict.Deadlock
 }
 
-// waitedInVain reports whether the transaction has given this holder up before.
+// waitedInVain reports whether this transaction has already given up waiting for the current holder.
 func (w *decisionWait) waitedInVain(ctx context.Context) bool {
 	return w.slow.has(w.owner(ctx), w.holder().Holder)
 }
 
-// passUpdaters drops the rows whose existence their holders have not touched, and asks for the others.
+// passUpdaters stops waiting for rows that their holders have only updated, if the answer depends only on the rows'
+// existence. It reads each holder's undo records, removes these rows from locks, and asks the coordinator about the
+// rest.
 func (w *decisionWait) passUpdaters(ctx context.Context) {
 	w.inspected = map[string]bool{}
 	for w.on == existence && w.holder() != nil {
@@ -139,19 +157,24 @@ func (w *decisionWait) passUpdaters(ctx context.Context) {
 		f := w.footprintOf(w.step.Session.UndoRecords(ctx, holder, w.read.seesUndoLog()))
 		w.inspected[holder] = overlap(&w.locks, &f.moved)
 		w.locks = w.locks.Without(&f.updated)
-		w.ask(ctx) // also if nothing was dropped: the records may be gone because the holder has just finished
+		w.ask(ctx) // Ask even if no row was removed. The undo records may be missing because the holder has just finished.
 	}
 }
 
-// errCallerTimesOut marks a wait that was shortened for the time-out of the handler's caller.
+// errCallerTimesOut marks a wait that was cut short because the service that called this handler is about to time out.
 var errCallerTimesOut = errors.New("its wait has ended early, because the caller is about to time out")
 
-// await polls until the rows are free, or until a deadlock. It takes at most limit, and at most forRollback once their
-// holder rolls back. idle means that the connection has no transaction open.
+// await polls until the rows are free, a deadlock is reported, or the time is up. It leaves the outcome in w.obstacle,
+// and returns an error only if ctx has ended or the connection cannot be regained.
+//
+// It waits for at most limit, and for at most forRollback once the holder is rolling back. idle is true if the
+// connection has no open transaction.
 func (w *decisionWait) await(ctx context.Context, limit, forRollback time.Duration, idle bool) error {
 	source := w.step.Session.Source
 	owner := w.owner(ctx)
-	if w.cursor == 0 { // this coordinator sees no deadlock, so those who wait for the caller must be the last to give up
+	if w.cursor == 0 {
+		// This coordinator cannot detect a deadlock with this wait. Give up early, before the transactions that are
+		// waiting for this one time out.
 		limit /= 2
 	}
 	wait := withinDeadline(ctx, limit)
@@ -172,12 +195,12 @@ func (w *decisionWait) await(ctx context.Context, limit, forRollback time.Durati
 			w.obstacle = fmt.Errorf("its wait has run out: %w", w.obstacle)
 			break
 		}
-		if n > 0 { // the first request shows the wait to the coordinator
+		if n > 0 { // the first request goes out at once, to make the wait known to the coordinator
 			_ = sleep.For(waitCtx, min(backoff.Delay(n-1, source.LockPoll/2, 5*source.LockPoll), time.Until(end)))
 		}
 		w.ask(waitCtx)
 	}
-	cutShort := errors.Is(w.obstacle, errCallerTimesOut) // the holder need not be slow
+	cutShort := errors.Is(w.obstacle, errCallerTimesOut) // in that case the holder is not necessarily slow
 	if holder := w.holder(); holder != nil && !cutShort && (holder.Deadlock || !holder.FailFast && limit > source.HoldWait) {
 		w.slow.add(owner, holder.Holder)
 	}
@@ -186,7 +209,8 @@ func (w *decisionWait) await(ctx context.Context, limit, forRollback time.Durati
 	return cmp.Or(p.Unpark(ctx), ctx.Err())
 }
 
-// SlowHolders remembers for whom recent transactions have waited in vain, so that a loop over many rows waits only once.
+// SlowHolders remembers which holders recent transactions have given up waiting for. A loop over many rows of the same
+// holder then waits only once. It is shared by a data source, and is safe for concurrent use.
 type SlowHolders struct {
 	mu    sync.Mutex
 	pairs lru.Cache[bool]

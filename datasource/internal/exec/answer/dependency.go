@@ -14,33 +14,40 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// dependency is rows of one table that a statement names and has skipped, missed or failed on. No registration will check
-// their global locks, but the statement's answer rests on them.
+// dependency describes rows of one table that a statement names by key, but has skipped, not matched or failed on. The
+// statement's answer depends on these rows. They are unchanged, however, so the branch's registration will not check
+// their global locks.
+//
+// For example, UPDATE stock SET n = n - 1 WHERE id = 7 AND n > 0 depends on row 7 if it reports 0 affected rows.
 type dependency struct {
 	step   *strategy.Step
 	target plan.Target
-	names  []plan.Conflict
-	on     aspect
-	// selection is the query that has missed them under LockReads, or nil.
+	// names lists the primary keys and unique values by which the statement names the rows. This package calls each of
+	// them a "name".
+	names []plan.Conflict
+	on    aspect
+	// selection is the SELECT that missed the rows under LockReads, or nil.
 	selection *strategy.Selection
 	// found counts the rows of the target that the statement has changed or returned.
 	found int
-	// met has the keys of those that exist, as far as they have been read.
+	// met holds the primary keys of the named rows that are known to exist.
 	met image.Image
 	// failure is the statement's error, or nil.
 	failure error
 }
 
-// aspect is what an answer depends on.
+// aspect is the property of a row on which an answer depends: its existence or its content.
 type aspect uint8
 
 const (
-	// existence is whether a row has the name. A transaction that has only updated the row does not matter then.
+	// existence means that the answer depends only on whether a row with the key exists. A transaction that has merely
+	// updated the row does not matter.
 	existence aspect = iota
 	content
 )
 
-// dependencies returns those of a statement that has ended with err. It is quick for one that has changed its rows.
+// dependencies returns the dependencies of a statement that has ended with err. It is cheap in the common case that the
+// statement has changed all the rows it names.
 func dependencies(ctx context.Context, s *strategy.Step, err error) (all []*dependency) {
 	switch {
 	case s.Statement.Lock.Wait == sqlparse.SkipLocked, s.Strategy == plan.CheckThenRun:
@@ -61,10 +68,11 @@ func dependencies(ctx context.Context, s *strategy.Step, err error) (all []*depe
 	return all
 }
 
-// missedBy returns the dependency of a query under LockReads.
+// missedBy returns the dependency of a query under LockReads on the named rows that it did not find.
 func missedBy(ctx context.Context, sel *strategy.Selection) []*dependency {
 	missed := unchangedIn(sel.Step, sel.Targets[0], len(sel.Rows[0].Rows))
-	// Rows with exactly known primary keys were locked before the query, though perhaps not before its snapshot.
+	// Rows with exactly known primary keys were locked before the query ran. They need a check only if the query's
+	// snapshot may be older than these locks.
 	if len(missed) == 0 || sel.KnowsExactKeys() && (sel.State.Restartable() || !sel.Session.UsesSnapshot(ctx)) {
 		return nil
 	}
@@ -80,7 +88,8 @@ func dependOn(s *strategy.Step, on aspect, t plan.Target, names []plan.Conflict)
 	return d
 }
 
-// dependsOnRows reports whether other values in the database might have avoided an error.
+// dependsOnRows reports whether different data might have avoided err. Examples are a constraint violation, a value out
+// of range, and an error raised by a trigger.
 func dependsOnRows(d dialect.Dialect, err error) bool {
 	const outOfRange, signal, raise = 1690, "45", "P0"
 	if err == nil || plan.IsRefusal(err) {
@@ -91,7 +100,8 @@ func dependsOnRows(d dialect.Dialect, err error) bool {
 		strings.HasPrefix(state, signal) || strings.HasPrefix(state, raise)
 }
 
-// unchangedIn returns the dependency on a target in which a statement has succeeded, if it has found fewer rows than it names.
+// unchangedIn returns the dependency of a successful statement on the target table t, in which it has changed or
+// returned found rows. There is a dependency only if the statement names more rows than that.
 func unchangedIn(s *strategy.Step, t plan.Target, found int) []*dependency {
 	st := t.Statement
 	listed := s.Listed(t)
@@ -101,23 +111,25 @@ func unchangedIn(s *strategy.Step, t plan.Target, found int) []*dependency {
 	}
 	d := dependOn(s, content, t, s.Names(t))
 	d.found = found
-	// Cascades and other parts of the statement may have added to the count.
+	// found is not exact if cascades or other parts of the statement may have added to it.
 	exactCount := !plan.Writes(st) || len(t.Cascades()) == 0 &&
 		!slices.ContainsFunc(s.Targets, func(other plan.Target) bool { return other.Table == t.Table && other.Statement != st })
 	if len(d.names) == 0 || exactCount && found >= max(len(listed.Rows), d.namedRows()) {
 		return nil
 	}
 	if listed.Conflict == sqlparse.Skip || listed.Conflict == sqlparse.Change && s.Session.Caps.ScanLocks && returnsOnlyKey(t) {
-		d.on = existence // ON DUPLICATE KEY UPDATE has no condition, so only "id = id" leaves a row unchanged
+		// ON DUPLICATE KEY UPDATE has no condition, so only a no-op such as "id = id" leaves a row unchanged.
+		d.on = existence
 	}
 	return []*dependency{d}
 }
 
+// returnsOnlyKey reports whether the statement returns no columns other than the primary key.
 func returnsOnlyKey(t plan.Target) bool {
 	return !slices.ContainsFunc(t.Statement.Returned, func(name string) bool { return !t.Table.IsKey(name) })
 }
 
-// failedIn returns the dependencies on a target of a statement that has failed with err.
+// failedIn returns the dependencies on the target table t of a statement that has failed with err.
 func failedIn(s *strategy.Step, t plan.Target, err error) (all []*dependency) {
 	add := func(on aspect, names []plan.Conflict) {
 		if len(names) > 0 {
@@ -142,6 +154,7 @@ func failedIn(s *strategy.Step, t plan.Target, err error) (all []*dependency) {
 	return all
 }
 
+// namedRows counts the distinct rows in d.names. One row has several names if the table has several unique indexes.
 func (d *dependency) namedRows() int {
 	rows := map[int]bool{}
 	for _, name := range d.names {
@@ -150,16 +163,19 @@ func (d *dependency) namedRows() int {
 	return len(rows)
 }
 
-// identity is the same for two attempts at a statement only if they give the same answer about these rows.
+// identity returns a string that is equal for two attempts at a statement only if both gave the same answer about these
+// rows.
 func (d *dependency) identity() string {
 	id := fmt.Sprint(d.step.Request.SQL, d.target.Table.FullName(), d.on, d.found, d.failure, d.names)
-	if d.on == content && d.target.Statement.Kind == sqlparse.Insert { // it may have returned their values
+	if d.on == content && d.target.Statement.Kind == sqlparse.Insert {
+		// The INSERT may have returned the existing rows' values.
 		id += fmt.Sprint(d.met.Rows)
 	}
 	return id
 }
 
-// merge returns one dependency for those of each table and aspect. It serves to find their locks.
+// merge combines the dependencies that have the same table and aspect, so that one request can ask about all their
+// locks.
 func merge(all []*dependency) (merged []*dependency) {
 	rows := 0
 	for _, d := range all {

@@ -16,8 +16,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// lockKeys returns the global locks that a transaction holds which has changed the rows. It leaves out those of the local
-// transaction's own changes, which its registration checks.
+// lockKeys returns the global locks that another transaction would hold if it had changed the dependency's rows. It
+// omits the locks of the local transaction's own changes, because the registration checks them.
 func (d *dependency) lockKeys(ctx context.Context, read reader) (image.Locks, error) {
 	table := d.target.Table
 	locks := d.step.Session.Source.EmptyLocks
@@ -40,6 +40,7 @@ func (d *dependency) lockKeys(ctx context.Context, read reader) (image.Locks, er
 	return locks.Without(&d.step.Journal.Locks), err
 }
 
+// addName adds the lock of one primary key or unique value to locks. row holds its stored values.
 func addName(locks *image.Locks, table *schema.Table, name plan.Conflict, row image.Row) error {
 	if name.Primary {
 		return locks.Add(table, image.Image{Rows: []image.Row{row}})
@@ -47,7 +48,8 @@ func addName(locks *image.Locks, table *schema.Table, name plan.Conflict, row im
 	return locks.AddValue(table, name.Columns, row)
 }
 
-// existingRows returns the primary keys behind unique values. The lock of a value covers only its existence.
+// existingRows returns the primary keys of the existing rows that the statement names by a unique value. The lock of a
+// unique value covers only its existence, so a dependency on the row's content needs the primary key's lock as well.
 func (d *dependency) existingRows(ctx context.Context, read reader, stored []image.Row) (image.Image, error) {
 	searches := slices.DeleteFunc(d.searches(stored), func(name plan.Conflict) bool { return name.Primary })
 	if d.on == existence || len(searches) == 0 || len(d.met.Rows) >= d.namedRows() {
@@ -61,7 +63,8 @@ func (d *dependency) existingRows(ctx context.Context, read reader, stored []ima
 	return found, err
 }
 
-// searches returns the names that a row can have, with arguments that every driver takes.
+// searches returns d.names with their stored values, converted to arguments that every driver accepts. It omits names
+// that no row can have. stored is the result of storedNames.
 func (d *dependency) searches(stored []image.Row) (all []plan.Conflict) {
 	for i, name := range d.names {
 		name.Values = nil
@@ -76,7 +79,8 @@ func (d *dependency) searches(stored []image.Row) (all []plan.Conflict) {
 	return all
 }
 
-// search returns the keys of the rows that have some of the names, and the numbers of the named rows that exist.
+// search looks up the rows with the given names. It returns their primary keys, and the set of plan.Conflict.Row
+// numbers for which a row exists.
 func (d *dependency) search(ctx context.Context, read reader, names []plan.Conflict) (found image.Image, exist map[int]bool, err error) {
 	s := d.step
 	table := d.target.Table
@@ -107,8 +111,9 @@ func (d *dependency) search(ctx context.Context, read reader, names []plan.Confl
 // impossibleValue marks a field whose given value the column cannot hold.
 type impossibleValue struct{}
 
-// storedNames returns the values of each name as images have them, or nil if no row can have them. It asks the database
-// only for values whose stored spelling is not certain.
+// storedNames returns the values of each name in the form that images store, because lock keys are built from that
+// form. An element is nil if no row can have the name. The database is asked only about values whose stored form is
+// uncertain.
 func (d *dependency) storedNames(ctx context.Context, read reader) ([]image.Row, error) {
 	rows := make([]image.Row, len(d.names))
 	var uncertain []*image.Field
@@ -139,7 +144,8 @@ func (d *dependency) storedNames(ctx context.Context, read reader) ([]image.Row,
 	return rows, nil
 }
 
-// convert has the database replace the given values of fields by their stored values, or by impossibleValue.
+// convert asks the database how it would store the values of fields, and replaces each value with the result. A value
+// that its column cannot hold becomes impossibleValue.
 func (d *dependency) convert(ctx context.Context, read reader, fields []*image.Field) error {
 	syntax, table := d.step.Session.Dialect, d.target.Table
 	columns := make([]schema.Column, len(fields))
@@ -153,11 +159,13 @@ func (d *dependency) convert(ctx context.Context, read reader, fields []*image.F
 	}
 	values, err := read.try(ctx, dialect.Statement{SQL: "SELECT " + strings.Join(list, ", "), Args: args})
 	switch {
-	case sqlerr.BadValue(err) && !sqlerr.BadValue(d.failure): // a statement that an invalid key has failed depends on no row
+	case sqlerr.BadValue(err) && !sqlerr.BadValue(d.failure):
+		// Some key is invalid. If the statement itself failed on a bad value, it depends on no row. Otherwise the valid
+		// keys must still be checked.
 		return d.convertValid(ctx, read, fields)
 	case errors.Is(err, errNoReader):
 		return err
-	case err != nil: // a driver that cannot encode the argument for this query must not fail the statement
+	case err != nil: // The driver may be unable to encode an argument for this query. That must not fail the statement.
 		return cmp.Or(ctx.Err(), unreadable(err))
 	case len(values) == 0:
 		return errNoReader

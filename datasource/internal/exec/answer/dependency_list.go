@@ -14,8 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// A statement may name thousands of rows, as in "WHERE code IN (…)". One SELECT for each of them would cost many times as
-// much as the statement, so this file finds their primary keys with a few queries.
+// A statement may name thousands of rows, as in "WHERE code IN (…)". One SELECT for each row would cost far more than
+// the statement itself, so this file finds their primary keys with a few queries.
 
 // valuesPerList bounds the values in one query, far below the servers' limit of 65,535 arguments.
 const valuesPerList = 5000
@@ -32,7 +32,9 @@ func (d *dependency) findListed(ctx context.Context, read reader, stored []image
 		return image.Image{}, errNoList
 	}
 	run := read.query
-	if read.lock(ctx) != "" { // the optimizer may scan for a list, and a locking read would then lock the whole table
+	if read.lock(ctx) != "" {
+		// The optimizer may scan the table for a long list, and a locking read would then lock all of it. Read without
+		// locks on a side connection instead.
 		if slices.ContainsFunc(d.names, func(name plan.Conflict) bool { return name.DependsOnTimeZone(table) }) {
 			return image.Image{}, errNoList
 		}
@@ -63,8 +65,9 @@ func (d *dependency) findListed(ctx context.Context, read reader, stored []image
 	return found, nil
 }
 
-// asList returns the values of the names, and a copy of the table that has their unique index as its primary key. There
-// are no values unless all names belong to one index on whole columns.
+// asList converts the names to arguments for image.WhereListed. It returns their values, and a copy of the table whose
+// primary key is the names' unique index. It returns no values unless all names belong to the same index, and that
+// index is on plain, whole columns.
 func (d *dependency) asList(stored []image.Row) (index *schema.Table, values [][]any) {
 	first := slices.IndexFunc(d.names, func(name plan.Conflict) bool { return !name.Primary })
 	columns := d.names[first].Columns

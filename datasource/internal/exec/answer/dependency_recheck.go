@@ -12,16 +12,18 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// finding is what a query says of a statement's answer.
+// finding is the result of a recheck: whether the statement would give the same answer on the current rows.
 type finding uint8
 
 const (
-	// unknown means that only running the statement again would tell.
+	// unknown means that the only way to find out is to run the statement again.
 	unknown finding = iota
 	sameAnswer
 	otherAnswer
 )
 
+// findingOf converts the result of a comparison to a finding. Rows that cannot be read yield unknown instead of an
+// error.
 func findingOf(same bool, err error) (finding, error) {
 	switch {
 	case errors.Is(err, errNoReader):
@@ -34,7 +36,7 @@ func findingOf(same bool, err error) (finding, error) {
 	return otherAnswer, nil
 }
 
-// recheck asks whether the statement would still give its answer about these rows.
+// recheck reads the rows again, to find out whether the statement would still give the same answer about them.
 func (d *dependency) recheck(ctx context.Context, read reader) (finding, error) {
 	if d.on == existence {
 		return findingOf(d.stillExist(ctx, read))
@@ -69,7 +71,8 @@ func (d *dependency) recheck(ctx context.Context, read reader) (finding, error) 
 	return findingOf(locks.Empty(), err)
 }
 
-// stillExist reports whether one of the named rows exists for a duplicate, and all skipped ones do otherwise.
+// stillExist reports whether the rows that caused the answer still exist. After a duplicate key error, one of the named
+// rows is enough. After an INSERT that skipped rows, all named rows must exist.
 func (d *dependency) stillExist(ctx context.Context, read reader) (bool, error) {
 	stored, err := d.storedNames(ctx, read)
 	if err != nil {
@@ -79,7 +82,8 @@ func (d *dependency) stillExist(ctx context.Context, read reader) (bool, error) 
 	if err != nil || d.failure != nil {
 		return len(exist) > 0, err
 	}
-	for i, name := range d.names { // another connection does not see the local transaction's own rows
+	for i, name := range d.names {
+		// Count the local transaction's own rows as existing, because a search on another connection does not see them.
 		locks := d.step.Session.Source.EmptyLocks
 		if stored[i] != nil && addName(&locks, d.target.Table, name, stored[i]) == nil {
 			others := d.step.Journal.WithoutOwn(locks)

@@ -18,8 +18,9 @@ var (
 	partOfSecond = regexp.MustCompile(`:\d+\.(\d{0,5}[1-9])`)
 )
 
-// namesOtherRow reports whether the conversion of a key in a WHERE has rounded or cut it. An INSERT would store 1.499 as
-// 1.50, but WHERE k = 1.499 does not match that row, and must not wait for it.
+// namesOtherRow reports whether converting a key from a WHERE clause has rounded or truncated it, so that the stored
+// value names a different row. For example, an INSERT would store 1.499 as 1.50. But WHERE k = 1.499 does not match the
+// row 1.50, and must not wait for it.
 func (d *dependency) namesOtherRow(c schema.Column, given, stored any) bool {
 	if d.on == existence || d.target.Statement.Kind == sqlparse.Insert {
 		return false

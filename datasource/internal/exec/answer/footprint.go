@@ -10,16 +10,18 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// footprint is what other transactions have done to a table, as their undo records show, also those of Java.
+// footprint summarizes the changes that other transactions have made to one table. It is built from their undo records,
+// which may also come from Java clients.
 type footprint struct {
-	// moved has the locks of the rows that were inserted or deleted or got other unique values, and of those values.
-	// updated has those of the other changed rows.
+	// moved holds the locks of rows that were inserted, deleted or given new unique values, and the locks of these
+	// unique values. updated holds the locks of all other changed rows.
 	moved, updated image.Locks
-	// known is false if the records could not be read. The locks are empty then.
+	// known is false if the undo records could not all be read. Both sets of locks are empty in that case.
 	known bool
 }
 
-// footprintOf takes the result of reading undo records.
+// footprintOf builds the footprint of undo records on the dependency's table. Its parameters are the results of a call
+// that reads undo records, such as Session.UndoRecords.
 func (d *dependency) footprintOf(records []*undolog.Stored, complete bool, err error) footprint {
 	table := d.target.Table
 	none := d.step.Session.Source.EmptyLocks
@@ -30,7 +32,8 @@ func (d *dependency) footprintOf(records []*undolog.Stored, complete bool, err e
 		for _, e := range r.Entries {
 			switch {
 			case !strings.EqualFold(cmp.Or(e.Before.Table, e.After.Table), table.FullName()):
-			case e.Kind == sqlparse.Update && !slices.ContainsFunc(e.Before.Rows, hasUnique): // which has the changed columns
+			case e.Kind == sqlparse.Update && !slices.ContainsFunc(e.Before.Rows, hasUnique):
+				// An update's before image has the changed columns, so this update has changed no unique value.
 				err = cmp.Or(err, f.updated.Add(table, e.Before))
 			default:
 				err = cmp.Or(err, f.moved.Add(table, e.Before), f.moved.Add(table, e.After), f.moved.AddUnique(table, e.Before, e.After))

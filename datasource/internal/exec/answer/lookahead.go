@@ -8,13 +8,16 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 )
 
-// maxLooks bounds how often a statement looks for its rows while their values keep being rolled back.
+// maxLooks limits how often LookAhead reads a statement's rows while their values keep being rolled back.
 const maxLooks = 8
 
-// LookAhead precedes a statement that queues with the locks of earlier ones. look reads the rows that it would match,
-// without locks, and counts them. The statement gets no reservation for the other rows that it names, but may lock them
-// out of their holders' rollbacks: InnoDB does so with each row that it misses, and PostgreSQL with one that it has waited
-// for. So LookAhead waits for those holders, and looks again.
+// LookAhead waits for the holders of rows that a statement names but is not expected to match. Call it before a
+// statement that will queue for its rows while its transaction holds the database locks of earlier statements. The
+// callback look reads the rows that the statement would match, without locks, and returns their number.
+//
+// The statement reserves only the matching rows. But it may lock the unmatched ones in the database too, and so block
+// their holders' rollbacks. InnoDB locks every row that a statement examines and rejects, and PostgreSQL locks a row
+// that the statement had to wait for. So LookAhead first waits for these holders, and then calls look again.
 func (a *Checker) LookAhead(ctx context.Context, s *strategy.Step, targets []plan.Target, look func() (found int, _ error)) error {
 	for n := 1; ; n++ {
 		looked := time.Now()
@@ -25,7 +28,9 @@ func (a *Checker) LookAhead(ctx context.Context, s *strategy.Step, targets []pla
 		var again bool
 		for _, t := range targets {
 			w, err := a.awaitUnmatched(ctx, s, t, found)
-			if err != nil && a.conn.Caps.ErrorAborts { // elsewhere it has read on a side connection
+			if err != nil && a.conn.Caps.ErrorAborts {
+				// The error may have aborted the transaction. Other databases read on a side connection, so there the
+				// error is ignored.
 				return err
 			}
 			if w != nil {
@@ -39,13 +44,16 @@ func (a *Checker) LookAhead(ctx context.Context, s *strategy.Step, targets []pla
 	}
 }
 
-// awaitUnmatched returns nil if another look would be of no use. The check after the statement reports what is left.
+// awaitUnmatched waits for the holders of the rows of t that the statement is expected to miss. It returns a nil
+// decisionWait if looking again would not help. The check after the statement reports any remaining conflict.
 func (a *Checker) awaitUnmatched(ctx context.Context, s *strategy.Step, t plan.Target, found int) (*decisionWait, error) {
 	expected := unchangedIn(s, t, found)
 	if len(expected) == 0 || a.conn.Caps.ScanLocks && a.conn.Source.Side.Suspended() {
 		return nil, nil
 	}
-	if a.conn.Caps.ErrorAborts { // the queries below would take the verdict of a deferred schema check for their own error
+	if a.conn.Caps.ErrorAborts {
+		// Send deferred schema checks first. Otherwise their failure would be mistaken for an error of the queries
+		// below.
 		if err := a.conn.Flush(ctx); err != nil || a.conn.UsesSnapshot(ctx) {
 			return nil, err
 		}

@@ -21,41 +21,50 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// maxDirtyRuns is how often a query meets values that are then rolled back before it reserves its rows for the next run.
-// At a row that writers hand to each other, it might otherwise never get a clean result.
+// maxDirtyRuns is the number of runs that may see rolled-back values before the query reserves its rows for the next
+// run. Without a reservation, it might never get a clean result from a row that writers pass from one to the next.
 const maxDirtyRuns = 3
 
-// Query returns only committed values from a plain query, without locking its rows. That is the rule of preset 2; see
-// "Committed reads" in datasource/at/DESIGN.md. One Query serves all attempts at a statement.
+// Query runs a plain query so that it returns only committed values, without locking its rows. This is the guarantee of
+// preset 2; see "Committed reads" in datasource/at/DESIGN.md.
+//
+// Each attempt runs the query with hidden key columns, and asks the coordinator about the rows that it has read. If
+// another transaction holds a row, the query waits for its decision. The result is accepted if no row has had a dirty
+// value (a value that was rolled back, or replaced by a later branch) since the query began. Otherwise the query runs
+// again. One Query serves all attempts at a statement.
 type Query struct {
-	// ReadOnly means that the local transaction is read-only.
+	// ReadOnly is true if the local transaction is read-only.
 	ReadOnly bool
-	// Long says whether the query's last result had too many rows for a check. The caller keeps it for the next time.
+	// Long is true if the query's last result had too many rows to check. The caller saves it for the next execution of
+	// the same query.
 	Long bool
-	// Gap is why the accepted result is not wholly checked, or nil.
+	// Gap is the reason why the accepted result was not fully checked, or nil.
 	Gap error
 
 	*Checker
 	step       *strategy.Step
 	selections []*strategy.Selection
-	// snapshot means that the local transaction reads from one, and needsCurrent that it will not do for this query.
+	// snapshot is true if the local transaction reads from a snapshot. needsCurrent is true if that snapshot is too old
+	// for this query.
 	snapshot, needsCurrent bool
-	// queued means that the query has queued for rows which the transaction is expected to overwrite. reserved has them if it got its turn.
+	// queued is true if the query has queued for rows that its transaction is expected to overwrite. reserved holds
+	// these rows if the reservation was granted.
 	queued   bool
 	reserved lockkey.Set
-	// excluded has the keys of rolled-back inserts that the query leaves out of its snapshot.
+	// excluded holds the primary keys of rolled-back inserts into the table excludedFrom. The snapshot still shows
+	// these rows, so the query filters them out.
 	excluded     [][]any
 	excludedFrom *schema.Table
-	// restarted means that the local transaction has begun again for it.
+	// restarted is true if the local transaction has been restarted for this query.
 	restarted bool
 	dirtyRuns int
-	// unmatched counts the rows that the last run has asked for by key and has not got, but that a search then found.
+	// unmatched counts the rows that the last run named by key and did not return, but that a later search found.
 	unmatched int
-	// release ends the reservation that follows maxDirtyRuns. It is nil without one.
+	// release ends the reservation made after maxDirtyRuns. It is nil if there is no such reservation.
 	release func()
 }
 
-// Close follows the last attempt.
+// Close releases the reservation made after maxDirtyRuns, if any. Call it after the last attempt.
 func (q *Query) Close() {
 	if q.release != nil {
 		q.release()
@@ -63,7 +72,7 @@ func (q *Query) Close() {
 	}
 }
 
-// Run makes one attempt. An error with a retry.Reason asks for another.
+// Run makes one attempt at the query. If the error wraps a retry.Reason, the caller should make another attempt.
 func (q *Query) Run(ctx context.Context, step *strategy.Step) (_ session.Result, err error) {
 	if len(q.excluded) > 0 {
 		step, err = step.WithoutRows(q.excludedFrom, q.excluded)
@@ -93,20 +102,24 @@ func (q *Query) Run(ctx context.Context, step *strategy.Step) (_ session.Result,
 	if r.keys.Empty() {
 		return r.Result, nil
 	}
-	// An unmatched row either fails the query's other conditions, or was inserted just after the query. A second run tells.
+	// An unmatched row either fails the query's other conditions, or was inserted just after the query. A second run
+	// distinguishes the two cases.
 	if r.unmatched > q.unmatched && !q.snapshot {
 		q.unmatched = r.unmatched
 		return session.Result{}, q.runAgain(nil)
 	}
 	err = q.prove(ctx, r)
-	if q.countsRange() && errors.Is(err, errUndecided) { // else two transactions that insert and then count would fail each other
+	if q.countsRange() && errors.Is(err, errUndecided) {
+		// Accept the unchecked count. Otherwise two transactions that each insert a row and then count would make each
+		// other fail.
 		q.Gap = err
 		return r.Result, nil
 	}
 	return r.Result, err
 }
 
-// countsRange reports whether the query only counts rows, and does not name them by a key. Its check is best effort.
+// countsRange reports whether the query only counts rows that it does not name by key, as in SELECT COUNT(*) FROM t
+// WHERE n > 5. The check of this kind of query is best effort.
 func (q *Query) countsRange() bool {
 	if len(q.selections) != 1 {
 		return false
@@ -115,7 +128,9 @@ func (q *Query) countsRange() bool {
 	return sel.Counts && len(sel.Names(sel.Targets[0])) == 0
 }
 
-// prove returns nil once the values of a run are known to be committed, and the coordinator remembers them.
+// prove checks the run r with the coordinator, and waits for the holders of its rows. It returns nil once the values
+// are known to be committed, and the coordinator has recorded the read. Otherwise it returns an error that asks for
+// another attempt or fails the query.
 func (q *Query) prove(ctx context.Context, r *reading) error {
 	r.request.Queued = q.reserved == r.keys
 	r.request.Optional = q.countsRange()
@@ -135,7 +150,7 @@ func (q *Query) prove(ctx context.Context, r *reading) error {
 	}
 	r.request.MayQueue = false
 	if r.holder != nil && q.restartsToWait() {
-		r.request.Tables = nil // these values will be discarded
+		r.request.Tables = nil // the result will be discarded, so the coordinator need not record it
 		return q.runAgain(func(idle bool) error { return q.awaitHolders(ctx, r, idle) })
 	}
 	if err := q.awaitHolders(ctx, r, q.state.Bare()); err != nil {
@@ -155,13 +170,13 @@ func (q *Query) prove(ctx context.Context, r *reading) error {
 	return q.ask(ctx, r)
 }
 
-// ask sends the run's ext.CheckRead, and puts the answer into r.
+// ask sends the run's ext.CheckRead request, and stores the response in r.
 func (q *Query) ask(ctx context.Context, r *reading) error {
 	source := q.conn.Source
 	r.request.AgeMicros = time.Since(r.began).Microseconds()
 	rows := ext.CheckDecided{Cursor: r.cursor, Shared: r.keys.SharedBytes(), Groups: r.keys.Groups()}
 	decided, checked, err := source.Optional.ReadTracker.CheckRead(ctx, q.state.Scope().XID, source.ResourceID, r.keys.String(), rows, r.request)
-	if errors.Is(err, errors.ErrUnsupported) { // another coordinator has taken over
+	if errors.Is(err, errors.ErrUnsupported) { // a coordinator that does not track reads has taken over
 		return retry.NeedsLocks
 	}
 	holder, held := errors.AsType[*rm.LockConflict](err)
@@ -177,8 +192,8 @@ func (q *Query) ask(ctx context.Context, r *reading) error {
 
 var errUndecided = errors.New("has read a row whose change is not decided")
 
-// awaitHolders polls until the transactions that have changed the rows are decided. It takes no place in the lock queue,
-// so it delays nobody. idle means that the database has no transaction open.
+// awaitHolders polls until the transactions that have changed the rows are decided. It takes no place in the lock
+// queue, so it delays no other transaction. idle is true if the connection has no open transaction.
 func (q *Query) awaitHolders(ctx context.Context, r *reading, idle bool) error {
 	if r.holder == nil {
 		return nil
@@ -197,13 +212,13 @@ func (q *Query) awaitHolders(ctx context.Context, r *reading, idle bool) error {
 			err = r.holder
 			break
 		}
-		if n > 0 { // the first request shows the wait to the coordinator
+		if n > 0 { // the first request goes out at once, to make the wait known to the coordinator
 			_ = sleep.For(waitCtx, backoff.Delay(n-1, source.LockPoll/4, max(source.LockPoll/2, min(time.Since(began)/8, 5*source.LockPoll))))
 		}
 		err = q.ask(waitCtx, r)
 	}
 	err = pause.End(err)
-	if err != nil && ctx.Err() != nil { // the holder is to blame, not the coordinator
+	if err != nil && ctx.Err() != nil { // report the holder, so that the timeout is not blamed on the coordinator
 		return errors.Join(r.holder, ctx.Err())
 	}
 	if errors.Is(err, rm.ErrLockConflict) {
@@ -213,7 +228,8 @@ func (q *Query) awaitHolders(ctx context.Context, r *reading, idle bool) error {
 	return cmp.Or(pause.Unpark(ctx), err)
 }
 
-// keepsLocks reports whether the local transaction has locked the query's rows, so that their holder cannot roll back.
+// keepsLocks reports whether the local transaction holds database locks on the query's rows, which would block their
+// holder's rollback.
 func (q *Query) keepsLocks() bool {
 	if q.conn.Caps.RowLocks {
 		return q.conn.Caps.ScanLocks && q.conn.Isolation() == sql.LevelSerializable
@@ -221,18 +237,19 @@ func (q *Query) keepsLocks() bool {
 	return !q.state.Bare() && !q.ReadOnly // SQLite's write lock
 }
 
-// restartsToWait reports whether the query should wait outside of its local transaction, because the holder may need that
-// one's locks or, under MaxConns, its connection. The result is discarded then.
+// restartsToWait reports whether the query should roll its local transaction back before it waits, and discard its
+// result. The holder may need that transaction's locks or, under MaxConns, its connection.
 func (q *Query) restartsToWait() bool {
 	return q.state.Restartable() && !q.state.Bare() && !q.countsRange() && (q.keepsLocks() || q.conn.Source.Watch.MaxConns > 0 && !q.restarted)
 }
 
-// mayQueue reports whether the query can wait for a reservation, and then see current rows.
+// mayQueue reports whether the query can safely wait for a reservation, and will see current rows afterwards.
 func (q *Query) mayQueue() bool {
 	return q.state.Restartable() || !q.keepsLocks() && (!q.snapshot || q.conn.Caps.ScanLocks && !q.ReadOnly)
 }
 
-// afterDirtyRun follows a run that may have seen a value which was not committed.
+// afterDirtyRun decides how to continue after a run that may have seen an uncommitted value. It always returns an
+// error, which usually asks for another attempt.
 func (q *Query) afterDirtyRun(ctx context.Context, r *reading) error {
 	q.dirtyRuns++
 	switch stuck := q.snapshot && !q.state.Restartable(); {
@@ -253,7 +270,8 @@ func (q *Query) afterDirtyRun(ctx context.Context, r *reading) error {
 	})
 }
 
-// runAgain returns the error that has the query run again on current rows, after wait if that is not nil.
+// runAgain returns the error that makes the query run again on current rows. If wait is not nil, it is called before
+// that run.
 func (q *Query) runAgain(wait func(idle bool) error) error {
 	restart := q.state.Restartable() && (q.snapshot || wait != nil)
 	if wait == nil {
@@ -267,7 +285,8 @@ func (q *Query) runAgain(wait func(idle bool) error) error {
 	return cmp.Or(wait(false), q.failure(retry.ReadAgain))
 }
 
-// failure asks for another attempt, in the words that the application sees after the last one.
+// failure returns an error that asks for another attempt for the given reason. The application sees its message if no
+// attempt is left.
 func (q *Query) failure(reason retry.Reason) error {
 	return fmt.Errorf("%w: the query [%s]: %w", rm.ErrLockConflict, q.step.Statement.Reads.Summary, reason)
 }

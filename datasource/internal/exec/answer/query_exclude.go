@@ -16,11 +16,13 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// A local transaction that inserts a row and then lists the table can use neither a spare connection, which lacks its
-// row, nor a locking read, which deadlocks with others of its kind. So it stays in its snapshot, and leaves out the
-// inserts that have been rolled back since. That run is checked like any other.
+// This file handles a local transaction that inserts a row and then lists the table, while its snapshot contains
+// rolled-back inserts of other transactions. It cannot use a spare connection, which would not see its own row. It
+// cannot use a locking read either, which would deadlock with transactions that do the same. So the query stays in its
+// snapshot, and filters out the inserts that have since been rolled back. That run is checked like any other.
 
-// excludeUndoneInserts reports whether it has found further rows for the next run to leave out.
+// excludeUndoneInserts finds the rolled-back inserts in the query's snapshot, and stores their keys in q.excluded. It
+// reports whether it found more than the last run excluded.
 func (q *Query) excludeUndoneInserts(ctx context.Context) bool {
 	if !q.step.Statement.Reads.IsOfOneTable() || q.selections[0].Targets[0].View != nil || !q.conn.HasSpare() {
 		return false
@@ -43,7 +45,8 @@ func (q *Query) excludeUndoneInserts(ctx context.Context) bool {
 	return true
 }
 
-// removedInserts returns the rows of the snapshot that have an undo record of their insert, and that another connection does not find.
+// removedInserts returns the rows that other transactions have inserted according to their undo records, and that exist
+// in the snapshot but not on a spare connection.
 func (q *Query) removedInserts(ctx context.Context, table *schema.Table) (image.Image, error) {
 	records, complete, err := q.conn.Source.UndoLog.Others(ctx, q.conn, q.state.Scope().XID)
 	if err != nil || !complete {
@@ -59,7 +62,9 @@ func (q *Query) removedInserts(ctx context.Context, table *schema.Table) (image.
 		reader := rowread.Reader{Dialect: d, Session: q.conn}
 		return reader.Select(ctx, table, rowread.KeyColumns(table), table.Quoted(d.ID())+" WHERE "+where+d.NoLimit(), args)
 	}
-	seen, err := find(ctx) // the transaction may have inserted one of the keys itself, in another spelling
+	// Read the keys as the snapshot has them: this transaction may have inserted one of them itself, in a different
+	// spelling.
+	seen, err := find(ctx)
 	if err != nil {
 		return image.Image{}, err
 	}
@@ -74,7 +79,7 @@ func (q *Query) removedInserts(ctx context.Context, table *schema.Table) (image.
 	return removed, err
 }
 
-// pureInserts returns the rows of the transactions that have done nothing to a table but insert.
+// pureInserts returns the rows inserted into table by transactions that have made no other kind of change to it.
 func pureInserts(records []*undolog.Stored, table *schema.Table) (inserted image.Image) {
 	rows := map[string][]image.Row{}
 	changesMore := map[string]bool{}
@@ -94,7 +99,8 @@ func pureInserts(records []*undolog.Stored, table *schema.Table) (inserted image
 	return inserted
 }
 
-// wasRolledBack tells an undone insert from a committed row that somebody has deleted since the snapshot began.
+// wasRolledBack reports whether a row has disappeared because its insert was rolled back. It returns false for a
+// committed row that was deleted after the snapshot began.
 func (q *Query) wasRolledBack(ctx context.Context, table *schema.Table, row image.Row) bool {
 	source := q.conn.Source
 	locks := source.EmptyLocks

@@ -19,28 +19,30 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// reading is one run of a Query, with the request that checks it.
+// reading holds one run of a Query: its result, the request that checks it, and the coordinator's response.
 type reading struct {
 	strategy.Observation
-	// began is the earliest time whose values the run may have seen.
+	// began is the earliest time from which the run may have seen values.
 	began time.Time
-	// locks has, for each of the Tables, the global locks of the rows that the run has found or has missed by name. keys is
-	// their union.
+	// locks has one element for each of Tables: the global locks of the rows that the run found, or named by key and
+	// did not find. keys is their union.
 	locks   []image.Locks
 	keys    lockkey.Set
 	request ext.CheckRead
+	// rereads lists the reads of rows that the local transaction has changed itself; see ext.Reread.
 	rereads []ext.RowWrite
-	// unmatched is as in Query.
+	// unmatched counts the rows that this run named by key and did not return, but that a search found afterwards.
 	unmatched int
 
-	// These come from the coordinator's answers. clean means that the rows have had only committed values since began.
+	// The following fields come from the coordinator's responses. clean is true if the rows have had only committed
+	// values since began.
 	cursor  int64
 	holder  *rm.LockConflict
 	clean   bool
 	checked ext.ReadChecked
 }
 
-// observe runs the query on the session's current connection.
+// observe runs the query on the session's current connection, and builds the request that checks its result.
 func (q *Query) observe(ctx context.Context, began time.Time) (*reading, error) {
 	observation, err := q.step.Observe(ctx, q.selections, q.Long)
 	if err != nil {
@@ -65,7 +67,7 @@ func (q *Query) observe(ctx context.Context, began time.Time) (*reading, error) 
 		}
 		r.locks = append(r.locks, locks)
 		keys := lockkey.Exclusive(locks.String())
-		if sharesRows(t.Table) { // a busy counter is never free, so the query waits for other writers only
+		if sharesRows(t.Table) { // A busy counter always has pending debits, so wait only for other kinds of writers.
 			keys = lockkey.Shared(counter.Group(t.Table), locks.String())
 		}
 		r.keys = lockkey.Union(r.keys, keys)
@@ -73,14 +75,15 @@ func (q *Query) observe(ctx context.Context, began time.Time) (*reading, error) 
 	return r, nil
 }
 
+// sharesRows reports whether debits of the table's counters take shared locks.
 func sharesRows(t *schema.Table) bool { return len(t.Counters) > 0 && t.Unshared == "" }
 
 func newCheckRead(s *strategy.Step) ext.CheckRead {
 	return ext.CheckRead{Query: protocol.Truncate(s.Statement.Reads.Summary, ext.MaxQueryText)}
 }
 
-// addTable adds rows to the request, or to the rereads if the local transaction has changed them. A row that it has
-// inserted needs no protection.
+// addTable adds the fingerprints of t's rows, and the lookups, to the request. A row that the local transaction has
+// changed goes to r.rereads instead. A row that it has inserted needs no protection, and is left out.
 func (r *reading) addTable(t strategy.TableRows, lookups [][2]uint64) {
 	journal := t.Selection.Journal
 	table := ext.TableRead{Table: cmp.Or(t.Table.Root, t.Table.FullName())}
@@ -109,14 +112,16 @@ func (r *reading) addTable(t strategy.TableRows, lookups [][2]uint64) {
 	}
 }
 
-// foundByUniqueValue returns the lookups of a query that names its rows by a unique value. If another row takes such a
-// value over, a save by that value must not overwrite the new row.
+// foundByUniqueValue returns the lookups (see ext.TableRead) of a query that names its rows by a unique value. Each
+// pairs a value with the row that had it. If another row later takes over the value, a write by that value must not
+// overwrite the new row.
 func foundByUniqueValue(t strategy.TableRows) (lookups [][2]uint64) {
 	names := t.Selection.Names(t.Target)
 	isPartial := func(index schema.UniqueKey) bool {
 		return index.Where != "" && slices.Equal(index.Columns, names[0].Columns)
 	}
-	if len(names) == 0 || names[0].Primary || slices.ContainsFunc(t.Table.Unique, isPartial) { // outside of a partial index, values repeat
+	if len(names) == 0 || names[0].Primary || slices.ContainsFunc(t.Table.Unique, isPartial) {
+		// A value of a partial index is not unique, because rows outside of the index may repeat it.
 		return nil
 	}
 	for _, row := range t.Rows {
@@ -125,8 +130,9 @@ func foundByUniqueValue(t strategy.TableRows) (lookups [][2]uint64) {
 	return lookups
 }
 
-// findMissing looks for the rows that the query names by a primary key or unique value, and has not found. An undecided
-// transaction may have deleted or changed them, so it adds their locks. It returns the lookups of the keys that no row has.
+// findMissing searches for the rows that the query names by primary key or unique value, but did not return. An
+// undecided transaction may have deleted or changed them, so it adds their locks to locks. It returns a lookup for each
+// key that no row has.
 func (r *reading) findMissing(ctx context.Context, read reader, t strategy.TableRows, locks *image.Locks) (missing [][2]uint64, _ error) {
 	missed := unchangedIn(t.Selection.Step, t.Target, len(t.Rows))
 	if len(missed) == 0 {
@@ -171,14 +177,15 @@ func (r *reading) keysOf(fingerprints []uint64) lockkey.Set {
 	for _, t := range r.Tables {
 		for _, row := range t.Rows {
 			if slices.Contains(fingerprints, image.RowFingerprint(t.Table, row)) {
-				_ = locks.Add(t.Table, image.Image{Rows: []image.Row{row}}) // observe has accepted the row
+				// cannot fail, because observe has added the same row
+				_ = locks.Add(t.Table, image.Image{Rows: []image.Row{row}})
 			}
 		}
 	}
 	return lockkey.Exclusive(locks.String())
 }
 
-// gap returns why a check of the run does not cover all its values, or nil.
+// gap returns the reason why the check does not cover all values of the run, or nil if it does.
 func (r *reading) gap() error {
 	if r.Partial {
 		return strategy.ErrManyRows
@@ -196,8 +203,9 @@ func (r *reading) gap() error {
 	return nil
 }
 
-// SupersedeReads follows a SELECT … FOR UPDATE that has locked its rows globally. The application will write from this
-// result, so earlier plain reads of the same columns must not fail that write.
+// SupersedeReads informs the coordinator of a SELECT … FOR UPDATE that has locked its rows globally. The application
+// will base its write on this result, so earlier plain reads of the same columns must not make that write fail as
+// stale.
 func (a *Checker) SupersedeReads(ctx context.Context, s *strategy.Step) error {
 	r := reading{request: newCheckRead(s)}
 	r.request.Locked = true

@@ -12,10 +12,14 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 )
 
-// Under REPEATABLE READ, running a Query again shows the same snapshot, with the same rolled-back values. This file has
-// the ways out for a local transaction that cannot restart. That is the ordinary case on InnoDB, where a locking read
-// would see current rows too, but would cause deadlocks that the plain program does not have.
+// Under REPEATABLE READ, a Query that runs again sees the same snapshot, with the same rolled-back values. This file
+// has the alternatives for a local transaction that cannot restart: running the query on a spare connection, or proving
+// from undo records that the snapshot is clean.
+//
+// This is the ordinary case on InnoDB. A locking read would see current rows there too, but it would cause deadlocks
+// that the program does not have without AT.
 
+// readsSnapshot reports whether the transaction's plain queries read from a snapshot instead of seeing current rows.
 func (q *Query) readsSnapshot(ctx context.Context) bool {
 	if q.state.Bare() {
 		return false
@@ -24,7 +28,8 @@ func (q *Query) readsSnapshot(ctx context.Context) bool {
 }
 
 // read runs the query in its local transaction, or on a spare connection if it needs newer rows than the snapshot has.
-// After one such query the later ones follow where they can, so that the transaction does not go back in time.
+// Once a query has used a spare connection, the transaction's later queries also use one where possible, so that they
+// do not see older data again.
 func (q *Query) read(ctx context.Context) (r *reading, err error) {
 	if (q.needsCurrent || q.conn.HasUsedSpare()) && q.maySpare() {
 		err = q.conn.OnSpare(ctx, func(ctx context.Context) (err error) {
@@ -47,8 +52,9 @@ func (q *Query) read(ctx context.Context) (r *reading, err error) {
 	return q.observe(ctx, time.Now())
 }
 
-// maySpare reports whether another connection would give the query's result. It does not see the local transaction's own
-// changes, so a query of a changed table must name its rows, which read then compares with the changed ones.
+// maySpare reports whether a spare connection would give the correct result for the query. That connection does not see
+// the local transaction's changes. So a query on a changed table qualifies only if it names its rows by key, which lets
+// read verify that none of them was changed.
 func (q *Query) maySpare() bool {
 	st := q.step.Statement
 	if !q.conn.HasSpare() || st.UsesInsertID || strings.Contains(st.Reads.Summary, "@") {
@@ -71,13 +77,16 @@ func (q *Query) maySpare() bool {
 	return true
 }
 
-// maxNamedOnSpare is so low that a run collects the lock keys of all named rows, whatever the form of the query.
+// maxNamedOnSpare limits the rows that a query on a spare connection may name in a changed table. It is low enough that
+// a run always collects the lock keys of all named rows, whatever the form of the query.
 const maxNamedOnSpare = 100
 
+// hasChangedAny reports whether the local transaction has changed any row that the run r has found or named.
 func (q *Query) hasChangedAny(r *reading) bool {
 	for i, t := range r.Tables {
 		others := q.step.Journal.WithoutOwn(r.locks[i])
-		// The journal keeps the locks of changes that were rolled back to a savepoint.
+		// Also require a change in this table, because the journal keeps the locks of changes that were rolled back to
+		// a savepoint.
 		inTable := func(c rollback.Change) bool { return c.Table.Name == t.Table.Name }
 		if others.String() != r.locks[i].String() && slices.ContainsFunc(q.step.Journal.Changes(), inTable) {
 			return true
@@ -86,8 +95,9 @@ func (q *Query) hasChangedAny(r *reading) bool {
 	return false
 }
 
-// snapshotIsClean is the last proof for a query that cannot see newer rows without locks. An undecided change is committed
-// together with its undo record, so a snapshot without such a record of the rows has only committed values.
+// snapshotIsClean reports whether the snapshot contains no other transaction's undo record for the rows of r. An
+// undecided change is committed locally together with its undo record, so without a record the snapshot has only
+// committed values. This is the last possible proof for a query that cannot see newer rows without locks.
 func (q *Query) snapshotIsClean(ctx context.Context, r *reading) bool {
 	if !q.snapshot || q.state.Restartable() || q.maySpare() || q.conn.Path() != "" {
 		return false

@@ -10,28 +10,31 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
 )
 
-// errNoReader means that no connection can show rows as they are now.
+// errNoReader means that no connection is able to read the current state of the rows.
 var errNoReader = errors.New("its rows cannot be read again")
 
-// reader reads rows as they are now, without changing what the application's transaction sees later.
+// reader reads the current state of rows for a check, without affecting the results of the application's later
+// statements. Depending on the stage, it uses the application's connection or a side connection.
 type reader struct {
 	tx    Tx
 	step  *strategy.Step
 	stage stage
 }
 
-// stage is where a statement's local transaction stands.
+// stage is the point in the local transaction at which a reader runs.
 type stage uint8
 
 const (
 	beforeStatement stage = iota
 	afterStatement
 	afterTransaction
-	// afterQuery follows a Query in an open transaction. It reads as that has: on the same connection, and without locks.
+	// afterQuery is the stage after a Query in an open transaction. The reader reads as the Query did: on the same
+	// connection, and without locks.
 	afterQuery
 )
 
-// lock returns the locking clause of a search. Without one, InnoDB would start the snapshot. The statement has the locks already.
+// lock returns the locking clause for a search, or "". After a statement on InnoDB, a search without the clause would
+// start the transaction's snapshot. The clause adds no new locks, because the statement already holds them.
 func (r reader) lock(ctx context.Context) string {
 	if r.stage == afterStatement && r.step.Session.LocksGaps(ctx) {
 		return r.step.Session.Dialect.(dialect.UpsertGuard).ForShare()
@@ -39,7 +42,8 @@ func (r reader) lock(ctx context.Context) string {
 	return ""
 }
 
-// query fails with errNoReader, unless the application's transaction cannot go on.
+// query runs a query on the connection that suits the stage. A failure that leaves the application's transaction usable
+// is returned as errNoReader. Other errors are returned unchanged.
 func (r reader) query(ctx context.Context, query dialect.Statement) (rows [][]any, err error) {
 	s := r.step
 	switch {
@@ -57,7 +61,7 @@ func (r reader) query(ctx context.Context, query dialect.Statement) (rows [][]an
 	return rows, unreadable(err)
 }
 
-// queryOutside reads committed rows on a side connection. Any failure is errNoReader.
+// queryOutside reads committed rows on a side connection. It wraps every failure in errNoReader.
 func (r reader) queryOutside(ctx context.Context, query dialect.Statement) ([][]any, error) {
 	ctx, cancel := context.WithTimeout(ctx, session.SideWait)
 	defer cancel()
@@ -65,7 +69,8 @@ func (r reader) queryOutside(ctx context.Context, query dialect.Statement) ([][]
 	return rows, unreadable(err)
 }
 
-// try is query for one that the server may well refuse.
+// try runs a query that the server is likely to reject. Unlike the method query, it keeps a rejection from aborting the
+// application's transaction.
 func (r reader) try(ctx context.Context, query dialect.Statement) (rows [][]any, err error) {
 	if r.stage == afterTransaction || r.stage == beforeStatement && !r.step.Session.Caps.ErrorAborts || !r.usesOwnConnection(ctx) {
 		return r.query(ctx, query)
@@ -77,6 +82,7 @@ func (r reader) try(ctx context.Context, query dialect.Statement) (rows [][]any,
 	return rows, unreadable(err)
 }
 
+// unreadable wraps a non-nil err in errNoReader.
 func unreadable(err error) error {
 	if err == nil {
 		return nil
@@ -88,9 +94,12 @@ func (r reader) usesOwnConnection(ctx context.Context) bool {
 	return r.stage == afterTransaction || r.stage == afterQuery || !r.aborted() && !r.step.Session.UsesSnapshot(ctx)
 }
 
+// aborted reports whether the database has aborted the transaction, so that its connection cannot run queries.
 func (r reader) aborted() bool { return r.step.Session.Caps.ErrorAborts && r.step.State.Failed() }
 
-// seesUndoLog reports whether the application's own connection can read undo_log. Another role may lack the privilege.
+// seesUndoLog reports whether undo_log can be read on the application's connection. It cannot if the session has
+// switched to another role, which may lack the privilege, if the transaction is aborted, or if the read would start
+// InnoDB's snapshot.
 func (r reader) seesUndoLog() bool {
 	startsSnapshot := r.step.Session.Caps.ScanLocks && !r.step.State.Implicit()
 	return r.step.Session.Path() == "" && (r.stage == afterTransaction || !r.aborted() && !startsSnapshot)

@@ -1,4 +1,8 @@
-// Package attempt has what belongs to one attempt at a statement, and the checkpoints that take its work back.
+// Package attempt holds the state of one attempt at running a statement.
+//
+// The executor may run a statement several times, for example after a lock conflict or a schema change, and creates a
+// new [Attempt] each time. A [Checkpoint] undoes a part of an attempt, both in the database and in AT's own
+// bookkeeping. Package retry decides whether another attempt follows.
 package attempt
 
 import (
@@ -17,10 +21,11 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// ErrOtherTable means that a name has come to mean another table than the cached one.
+// ErrOtherTable means that a table name no longer refers to the table whose schema is cached.
 var ErrOtherTable = errors.New("is another table than when its schema was read")
 
-// Attempt is one attempt at a statement, or at a segment of a batch. Nothing of it outlasts the attempt but the Budget.
+// Attempt holds the state of one attempt at a statement, or at a segment of a batch. Only the Budget carries over to
+// the next attempt.
 type Attempt struct {
 	Progress
 	Budget retry.Budget
@@ -28,30 +33,33 @@ type Attempt struct {
 	session *session.Session
 	journal *journal.Journal
 	schema  *schemacheck.Checker
-	// tables are those that it has looked up.
+	// tables lists the tables that the attempt has looked up.
 	tables []plan.Name
-	// firstName and firstChecked begin tables and Unseen.Tables, since most statements have one table.
+	// firstName and firstChecked are the initial storage of tables and Unseen.Tables. They save allocations, since most
+	// statements have one table.
 	firstName    [1]plan.Name
 	firstChecked [1]*schema.Table
 }
 
-// Progress is how far an attempt has got.
+// Progress records how far an attempt has got. The strategies update it as they run.
 type Progress struct {
-	// Savepoint is set if the whole attempt can be taken back to it.
+	// Savepoint is the checkpoint that undoes the whole attempt, or nil if there is none.
 	Savepoint *Checkpoint
 	Unseen    schemacheck.UnseenWrites
 
-	// Changed means that the application's statement has run. Any error from then on leaves changes without images.
+	// Changed is true once the application's statement has run. An error after that point leaves changes that have no
+	// images.
 	Changed bool
-	// Written is what the server has counted for it, where hidden triggers make that necessary.
+	// Written holds the server's count of the attempt's writes. It is kept only where AT must detect triggers that are
+	// hidden from it.
 	Written dialect.Writes
-	// ExpectsLateRows means that a row may begin to match after the before image.
+	// ExpectsLateRows is true if a row may appear, or begin to match the statement, after the before image was read.
 	ExpectsLateRows bool
-	// RefusedByCache means that a refusal rests on what is cached of the tables.
+	// RefusedByCache is true if a refusal of the statement is based on the cached schema, which may be stale.
 	RefusedByCache bool
 }
 
-// New begins an attempt in the transaction that has these parts.
+// New returns a new attempt in the local transaction with the given session, journal and schema checker.
 func New(s *session.Session, j *journal.Journal, c *schemacheck.Checker) *Attempt {
 	a := &Attempt{session: s, journal: j, schema: c}
 	a.tables = a.firstName[:0]
@@ -59,23 +67,24 @@ func New(s *session.Session, j *journal.Journal, c *schemacheck.Checker) *Attemp
 	return a
 }
 
-// Lookup returns a table from the cache.
+// Lookup returns a table's schema from the cache, loading it if necessary. It remembers the table for InvalidateTables.
 func (a *Attempt) Lookup(ctx context.Context, path string, name plan.Name) (*schema.Table, error) {
 	a.tables = append(a.tables, name)
 	return a.session.Dialect.Tables().Lookup(ctx, a.session.Catalog(), path, name.Schema, name.Table)
 }
 
-// Verify has the schema of a table checked before its rows change. updated is nil if they are deleted.
+// Verify schedules a check that the table's cached schema is current, before its rows change. updated lists the
+// assigned columns, and is nil if rows are deleted.
 func (a *Attempt) Verify(table *schema.Table, updated []string) {
 	a.schema.Verify(&a.Unseen, table, updated)
 }
 
-// VerifyForRead checks the schema of a table before a query of preset 2.
+// VerifyForRead checks that the table's cached schema is current, before a query under preset 2.
 func (a *Attempt) VerifyForRead(ctx context.Context, table *schema.Table, query string) error {
 	return a.schema.VerifyForRead(ctx, table, query)
 }
 
-// InvalidateTables has the next attempt read the tables again.
+// InvalidateTables removes the attempt's tables from the cache, so that the next attempt reloads them.
 func (a *Attempt) InvalidateTables() {
 	for _, name := range a.tables {
 		a.session.Dialect.Tables().Invalidate(name.Schema, name.Table)
@@ -99,7 +108,7 @@ func (a *Attempt) Failure(unit retry.Unit, err error) retry.Failure {
 		f.Reason = retry.LateRow
 	case rowsDiffer:
 		f.Reason = retry.RowsDiffer
-	case f.StaleTables > 0: // which explains it better than the reasons below
+	case f.StaleTables > 0: // a stale schema is a likelier cause than the reasons below
 	case taken:
 		f.Reason = retry.RowsTaken
 	case class.Is(dialect.Deadlock):
@@ -108,8 +117,8 @@ func (a *Attempt) Failure(unit retry.Unit, err error) retry.Failure {
 	return f
 }
 
-// Rerun returns nil if the policy lets a strategy run once more within the attempt, and otherwise the failure. It first
-// rewinds to from, unless that is nil.
+// Rerun asks the retry policy whether a strategy may repeat its run within this attempt. If not, it returns failure.
+// Otherwise it rewinds to the checkpoint from, unless that is nil, and returns nil if the strategy can run again.
 func (a *Attempt) Rerun(ctx context.Context, reason retry.Reason, failure error, from *Checkpoint) error {
 	var d retry.Decision
 	d, a.Budget = retry.Decide(retry.Situation{HasSavepoint: from != nil}, retry.Failure{Unit: retry.Strategy, Reason: reason}, a.Budget)

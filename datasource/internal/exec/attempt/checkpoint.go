@@ -7,11 +7,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
 )
 
-// MaxSubtransactions bounds the savepoints of one name that a transaction should spend in PostgreSQL, where more than 64
-// slow all sessions down.
+// MaxSubtransactions is how many savepoints of one name AT should set in a PostgreSQL transaction. Each savepoint
+// starts a subtransaction, and more than 64 in one transaction slow down all sessions.
 const MaxSubtransactions = 32
 
-// Checkpoint is a point in an attempt to which the database and AT's knowledge of it can go back together.
+// Checkpoint marks a point in an attempt. Rewinding to it restores the database together with AT's bookkeeping: the
+// journal, the schema checks and the write counts.
 type Checkpoint struct {
 	attempt   *Attempt
 	savepoint string
@@ -32,12 +33,12 @@ func (a *Attempt) Mark(ctx context.Context, savepoint string) (*Checkpoint, erro
 	return &c, nil
 }
 
-// Here returns a checkpoint without a savepoint, for RewindBy.
+// Here returns a checkpoint at the current point without setting a savepoint. It can only be used with RewindBy.
 func (a *Attempt) Here() Checkpoint {
 	return Checkpoint{attempt: a, journal: a.journal.Position(), schemaChecks: a.schema.Passed(), changed: a.Changed, written: a.Written}
 }
 
-// Rewind rolls back to the savepoint, which stays.
+// Rewind rolls back to the checkpoint. Its savepoint remains set.
 func (c *Checkpoint) Rewind(ctx context.Context) error {
 	return c.rewind(func() error {
 		_, err := c.attempt.session.Exec(ctx, "ROLLBACK TO SAVEPOINT "+c.savepoint)
@@ -45,16 +46,18 @@ func (c *Checkpoint) Rewind(ctx context.Context) error {
 	})
 }
 
-// RewindBy is Rewind with a rollback of the caller's, which may end the database's transaction.
+// RewindBy rewinds to the checkpoint like Rewind, but calls rollback to undo the changes in the database. rollback may
+// end the database transaction.
 func (c *Checkpoint) RewindBy(rollback func() error) error {
 	c.attempt.schema.Forget()
 	return c.rewind(rollback)
 }
 
-// rewind leaves the attempt's work counted as done if the rollback fails.
+// rewind calls rollback, and then restores AT's bookkeeping. If rollback fails, the attempt's changes still count as
+// made.
 func (c *Checkpoint) rewind(rollback func() error) error {
 	a := c.attempt
-	if a.schema.Passed() > c.schemaChecks { // their table locks are about to go
+	if a.schema.Passed() > c.schemaChecks { // the rollback will release the later checks' table locks
 		a.schema.Forget()
 	}
 	if err := rollback(); err != nil {
@@ -66,13 +69,13 @@ func (c *Checkpoint) rewind(rollback func() error) error {
 	return nil
 }
 
-// Release removes the savepoint, and keeps the work since.
+// Release removes the savepoint, and keeps the changes made after it.
 func (c *Checkpoint) Release(ctx context.Context) error {
 	_, err := c.attempt.session.Exec(ctx, "RELEASE SAVEPOINT "+c.savepoint)
 	return err
 }
 
-// Discard is Rewind and Release.
+// Discard rolls back to the checkpoint, and then removes its savepoint.
 func (c *Checkpoint) Discard(ctx context.Context) error {
 	if err := c.Rewind(ctx); err != nil {
 		return err

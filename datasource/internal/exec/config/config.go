@@ -1,4 +1,5 @@
-// Package config has what all parts of the executor know of their data source.
+// Package config defines [Source], the settings and shared services of an AT data source. An adapter fills it in when
+// it opens the data source, and package exec and its subpackages read it.
 package config
 
 import (
@@ -17,52 +18,61 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// CleanupWait bounds work that must run although the caller's context has ended.
+// CleanupWait is the timeout for cleanup, such as a ROLLBACK, that must run even after the caller's context has ended.
 const CleanupWait = 5 * time.Second
 
-// Source is a data source. It is complete before its first connection. Package at documents the settings.
+// Source holds the configuration of one data source. All fields must be set before its first connection is used.
+// Package at documents the user's settings.
 type Source struct {
 	ResourceID  string
 	Dialect     dialect.Dialect
 	Coordinator rm.Coordinator
-	// Optional has the Coordinator's optional interfaces.
+	// Optional holds the optional interfaces that Coordinator implements.
 	Optional capability.Set
 	UndoLog  *undolog.Log
-	// Side is for reads that must stay out of the application's transaction.
+	// Side is the pool of side connections, for reads that must stay out of the application's transaction.
 	Side *sidepool.Pool
-	// Log is silent by default, and Warnings is not.
+	// Log discards its messages by default. Warnings is for messages that the user should see even then.
 	Log, Warnings *slog.Logger
-	// BranchData is the application data of its branches.
+	// BranchData is the application data with which branches are registered.
 	BranchData string
-	// StatementName and TxName are what errors call its statements and local transactions.
+	// StatementName and TxName describe this data source's statements and local transactions in error messages.
 	StatementName, TxName string
 
 	GlobalLocks, LockReads, BareDeadlockErrors bool
-	// PresetReads means that LockReads comes from a preset, and must not stop a correct program.
+	// PresetReads is true if LockReads was turned on by a preset and not by the user. A query that cannot be protected
+	// must then still run, so that correct programs keep working.
 	PresetReads bool
-	// CommittedReads is preset 2's safeguard: a branch must not overwrite a value that has changed since its transaction
-	// read it. Together with PresetReads, it also replaces the locks of plain queries by a check at the coordinator.
+	// CommittedReads enables preset 2's safeguard: a branch must not overwrite a value that has changed since its
+	// global transaction read it. Together with PresetReads, it also replaces the locks of plain queries with a check
+	// at the coordinator.
 	CommittedReads bool
-	// DecidedAnswers makes a statement fail whose wait for the holder of a row has not proved its answer.
+	// DecidedAnswers makes a statement fail if waiting for a row's holder has not proved its result. Otherwise the
+	// result stands, with a warning; see package answer.
 	DecidedAnswers bool
-	// OnlyAT means that the adapter cannot run branches under XA.
+	// OnlyAT is true if the adapter cannot run branches under XA.
 	OnlyAT bool
-	// EmptyLocks has the settings by which lock keys are written.
+	// EmptyLocks is an empty set of locks that carries the settings for formatting lock keys. Copy it to start a new
+	// set.
 	EmptyLocks image.Locks
-	// QueueWait is how long a statement of an explicit transaction queues for its rows.
+	// LockWait is how long an autocommit call waits for its rows, and QueueWait is the same limit for a statement of an
+	// explicit transaction. HoldWait limits a wait for rows that are already locked in the database. LockPoll is the
+	// polling interval.
 	LockWait, HoldWait, QueueWait, LockPoll time.Duration
-	// Pipelining reports that statements may share a round trip where the driver can do that.
+	// Pipelining is true if statements may share a round trip, where the driver supports that.
 	Pipelining bool
-	// DSNCountsFound reports how the DSN asks to count updated rows. It is nil if the DSN is unknown.
+	// DSNCountsFound reports whether the DSN asks the server to count matched rows instead of changed rows. It is nil
+	// if the DSN is unknown.
 	DSNCountsFound func() bool
-	// Watch sees the waits of the application's connections.
+	// Watch tracks the connections that wait for global locks, to detect deadlocks over the connection pool.
 	Watch *poolwatch.Watch
 
+	// countsFound caches the result of CountsFound.
 	countsFound atomic.Pointer[bool]
 }
 
-// CountsFound reports whether connections count the rows that an UPDATE finds, and not only those that it changes. If
-// the server refuses a trial on undo_log, the DSN is believed.
+// CountsFound reports whether an UPDATE on this data source counts all matched rows, and not only the changed ones. It
+// finds out by a trial on undo_log. If the trial is impossible, it relies on the DSN.
 func (s *Source) CountsFound(ctx context.Context) (bool, error) {
 	if known := s.countsFound.Load(); known != nil {
 		return *known, nil
@@ -74,14 +84,14 @@ func (s *Source) CountsFound(ctx context.Context) (bool, error) {
 		return false, err
 	case s.Dialect.Classify(err).Is(dialect.Denied):
 		found = s.DSNCountsFound()
-	default: // such as a limit on connections, which may pass
+	default: // do not cache: the cause, such as a connection limit, may be temporary
 		return s.DSNCountsFound(), nil
 	}
 	s.countsFound.Store(&found)
 	return found, nil
 }
 
-// TrialImpossible reports whether CountsFound has failed for lack of a privilege or a connection.
+// TrialImpossible reports whether err means that the trial of CountsFound lacked a privilege or a connection.
 func (s *Source) TrialImpossible(err error) bool {
 	return errors.Is(err, sidepool.ErrUnavailable) || s.Dialect.Classify(err).Is(dialect.StatementOnly)
 }

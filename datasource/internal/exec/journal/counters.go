@@ -9,8 +9,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// DebitMode says whether a statement is a debit of counters, and how it locks them. It is undone by its amount under
-// either kind of lock.
+// DebitMode indicates whether a statement is a debit, and which kind of global lock it takes. A debit moves a declared
+// counter column in its declared direction, as in SET stock = stock - 1. Under either kind of lock, it is undone by
+// reversing the amount instead of restoring the before image.
 type DebitMode uint8
 
 const (
@@ -19,8 +20,9 @@ const (
 	SharedDebit
 )
 
-// counterUse is a set of ways in which a local transaction has used a row. A transaction that has changed a row may rely
-// on its locking read of that row until it ends. So a row that has had both is not shared.
+// counterUse is a bit set of the ways in which a local transaction has used a row with counters. A transaction that has
+// changed a row may rely on its locking read of that row until it ends. So a row that was both debited and read with a
+// lock gets an exclusive lock.
 type counterUse uint8
 
 const (
@@ -28,10 +30,11 @@ const (
 	readLocked
 )
 
-// RowID is the same for a row in any image, also in that of a partition.
+// RowID returns a string that identifies a row by its table and primary key. It is the same in every image of the row,
+// including an image taken from a partition.
 func RowID(t *schema.Table, row image.Row) string {
 	id := cmp.Or(t.Root, t.FullName())
-	key, _ := row.Key(t) // its lock reports a missing one
+	key, _ := row.Key(t) // a missing key is reported when the row's lock is added
 	for _, f := range key {
 		id += strconv.Quote(image.KeyText(f.Value))
 	}
@@ -46,7 +49,8 @@ func (j *Journal) NoteLockingRead(t *schema.Table, rows image.Image) error {
 	return j.useCounters(t, rows, readLocked)
 }
 
-// useCounters records a use of rows, and locks those exclusively that have had both.
+// useCounters records one use of the rows. It adds an exclusive lock for each row that has been both debited and read
+// with a lock.
 func (j *Journal) useCounters(t *schema.Table, rows image.Image, use counterUse) error {
 	if j.counterRows == nil {
 		j.counterRows = map[string]counterUse{}
@@ -62,6 +66,7 @@ func (j *Journal) useCounters(t *schema.Table, rows image.Image, use counterUse)
 	return j.Locks.Add(t, both)
 }
 
+// lockDebit adds the locks of debited rows, shared or exclusive according to mode.
 func (j *Journal) lockDebit(t *schema.Table, rows image.Image, mode DebitMode) error {
 	if mode != SharedDebit {
 		return j.Locks.Add(t, rows)

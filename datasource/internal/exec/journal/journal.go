@@ -1,4 +1,8 @@
-// Package journal collects what a local transaction has changed: the entries of its undo record, and its lock keys.
+// Package journal collects the changes of a local transaction: the entries of its undo record, and the keys of the
+// global locks that it needs.
+//
+// Each statement adds its before and after images to the [Journal] through a [Recorder]. At COMMIT, the executor
+// registers the branch with the journal's lock keys, and stores the entries as the undo record.
 package journal
 
 import (
@@ -16,13 +20,13 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
-// The coordinator takes no more rows for a branch, and no longer message.
+// The coordinator's limits on the rows of one branch, and on the size of a request in bytes.
 const (
 	maxRows    = 1_000_000
 	maxRequest = 8 << 20
 )
 
-// ErrRowsMoved means that a statement changed other rows than its images show.
+// ErrRowsMoved means that a statement changed rows that are missing from its before and after images.
 var ErrRowsMoved = errors.New("the statement changed rows that are not in its images")
 
 // RowsMoved returns an ErrRowsMoved with details.
@@ -30,23 +34,25 @@ func RowsMoved(table *schema.Table, format string, args ...any) error {
 	return fmt.Errorf("%w: table %s: %s", ErrRowsMoved, table.Name, fmt.Sprintf(format, args...))
 }
 
-// Journal is that of one local transaction.
+// Journal holds the undo entries and lock keys of one local transaction. It tracks the application's savepoints, so
+// that a rollback to a savepoint drops the later entries.
 type Journal struct {
-	// Locks are the exclusive ones.
+	// Locks holds the keys of the exclusive locks.
 	Locks image.Locks
-	// Unimaged means that Locks has changed rows without an entry.
+	// Unimaged is true if Locks includes rows that were changed without images, and so have no entry. This happens only
+	// outside of global transactions, where COMMIT just checks the locks.
 	Unimaged bool
 
 	writeLog
 	source  *config.Source
 	changes []rollback.Change
-	// size is a lower bound of the undo record's length.
+	// size is a lower bound on the undo record's size in bytes.
 	size int
-	// shared are the locks of debits, by lock group.
+	// shared holds the shared locks of debits, by lock group.
 	shared map[string]*image.Locks
-	// counterRows says how the transaction has used rows with counters.
+	// counterRows records how the transaction has used each row with counters, by RowID.
 	counterRows map[string]counterUse
-	// savepoints are the application's.
+	// savepoints lists the application's savepoints, oldest first.
 	savepoints []savepoint
 }
 
@@ -64,14 +70,14 @@ func New(source *config.Source) Journal { return Journal{source: source, Locks: 
 // Changes returns the entries with their tables.
 func (j *Journal) Changes() []rollback.Change { return j.changes }
 
-// Unchanged reports whether there are entries, and all of them are of updates that have left their rows as they were.
+// Unchanged reports whether the journal has entries, and all of them are updates that left their rows unchanged.
 func (j *Journal) Unchanged() bool {
 	return len(j.changes) > 0 && !slices.ContainsFunc(j.changes, func(c rollback.Change) bool {
 		return c.Kind != sqlparse.Update || c.Table.UpdatesMore() || !image.Identical(c.Table, c.Before, c.After)
 	})
 }
 
-// Entries returns those of the undo record.
+// Entries returns the entries of the undo record.
 func (j *Journal) Entries() []undo.Entry {
 	entries := make([]undo.Entry, len(j.changes))
 	for i, c := range j.changes {
@@ -80,7 +86,7 @@ func (j *Journal) Entries() []undo.Entry {
 	return entries
 }
 
-// Keys names all rows that the transaction has changed.
+// Keys returns the exclusive and shared lock keys of all rows that the transaction has changed.
 func (j *Journal) Keys() lockkey.Set {
 	exclusive := lockkey.Exclusive(j.Locks.String())
 	if !j.HasSharedLocks() {
@@ -93,7 +99,7 @@ func (j *Journal) Keys() lockkey.Set {
 	return lockkey.Union(sets...)
 }
 
-// WithoutOwn leaves out the rows that the transaction has changed or debited.
+// WithoutOwn returns locks without the rows that the transaction itself has changed or debited.
 func (j *Journal) WithoutOwn(locks image.Locks) image.Locks {
 	for _, debited := range j.shared {
 		locks = locks.Without(debited)
@@ -101,7 +107,8 @@ func (j *Journal) WithoutOwn(locks image.Locks) image.Locks {
 	return locks.Without(&j.Locks)
 }
 
-// CheckSize refuses further rows that COMMIT would refuse. It works with lower bounds, so some near a limit pass.
+// CheckSize returns a refusal if adding rows would exceed the limits of a branch or an undo record, so that the
+// statement fails instead of COMMIT. It uses lower bounds, so rows that only just exceed a limit may pass.
 func (j *Journal) CheckSize(table *schema.Table, rows image.Image) error {
 	count, keys := j.Locks.Size()
 	count = max(count, len(rows.Rows))
@@ -121,20 +128,22 @@ func (j *Journal) CheckSize(table *schema.Table, rows image.Image) error {
 		"change fewer rows in one local transaction, such as a range of keys in each")
 }
 
-// Position returns the journal's end.
+// Position returns the current end of the journal, for Rewind.
 func (j *Journal) Position() Position { return Position{len(j.changes), j.size} }
 
-// Rewind drops the entries after a position. Their locks stay, as the database's may, which harms nobody's data.
+// Rewind drops the entries after a position. It keeps their lock keys, just as the database may keep its row locks.
+// Extra locks cannot harm any data.
 func (j *Journal) Rewind(to Position) {
 	j.changes = j.changes[:to.changes]
 	j.size = to.size
 	j.truncate(to.changes)
 }
 
-// Savepoints counts those that the application has set.
+// Savepoints returns the number of the application's savepoints that are currently set.
 func (j *Journal) Savepoints() int { return len(j.savepoints) }
 
-// Follow follows a statement of the application about a savepoint. exact means that the case of names counts.
+// Follow updates the journal after the application has set, released or rolled back to a savepoint. exact is true if
+// savepoint names are case-sensitive.
 func (j *Journal) Follow(s sqlparse.Savepoint, exact bool) {
 	if s.Verb == sqlparse.SetSavepoint {
 		j.savepoints = append(j.savepoints, savepoint{s.Name, j.Position()})

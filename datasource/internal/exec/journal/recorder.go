@@ -14,37 +14,42 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
-// Recorder writes the changes of one attempt at a statement.
+// Recorder adds the changes of one attempt at a statement to the journal. Every change passes through Record, which
+// derives the undo entry and the lock keys from the images.
 type Recorder struct {
 	Debit   DebitMode
 	Targets []plan.Target
-	// Statement and Args are the application's.
+	// Statement and Args are the application's parsed statement and its arguments.
 	Statement *sqlparse.Statement
 	Args      []any
-	// Path is that of the statement's session. Settings are those that a table depends on, by its OID.
+	// Path is the role and search path of the statement's session; see Session.ReadPath. Settings holds the session
+	// settings that each table depends on, by the table's OID.
 	Path     string
 	Settings map[uint32]map[string]string
-	// WithoutOrphans, if set, is a table to whose deleted rows nothing referred when the statement began.
+	// WithoutOrphans, if set, is a table from which the transaction has deleted rows, and no foreign key referred to
+	// these rows when the statement began. See strategy/orphans.go.
 	WithoutOrphans *schema.Table
 
 	journal *Journal
 	xid     string
-	// first and end bound its entries in the journal.
+	// first and end delimit this statement's entries, which are journal.changes[first:end].
 	first, end int
 }
 
-// Recorder returns one for a statement of a global transaction.
+// Recorder returns a Recorder for one statement of the global transaction xid.
 func (j *Journal) Recorder(xid string) Recorder { return Recorder{journal: j, xid: xid} }
 
-// Changes returns what it has recorded, and no rewind has dropped.
+// Changes returns the changes that r has recorded, except for any that a rewind has dropped.
 func (r *Recorder) Changes() []rollback.Change {
 	end := min(r.end, len(r.journal.changes))
 	return r.journal.changes[min(r.first, end):end]
 }
 
-// Record adds a change of whole rows. Without rows before, it is an INSERT; without rows after, a DELETE. Rows that
-// were given the values which they had are recorded too, for their locks: the values may be those of another global
-// transaction, whose rollback would take them away.
+// Record adds a change to the journal, given the complete rows before and after it. An empty before image means an
+// INSERT, and an empty after image a DELETE.
+//
+// Rows that an UPDATE has set to their existing values are recorded too, because they need locks. The values may come
+// from another global transaction, whose rollback would otherwise remove them.
 func (r *Recorder) Record(table *schema.Table, before, after image.Image) error {
 	before.Table = table.FullName()
 	after.Table = before.Table
@@ -64,7 +69,7 @@ func (r *Recorder) Record(table *schema.Table, before, after image.Image) error 
 		return err
 	}
 	switch {
-	case len(table.PrimaryKey) == 0: // its undo sends whole rows
+	case len(table.PrimaryKey) == 0: // without a key, the undo must send whole rows
 		err = cmp.Or(j.Locks.AddKeyless(table, after, r.xid), source.UndoLog.CheckRestorable(table, after))
 	case r.Debit != NoDebit && kind == sqlparse.Update && counter.Mark(table, &e):
 		err = j.lockDebit(table, after, r.Debit)
@@ -104,7 +109,7 @@ func (r *Recorder) add(c rollback.Change) {
 	r.end = len(j.changes)
 }
 
-// assigned returns undo.Entry.Set for a table that the statement has updated.
+// assigned returns the columns of table that the statement assigns, for undo.Entry.Set. It returns nil for a REPLACE.
 func (r *Recorder) assigned(table *schema.Table) []string {
 	set := []string{}
 	for _, t := range r.Targets {

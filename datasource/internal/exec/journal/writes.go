@@ -14,30 +14,32 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// writeLog keeps the whole rows of each change, of which an undo entry has only a part. It is filled under preset 2 only,
-// where the coordinator compares them with the transaction's reads.
+// writeLog keeps the complete rows of each change, whereas an undo entry keeps only some columns. It is filled only
+// under preset 2, where the coordinator compares the writes with the transaction's earlier reads to detect lost
+// updates.
 type writeLog struct {
 	// writes has one element for each of the journal's changes.
 	writes []write
-	// firstWrite has the position of the first write of each row and unique value. It is built on demand, and so far
-	// covers writes[:indexed].
+	// firstWrite maps the fingerprint of each primary key and unique value to the index of its first write. It is built
+	// on demand, and covers writes[:indexed].
 	firstWrite map[uint64]int
 	indexed    int
 	hasRereads bool
 }
 
+// write holds the complete images of one change, and the statement that made it.
 type write struct {
 	table         *schema.Table
 	before, after image.Image
 	statement     *sqlparse.Statement
 	targets       []plan.Target
-	// kept are the columns that the statement assigns, but leaves as they are with its arguments.
+	// kept lists the columns that the statement assigns, but that keep their values because an argument is NULL.
 	kept []string
-	// rereads are the reads of changed rows between this write and the next.
+	// rereads lists the transaction's reads of rows that it had already changed, between this write and the next.
 	rereads []ext.RowWrite
 }
 
-// logWrite adds the write of a change that Record has added.
+// logWrite appends the write for a change that Record has just added.
 func (r *Recorder) logWrite(table *schema.Table, before, after image.Image) {
 	w := write{table: table, before: before, after: after, statement: r.Statement, targets: r.Targets}
 	w.kept = r.Statement.Reads.KeptColumns(func(v sqlparse.Value) bool {
@@ -46,6 +48,7 @@ func (r *Recorder) logWrite(table *schema.Table, before, after image.Image) {
 	r.journal.writes = append(r.journal.writes, w)
 }
 
+// truncate drops the writes from index length on, and removes them from firstWrite.
 func (l *writeLog) truncate(length int) {
 	for ; l.indexed > length; l.indexed-- {
 		for _, key := range l.writes[l.indexed-1].keys() {
@@ -57,8 +60,8 @@ func (l *writeLog) truncate(length int) {
 	l.writes = l.writes[:min(length, len(l.writes))]
 }
 
-// HasChanged reports whether the local transaction has changed the row with a primary key or unique value, and whether
-// its first change was the insert.
+// HasChanged reports whether the local transaction has changed the row whose primary key or unique value has the given
+// fingerprint. inserted is true if the first change was an insert.
 func (l *writeLog) HasChanged(fingerprint uint64) (changed, inserted bool) {
 	for ; l.indexed < len(l.writes); l.indexed++ {
 		if l.firstWrite == nil {
@@ -74,6 +77,7 @@ func (l *writeLog) HasChanged(fingerprint uint64) (changed, inserted bool) {
 	return changed, changed && len(l.writes[first].before.Rows) == 0
 }
 
+// keys returns the fingerprints of all primary keys and unique values in the write's images.
 func (w write) keys() (all []uint64) {
 	for r := range w.rows() {
 		all = append(all, keyFingerprints(w.table, r.before)...)
@@ -91,23 +95,26 @@ func (l *writeLog) NoteRereads(rereads []ext.RowWrite) {
 	}
 }
 
-// HasRereads reports whether the coordinator has yet to learn of some reads.
+// HasRereads reports whether NoteRereads has recorded any reads. They must be sent to the coordinator along with the
+// writes.
 func (l *writeLog) HasRereads() bool { return l.hasRereads }
 
-// rowChange is one row of a write. before is nil for an insert, and after for a delete. either is one that is not nil.
+// rowChange is the change of one row in a write. before is nil for an insert, and after is nil for a delete. either is
+// before if that is set, and otherwise after.
 type rowChange struct {
 	fingerprint           uint64
 	before, after, either image.Row
 }
 
+// rows yields the write's rows, each with its before and after values paired up.
 func (w write) rows() iter.Seq[rowChange] {
 	return func(yield func(rowChange) bool) {
-		if len(w.table.PrimaryKey) == 0 { // no read of such a table is remembered
+		if len(w.table.PrimaryKey) == 0 { // reads of tables without a primary key are not tracked
 			return
 		}
 		after := w.after
 		if len(w.before.Rows) > 0 && len(after.Rows) > 0 {
-			after, _ = image.Matching(w.table, after, w.before) // the undo entry has paired them already
+			after, _ = image.Matching(w.table, after, w.before) // cannot fail: the undo entry has paired the same rows
 		}
 		for i := range max(len(w.before.Rows), len(after.Rows)) {
 			var r rowChange
@@ -127,8 +134,10 @@ func (w write) rows() iter.Seq[rowChange] {
 	}
 }
 
-// RowWrites yields the changes for ext.CheckWrites. inserted has the rows that earlier branches of the global transaction
-// have inserted, and gets those that this one inserts. No change of such a row counts as an overwrite.
+// RowWrites yields the transaction's changes in order, for an ext.CheckWrites request.
+//
+// inserted holds the fingerprints of rows that earlier branches of the global transaction have inserted, and RowWrites
+// adds the rows that this transaction inserts. A change to one of these rows never counts as an overwrite.
 func (j *Journal) RowWrites(inserted map[uint64]bool) iter.Seq[ext.RowWrite] {
 	return func(yield func(ext.RowWrite) bool) {
 		for _, w := range j.writes {
@@ -138,7 +147,7 @@ func (j *Journal) RowWrites(inserted map[uint64]bool) iter.Seq[ext.RowWrite] {
 					columns = w.classify(r.either)
 				}
 				lock := j.source.EmptyLocks
-				_ = lock.Add(w.table, image.Image{Rows: []image.Row{r.either}}) // the journal has accepted the row
+				_ = lock.Add(w.table, image.Image{Rows: []image.Row{r.either}}) // cannot fail: Record has added the same row
 				described := ext.RowWrite{
 					Row: r.fingerprint, LockKey: []byte(lock.String()), Columns: r.columnWrites(columns, inserted[r.fingerprint]),
 					KeysBefore: keyFingerprints(w.table, r.before), KeysAfter: keyFingerprints(w.table, r.after),
@@ -159,9 +168,11 @@ func (j *Journal) RowWrites(inserted map[uint64]bool) iter.Seq[ext.RowWrite] {
 	}
 }
 
-// classify says for each column of the images whether the statement overwrites it. A delete overwrites all columns. A
-// timestamp such as updated_at never counts, because ORMs add it to relative updates too. Neither does a column that the
-// statement compares and swaps, as in SET status = 'paid' WHERE status = 'open'.
+// classify determines for each column of the images whether the statement overwrites it. An overwrite replaces a value
+// (n = ?) instead of building on it (n = n - 1). A delete overwrites all columns.
+//
+// A timestamp such as updated_at never counts as overwritten, because ORMs add it to relative updates too. Neither does
+// a column that the statement compares and swaps, as in SET status = 'paid' WHERE status = 'open'.
 func (w write) classify(sample image.Row) []ext.ColumnWrite {
 	columns := make([]ext.ColumnWrite, len(sample))
 	for i, f := range sample {
@@ -210,10 +221,12 @@ func (w write) assigners() (all []plan.Target) {
 	return all
 }
 
-// isRelative reports whether the target's assignment at a position builds on the column's current value.
+// isRelative reports whether the target's assignment at position builds on the column's current value, as n = n - 1
+// does.
 func (w write) isRelative(t plan.Target, position int) bool {
 	name := t.Statement.Set[position]
-	if c, _ := w.table.Column(name); strings.HasPrefix(c.DatabaseType, "json") { // document || patch replaces members
+	if c, _ := w.table.Column(name); strings.HasPrefix(c.DatabaseType, "json") {
+		// An assignment such as doc = doc || patch looks relative, but it replaces members of the document.
 		return false
 	}
 	if t.View != nil {
@@ -222,7 +235,9 @@ func (w write) isRelative(t plan.Target, position int) bool {
 	return w.statement.Reads.IsRelative(t.Statement.Qualifier(), name)
 }
 
-// columnWrites fills in the row's values, and leaves out the columns that the coordinator need not know of.
+// columnWrites returns the columns that the row's change overwrites or modifies, with the fingerprints of their old and
+// new values. The coordinator does not need the rest. ownRow is true if the global transaction has inserted the row
+// itself.
 func (r rowChange) columnWrites(columns []ext.ColumnWrite, ownRow bool) (written []ext.ColumnWrite) {
 	for _, c := range columns {
 		c.Overwrites = c.Overwrites && !ownRow
@@ -239,7 +254,7 @@ func (r rowChange) columnWrites(columns []ext.ColumnWrite, ownRow bool) (written
 	return written
 }
 
-// keyFingerprints returns those of a row's primary key and unique values.
+// keyFingerprints returns the fingerprints of a row's primary key and unique values.
 func keyFingerprints(t *schema.Table, row image.Row) []uint64 {
 	if row == nil {
 		return nil

@@ -5,77 +5,88 @@ import (
 	"math"
 )
 
-// Reason is why an attempt has failed. It is an error: code that finds one returns it, wrapped if it likes.
+// Reason identifies why an attempt has failed. It implements error: the code that detects the condition returns the
+// Reason, and may wrap it.
 type Reason uint8
 
-// Each has a row in rules.
+// Each Reason that can lead to a retry has an entry in rules.
 const (
-	// Unknown is any other failure.
+	// Unknown is any failure without a more specific reason.
 	Unknown Reason = iota
-	// SchemaChanged: a schema check has found a migration.
+	// SchemaChanged means that a schema check has found a migration.
 	SchemaChanged
-	// RanEarly: a statement has taken a snapshot before its reservation was granted.
+	// RanEarly means that the statement started a snapshot before its reservation was granted.
 	RanEarly
-	// Outdated: the answer may rest on an undecided value that is gone.
+	// Outdated means that the statement's result may rest on an undecided value that no longer exists.
 	Outdated
-	// Undecided: it may rest on one whose holder needs the transaction's locks to roll back.
+	// Undecided means that the result may rest on an undecided value, whose holder cannot roll back while this
+	// transaction keeps its database locks.
 	Undecided
-	// RowsTaken: another global transaction holds or has reserved the rows.
+	// RowsTaken means that another global transaction holds or has reserved the rows.
 	RowsTaken
-	// Deadlock: the statement has lost a conflict in the database, as it may when it runs before its grant.
+	// Deadlock means that the statement has lost a conflict in the database. This can happen when it runs before its
+	// reservation is granted.
 	Deadlock
-	// LateRow: a row has appeared, or begun to match, after the before image.
+	// LateRow means that a row has appeared, or begun to match, after the before image was read.
 	LateRow
-	// RowsDiffer: the changed rows are not the imaged ones, although no late row was expected.
+	// RowsDiffer means that the changed rows differ from the rows in the images, although no late row was expected.
 	RowsDiffer
-	// ConcurrentUpdate: a writing CTE has met a row that was replaced after its snapshot, or that it had not locked.
+	// ConcurrentUpdate means that a writing CTE has met a row that was replaced after its snapshot, or that it had not
+	// locked.
 	ConcurrentUpdate
-	// InterleavedKeys: other transactions have taken generated keys between the statement's.
+	// InterleavedKeys means that the keys generated for an INSERT are not consecutive, because other transactions have
+	// taken keys in between.
 	InterleavedKeys
-	// UnforeseenRow: an upsert's guard has stopped it at a row that is not in its before image.
+	// UnforeseenRow means that an upsert has hit a row that is not in its before image, and the guard that AT adds to
+	// the upsert has stopped it.
 	UnforeseenRow
-	// MoreRows: a query under LockReads has found rows that it had not locked.
+	// MoreRows means that a query under LockReads has found rows that it had not locked.
 	MoreRows
-	// ReadAgain: a query of preset 2 may have seen a value that was rolled back, or has just got its turn at its rows.
+	// ReadAgain means that a query under preset 2 may have seen a value that was rolled back, or has just been granted
+	// its rows.
 	ReadAgain
-	// ReadAfterRestart: the same, where it needs a new snapshot or must first wait outside of its transaction.
+	// ReadAfterRestart is like ReadAgain, but the query needs a new snapshot or must first wait outside of its
+	// transaction.
 	ReadAfterRestart
-	// NeedsLocks: such a query cannot be checked after all, and must lock its rows.
+	// NeedsLocks means that a query under preset 2 cannot be checked after all, and must lock its rows.
 	NeedsLocks
-	// Unprotectable: a preset can neither lock nor check a query, which runs as it is instead.
+	// Unprotectable means that a preset can neither lock nor check a query, which must run unprotected instead.
 	Unprotectable
 
 	reasons
 )
 
-// rule says what follows a Reason.
+// rule defines how the policy responds to one Reason.
 type rule struct {
-	// text is that of the error, for reasons that are returned as one.
+	// text is the error message. It is empty for reasons that are never returned as errors.
 	text string
-	// limit is how often one statement runs again for it.
+	// limit is the maximum number of retries of one statement for this reason.
 	limit int
 	when  condition
-	// harmless means that the reason by itself does not fail the transaction, so that a later statement can run again too.
+	// harmless is true if the reason alone does not fail the transaction. A statement can then be retried even if it is
+	// not the transaction's first.
 	harmless bool
-	// These say what follows for each Unit. Fail leaves the decision to the fallback of Decide.
+	// These fields give the next step for each Unit. With Fail, the zero value, the function fallback decides.
 	statement, segment, sentSegment Next
 }
 
-// condition restricts a rule. The zero value does not.
+// condition restricts a rule to certain situations. The zero value means that the rule always applies.
 type condition uint8
 
 const (
-	// ifExplicit leaves the others to autocommit, which begins a new transaction.
+	// ifExplicit restricts a rule to explicit transactions. For implicit ones, the autocommit loop retries in a new
+	// transaction.
 	ifExplicit condition = iota + 1
-	// ifTimeLeft asks for Situation.MayWait.
+	// ifTimeLeft restricts a rule to situations in which Situation.MayWait is true.
 	ifTimeLeft
 )
 
-// unlimited is for reasons that end by themselves: by a deadline, or because each attempt must get further than the last.
+// unlimited is the limit for reasons whose retries end in another way: at a deadline, or because each attempt must get
+// further than the last.
 const unlimited = math.MaxInt
 
 var rules = [reasons]rule{
-	// Stepwise, the statement keeps its table lock against the next migration.
+	// A stepwise attempt keeps its table lock, which holds off the next migration.
 	SchemaChanged: {text: "its schema has just changed; try the transaction again", limit: 5, harmless: true,
 		statement: Stepwise, segment: Again},
 	RanEarly: {text: "the statement ran before its rows were reserved", limit: unlimited, statement: Again},
@@ -92,7 +103,7 @@ var rules = [reasons]rule{
 	NeedsLocks:       {text: "the query must lock its rows", limit: 1, harmless: true, statement: Again},
 	Unprotectable:    {text: "the query cannot be protected", limit: 1, harmless: true, statement: Again},
 
-	// Only strategies run again for these.
+	// These reasons repeat only a strategy's run within an attempt; see Attempt.Rerun.
 	ConcurrentUpdate: {limit: 19},
 	InterleavedKeys:  {limit: 1},
 	UnforeseenRow:    {text: "the INSERT met an unforeseen row", limit: unlimited},
@@ -101,7 +112,8 @@ var rules = [reasons]rule{
 
 func (r Reason) Error() string { return rules[r].text }
 
-// IsHarmless reports whether err has a Reason that leaves a transaction usable, provided that its statement has not run.
+// IsHarmless reports whether err wraps a Reason that leaves the transaction usable, provided that the statement has
+// changed nothing.
 func IsHarmless(err error) bool {
 	reason, ok := errors.AsType[Reason](err)
 	return ok && rules[reason].harmless

@@ -1,53 +1,61 @@
-// Package retry is the policy for running a statement again. It decides; package exec acts.
+// Package retry decides whether and how a failed statement runs again.
 //
-// To add a reason, give it a constant and a rule in reasons.go, and return it as an error where it is found.
+// After a failed attempt, package exec calls [Decide] with the [Reason] for the failure, the transaction's state and
+// the retries used so far. The [Decision] specifies how to undo the attempt, and how to continue. This package does no
+// I/O; package exec carries the decision out.
+//
+// To add a reason, give it a constant and a rule in reasons.go, and return it as an error from the code that detects
+// it.
 package retry
 
 import "github.com/qiao-tx/qiao/datasource/internal/exec/txstate"
 
-// Unit is what has failed.
+// Unit is the piece of work that has failed and may be repeated.
 type Unit uint8
 
 const (
-	// Statement is a statement with its planning and its reservation.
+	// Statement is a single statement, including its planning and its reservation.
 	Statement Unit = iota
-	// Segment is statements of a batch that share their round trips, and SentSegment one whose statements may have run.
+	// Segment is a group of statements from a batch that share their round trips. SentSegment is a segment whose
+	// statements may already have run.
 	Segment
 	SentSegment
-	// Strategy is only the run of a planned statement. The rest of its attempt stays.
+	// Strategy is only the execution of a planned statement. Repeating it keeps the attempt's plan and locks.
 	Strategy
 )
 
-// Failure is the end of an attempt.
+// Failure describes a failed attempt.
 type Failure struct {
 	Unit   Unit
 	Reason Reason
-	// StaleTables counts the cached tables that the attempt has used, if a migration could explain its error.
+	// StaleTables is the number of cached tables that the attempt has used, if a migration could explain its error.
+	// Otherwise it is 0.
 	StaleTables int
 }
 
-// Situation is where the failure has left the transaction.
+// Situation describes the state of the transaction after a failure.
 type Situation struct {
 	Tx txstate.State
-	// HasSavepoint means that the unit has begun with one.
+	// HasSavepoint is true if a savepoint was set before the unit ran.
 	HasSavepoint bool
-	// MayWait means that the statement is the first of an explicit transaction, and has time left to queue for rows.
+	// MayWait is true if the statement is the first of an explicit transaction, and has time left to queue for rows.
 	MayWait bool
 }
 
-// Budget is what one statement or segment has used of its limits. The zero value is unused.
+// Budget counts the retries that one statement or segment has used. The zero value means none.
 type Budget struct {
-	// attempts counts whole attempts, and runs those of a strategy within the current one.
+	// attempts counts the retries of whole attempts, by reason. runs counts the repeated runs of a strategy within the
+	// current attempt.
 	attempts, runs [reasons]int
-	// reloaded counts the tables that were read again.
+	// reloaded is the number of tables that were last reloaded.
 	reloaded int
 }
 
-// Undo is how an attempt is taken back.
+// Undo is the way in which a failed attempt is reverted.
 type Undo uint8
 
 const (
-	// Nothing is needed, because it has had no effect.
+	// Nothing means that no undo is needed, because the attempt has had no effect.
 	Nothing Undo = iota
 	// Rewind rolls back to the unit's savepoint.
 	Rewind
@@ -55,29 +63,30 @@ const (
 	Restart
 )
 
-// Next is what follows.
+// Next is the step that follows a failed attempt.
 type Next uint8
 
 const (
-	// Fail returns the error, and takes nothing back.
+	// Fail returns the error to the caller without undoing anything.
 	Fail Next = iota
 	// Again runs the unit again.
 	Again
-	// Stepwise runs it again without sharing round trips: a statement apart from its images, a segment one by one.
+	// Stepwise runs the unit again without sharing round trips. A statement is sent separately from its image queries,
+	// and a segment's statements run one by one.
 	Stepwise
-	// Wait is Again after a wait for rows, during which the transaction has no locks.
+	// Wait runs the unit again after waiting for rows. The transaction holds no database locks during the wait.
 	Wait
 )
 
-// Decision is the answer to a Failure.
+// Decision is the policy's response to a Failure.
 type Decision struct {
 	Undo Undo
 	Next Next
-	// Reload has the attempt's tables read again.
+	// Reload is true if the attempt's tables must be removed from the schema cache, so that they are read again.
 	Reload bool
 }
 
-// Decide returns what follows a failure, and the budget after that.
+// Decide returns the decision for a failure, and the updated budget.
 func Decide(s Situation, f Failure, b Budget) (Decision, Budget) {
 	r := rules[f.Reason]
 	if f.Unit == Strategy {
@@ -95,15 +104,19 @@ func Decide(s Situation, f Failure, b Budget) (Decision, Budget) {
 	return fallback(s, f, b)
 }
 
-// fallback decides where no rule does.
+// fallback decides about a failure whose rule does not apply or has reached its limit. An unsent segment runs one by
+// one. A statement may get another attempt if a stale schema could explain its failure.
 func fallback(s Situation, f Failure, b Budget) (d Decision, _ Budget) {
 	switch {
-	case f.Unit == Segment: // alone, each statement gets the errors of AT's own queries for it
+	case f.Unit == Segment:
+		// Run the statements individually, so that an error of AT's own queries is reported for the statement that
+		// caused it.
 		d = s.before(Stepwise)
 		d.Reload = d.Next == Fail && f.StaleTables > 0
 		return d, b
 	case f.Unit == Statement && f.StaleTables > 0:
-		// An attempt that has got further, along foreign keys, may have met other stale tables.
+		// Retry only if this attempt has used more tables than were last reloaded. By following foreign keys further,
+		// it may have met other stale tables.
 		further := f.StaleTables > b.reloaded
 		if further && (s.Tx.Implicit() || f.Reason == Unknown) {
 			d = s.before(Again)
@@ -114,6 +127,7 @@ func fallback(s Situation, f Failure, b Budget) (d Decision, _ Budget) {
 	return d, b
 }
 
+// next returns the step that the rule prescribes for the unit, or Fail if the rule's condition does not hold.
 func (r rule) next(s Situation, unit Unit) Next {
 	switch {
 	case r.when == ifExplicit && s.Tx.Implicit(), r.when == ifTimeLeft && !s.MayWait:
@@ -126,7 +140,8 @@ func (r rule) next(s Situation, unit Unit) Next {
 	return r.statement
 }
 
-// before returns next with the undo that must precede it, or Fail if the application would notice that.
+// before returns a Decision that combines next with the undo that must come before it. If the attempt cannot be undone
+// without the application noticing, the decision is Fail.
 func (s Situation) before(next Next) Decision {
 	switch {
 	case next == Fail:

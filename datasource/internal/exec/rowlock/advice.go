@@ -15,20 +15,22 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// The coordinator shows its hot rows, but sees no SQL. So a statement that queues for rows which were contended lately
-// names the counters that would let it share them.
+// This file suggests counter declarations for hot rows. The coordinator can list its most contended rows, but it never
+// sees SQL. So when a statement queues for recently contended rows, its reservation carries advice: the columns that,
+// if declared as counters, would let the statement take shared locks.
 
 const (
-	// checkAfter is how often advice must be due before it is worth reading its table again.
+	// checkAfter is how often the same advice must come up before its table is read to verify it.
 	checkAfter = 10
-	// checkWait bounds that read.
+	// checkWait is the timeout for reading that table.
 	checkWait = 5 * time.Second
-	// maxAdvice bounds the memory of an advisor.
+	// maxAdvice limits the entries of advisor.checks.
 	maxAdvice = 256
 )
 
-// TableAllows reports whether the table's types, keys, constraints and triggers let its rows be shared once the advice of
-// plan.Plan.CounterAdvice is followed. It reads the table as a data source with that declaration would.
+// TableAllows reports whether the table's rows could take shared locks if the counters in advice were declared. advice
+// comes from plan.Plan.CounterAdvice. Column types, keys, constraints and triggers can all prevent sharing, so it reads
+// the table into a new cache, as a data source with that declaration would.
 func TableAllows(ctx context.Context, conn meta.Queryer, d schema.Dialect, t *schema.Table, advice string) (bool, error) {
 	tables := meta.New(d)
 	if err := tables.DeclareCounters(counter.Declaration(t) + "," + advice); err != nil {
@@ -38,9 +40,10 @@ func TableAllows(ctx context.Context, conn meta.Queryer, d schema.Dialect, t *sc
 	return err == nil && declared.Unshared == "", err
 }
 
-// advisor remembers which advice the tables allow. A table that the cache has read again is another one.
+// advisor caches the results of TableAllows for one data source. The key includes the *schema.Table, so a table is
+// checked again after the schema cache has reloaded it.
 type advisor struct {
-	// contended has the rows for which reservations have waited.
+	// contended holds the rows for which reservations have recently waited.
 	contended recentKeys
 
 	mu     sync.Mutex
@@ -52,13 +55,14 @@ type tableAdvice struct {
 	counters string
 }
 
+// adviceCheck is the state of the background check for one tableAdvice. It is guarded by advisor.mu.
 type adviceCheck struct {
 	asked          int
 	begun, allowed bool
 }
 
-// allows is false until the table has been checked. That happens in the background, as the caller must not lose its
-// place in the queue.
+// allows reports whether the table is known to allow the advice, and returns false until the table has been checked.
+// The check runs in the background, so that the caller does not lose its place in the lock queue.
 func (a *advisor) allows(source *config.Source, advice tableAdvice) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -78,7 +82,8 @@ func (a *advisor) allows(source *config.Source, advice tableAdvice) bool {
 	return check.allowed
 }
 
-// check is not repeated after a failure, before the cache has read the table again.
+// check runs TableAllows on a side connection, and stores the result. A failed check is not repeated until the schema
+// cache has reloaded the table.
 func (a *advisor) check(source *config.Source, advice tableAdvice, check *adviceCheck) {
 	ctx, cancel := context.WithTimeout(context.Background(), checkWait)
 	defer cancel()
@@ -95,10 +100,11 @@ func (a *advisor) check(source *config.Source, advice tableAdvice, check *advice
 	check.allowed = allowed
 }
 
-// SetPlan names the plan of the current statement.
+// SetPlan records the plan of the current statement, from which the advice on counters is derived.
 func (l *Locker) SetPlan(p *plan.Plan) { l.plan = p }
 
-// advice returns the counters that the current statement could declare, if it is likely to wait for the rows.
+// advice returns the counter declaration that would let the current statement share its rows. It returns "" if there is
+// none, or if the rows have not been contended recently.
 func (l *Locker) advice(keys lockkey.Set) string {
 	a := &l.shared.advisor
 	if l.plan == nil || !a.contended.has(keys) {
@@ -115,7 +121,8 @@ func (l *Locker) advice(keys lockkey.Set) string {
 	return counters
 }
 
-// allOf reports whether all rows are the table's. A batch also waits for those of its earlier statements.
+// allOf reports whether all rows in keys belong to table t. In a batch, keys may include the rows of earlier
+// statements.
 func allOf(t *schema.Table, keys lockkey.Set) bool {
 	for row := range keys.Rows() {
 		if !strings.EqualFold(row.Table, t.FullName()) && !strings.EqualFold(row.Table, t.Root) {

@@ -7,20 +7,28 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
 )
 
-// A Java transaction that keeps a row locked in the database barges past reservations. If it then rolls back, a transaction
-// that has changed the row meanwhile must give way. At COMMIT that is a failure, but a first statement can run again.
+// Barging means taking rows ahead of the transactions that have reserved them. A Java transaction barges, because it
+// keeps the row locked in the database while it asks for the global lock. If it then rolls back, a transaction that has
+// changed the row in the meantime must give way.
+//
+// If that conflict shows only at COMMIT, the transaction fails. A first statement can still run again, so this file
+// detects the conflict right after that statement.
 
-// expectBargingFor is how long after a lost grant first statements confirm theirs, which costs a round trip.
+// expectBargingFor is how long first statements confirm their grants after some transaction has lost a grant. The
+// period is limited because each confirmation costs a round trip.
 const expectBargingFor = time.Minute
 
-// noteBarging records that the transaction has lost its grant, if err says so.
+// noteBarging turns on the confirmation of grants if err shows that the transaction has lost rows that it had been
+// granted.
 func (l *Locker) noteBarging(err error) {
 	if CanWait(err) && len(l.grants) > 0 && l.timedOut == nil {
 		l.shared.bargingUntil.Store(time.Now().Add(expectBargingFor).UnixNano())
 	}
 }
 
-// confirmGrant follows a first statement that has changed its reserved rows. Nobody can barge in from then on.
+// confirmGrant checks that no transaction has barged past the grant, after a first statement has changed its reserved
+// rows. It returns a *Taken if one has. The rows are locked in the database by then, so no later barging is possible.
+// It does nothing unless barging was seen recently.
 func (l *Locker) confirmGrant(ctx context.Context, keys lockkey.Set) error {
 	if keys.Empty() || keys.HasShared() || !l.MayWait() || time.Now().UnixNano() > l.shared.bargingUntil.Load() {
 		return nil
@@ -28,10 +36,11 @@ func (l *Locker) confirmGrant(ctx context.Context, keys lockkey.Set) error {
 	if taken := l.requeue(l.AwaitFree(ctx, keys), keys); taken != nil {
 		return taken
 	}
-	return nil // the registration decides
+	return nil // leave any other error to the registration
 }
 
-// AwaitFreeOrRequeue is AwaitFree for reserved rows. A first statement that has lost them gets Taken.
+// AwaitFreeOrRequeue calls AwaitFree for rows that were reserved. If a first statement has lost the rows, it returns a
+// *Taken, so that the statement restarts and queues again.
 func (l *Locker) AwaitFreeOrRequeue(ctx context.Context, keys lockkey.Set) error {
 	err := l.AwaitFree(ctx, keys)
 	if taken := l.requeue(err, keys); taken != nil {
@@ -40,7 +49,8 @@ func (l *Locker) AwaitFreeOrRequeue(ctx context.Context, keys lockkey.Set) error
 	return err
 }
 
-// requeue returns nil unless err is a conflict after which the statement can queue again.
+// requeue returns a Taken if err is a lock conflict after which the statement can restart and queue again. Otherwise it
+// returns nil.
 func (l *Locker) requeue(err error, keys lockkey.Set) *Taken {
 	if !CanWait(err) || !l.MayWait() {
 		return nil

@@ -7,18 +7,23 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
 )
 
-// registration is the coordinator's answer for some lock keys.
+// registration holds the result of an early branch registration, and the lock keys for which it was made.
 type registration struct {
 	keys     lockkey.Set
 	branchID int64
 	err      error
 }
 
-// MayRegisterEarly reports whether RegisterDuring would barge past nobody, and serve a branch of one statement.
+// MayRegisterEarly reports whether RegisterDuring may be used. The branch must consist of a single autocommit
+// statement. That statement must not need a reservation, because an early registration could then overtake queued
+// transactions.
 func (l *Locker) MayRegisterEarly() bool { return l.tx.Single() && !l.queues && l.xid() != "" }
 
-// RegisterDuring registers the branch while work runs. The rows must be changed and locked by then, so that branches still
-// register in the order of their changes.
+// RegisterDuring registers the branch concurrently with work, instead of at COMMIT, and returns when both have
+// finished. Register later picks up the result.
+//
+// The rows must already be changed and locked in the database, so that branches still register in the order of their
+// changes.
 func (l *Locker) RegisterDuring(ctx context.Context, keys lockkey.Set, work func()) {
 	r := &registration{keys: keys}
 	l.early = r
@@ -28,7 +33,8 @@ func (l *Locker) RegisterDuring(ctx context.Context, keys lockkey.Set, work func
 	work()
 }
 
-// DropEarly gives up a branch that was registered for other rows than the transaction will commit.
+// DropEarly abandons the branch that RegisterDuring has registered, if any. It is called when the attempt has failed,
+// or the transaction will commit different rows.
 func (l *Locker) DropEarly(ctx context.Context) {
 	if l.early == nil {
 		return

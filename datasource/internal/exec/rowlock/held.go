@@ -13,17 +13,21 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// heldPerGeneration bounds the memory of heldRows.
+// heldPerGeneration bounds the memory of heldRows. Beyond this many new entries, the oldest generation of entries is
+// dropped.
 const heldPerGeneration = 20_000
 
-// heldRows remembers exclusive locks of recent global transactions. A forgotten one costs a branch, and a stale one is of a
-// transaction that can change nothing.
+// heldRows caches the exclusive locks that recent global transactions hold, so that a repeated locking read needs no
+// new branch.
+//
+// The cache need not be exact. A missing entry only costs an extra branch. A stale entry belongs to a transaction that
+// can no longer change anything.
 type heldRows struct {
 	mu   sync.Mutex
 	rows aging.Map[heldRow, bool]
-	// branches counts those that Acquire has registered, by XID.
+	// branches counts the branches that Acquire has registered, by XID.
 	branches aging.Map[string, int]
-	// readTables is kept by NoteRead.
+	// readTables holds the tables that each global transaction has read under preset 2; see NoteRead.
 	readTables aging.Map[readTable, bool]
 }
 
@@ -46,7 +50,7 @@ func (l *Locker) NoteHeld(keys lockkey.Set) {
 	}
 }
 
-// NotHeld returns those of the rows that it is not known to hold.
+// NotHeld returns the rows in keys that the global transaction is not known to hold.
 func (l *Locker) NotHeld(keys lockkey.Set) lockkey.Set {
 	h := &l.shared.held
 	h.mu.Lock()
@@ -54,8 +58,11 @@ func (l *Locker) NotHeld(keys lockkey.Set) lockkey.Set {
 	return keys.Filter(func(row lockkey.Row) bool { return !h.rows.Get(heldRow{l.xid(), row}) })
 }
 
-// Acquire locks rows until the global transaction ends. They get a branch without an undo record, since the local
-// transaction need not become one. Its request key is not the holder's, whose other reservations must last.
+// Acquire locks rows until the global transaction ends. Reads that lock use it. It registers a separate branch without
+// an undo record, because the local transaction may never become a branch.
+//
+// The registration uses a fresh request key. With the local transaction's key, it would end that transaction's other
+// reservations.
 func (l *Locker) Acquire(ctx context.Context, keys lockkey.Set) error {
 	if keys.Empty() {
 		return nil

@@ -1,7 +1,12 @@
-// Package rowlock gets the global locks of a local transaction's rows.
+// Package rowlock obtains global row locks from the coordinator for a local transaction. Start with [Locker].
 //
-// Safety rests on the registration, or on AwaitFree, which run while the rows are locked in the database. Reservations
-// only let writers queue before they take those locks.
+// It uses two mechanisms. The branch's registration ([Locker.Register]) takes the locks, and outside of global
+// transactions [Locker.AwaitFree] checks them. Both run while the rows are locked in the database, and correctness
+// depends on them alone.
+//
+// A reservation ([Locker.Queue]) is only an optimization. It lets a writer wait in the coordinator's queue before it
+// locks the rows in the database, where it would block the rollback of their current holder. A reservation that has
+// reached the front of the queue is called a grant. See "Locks and commit" in datasource/at/DESIGN.md.
 package rowlock
 
 import (
@@ -21,18 +26,21 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// Shared is what the lockers of one data source learn from each other. The zero value knows nothing.
+// Shared holds the state that all Lockers of one data source share, such as recently contended rows. The zero value is
+// ready to use.
 type Shared struct {
 	held         heldRows
 	speculations speculations
 	advisor      advisor
-	// exclusiveUntil is the Unix time, in nanoseconds, that suspendSharing has set.
+	// exclusiveUntil is the Unix time, in nanoseconds, until which explicit transactions take no shared locks; see
+	// suspendSharing.
 	exclusiveUntil atomic.Int64
-	// bargingUntil is the one that noteBarging has set.
+	// bargingUntil is the Unix time, in nanoseconds, until which first statements confirm their grants; see
+	// noteBarging.
 	bargingUntil atomic.Int64
 }
 
-// Locker serves one local transaction.
+// Locker manages the reservations and the branch registration of one local transaction.
 type Locker struct {
 	shared  *Shared
 	source  *config.Source
@@ -40,54 +48,61 @@ type Locker struct {
 	journal *journal.Journal
 	tx      txstate.View
 
-	// owner is the global transaction whose locks are no obstacle, such as that of a TCC try.
+	// owner is the XID of a global transaction whose locks do not conflict with this work, such as the transaction of
+	// an enclosing TCC try.
 	owner string
-	// alias is set by queuesAs.
+	// alias is the random XID under which a transaction outside of global transactions queues; see queuesAs.
 	alias string
-	// requestKey names the local transaction to the coordinator.
+	// requestKey identifies the local transaction to the coordinator. It is the holder of its reservations, and the
+	// idempotency key of its registration.
 	requestKey string
-	// requested has the reservations under that name, and whether they were granted. grants lists those under all names.
+	// requested holds the reservations made under the current requestKey. The value is true if the reservation was
+	// granted.
 	requested map[lockkey.Set]bool
-	grants    []grant
-	// early is a registration that did not wait for the commit.
+	// grants lists the granted reservations under all request keys, oldest first.
+	grants []grant
+	// early is the registration that RegisterDuring has made before COMMIT, or nil.
 	early *registration
-	// noReads receives rm.Registration.NoReads.
+	// noReads is set by the registration if the coordinator has no reads to compare with the branch; see
+	// rm.Registration.NoReads.
 	noReads bool
 
-	// queues means that the current statement reserves its rows, for which it waits until deadline.
+	// queues is true if the current statement reserves its rows. It may wait for them until deadline.
 	queues   bool
 	deadline time.Time
-	// plan is that statement's, or nil if it has none yet or runs in a segment.
+	// plan is the current statement's plan. It is nil before planning, and for a segment of a batch.
 	plan *plan.Plan
-	// waited receives rm.Reservation.Waited. A variable would be allocated.
+	// waited receives rm.Reservation.Waited. It is a field because a local variable would escape to the heap.
 	waited bool
-	// reservesLast means that an implicit transaction makes one reservation for all statements of its batch.
+	// reservesLast is true if an implicit transaction makes a single reservation at the end of its batch, instead of
+	// one for each statement.
 	reservesLast bool
-	// timedOut is the conflict after which the transaction has used up its wait.
+	// timedOut is set once the transaction has timed out in the lock queue. It does not queue again after that.
 	timedOut *queueTimeout
 }
 
-// Locker returns that of a new transaction.
+// Locker returns the Locker for a new local transaction.
 func (s *Shared) Locker(conn *session.Session, j *journal.Journal, tx txstate.View) Locker {
 	return Locker{shared: s, source: conn.Source, session: conn, journal: j, tx: tx}
 }
 
-// SetOwner takes the global transaction of ctx as the one whose locks are no obstacle.
+// SetOwner records the global transaction of ctx, whose locks must not block this local transaction.
 func (l *Locker) SetOwner(ctx context.Context) { l.owner = xid.Owner(ctx) }
 
-// Owner returns the XID under which a statement asks whether rows are free. It may be "".
+// Owner returns the XID under which a statement asks whether rows are free. Locks held under that XID are no conflict.
+// It may be "".
 func (l *Locker) Owner(ctx context.Context) string {
 	return cmp.Or(l.xid(), xid.Owner(ctx), l.owner, l.alias)
 }
 
 func (l *Locker) xid() string { return l.tx.Scope().XID }
 
-// limitWait shortens a wait that would outlast the time-out of the handler's caller.
+// limitWait shortens a wait so that it ends before the service that called this handler times out.
 func (l *Locker) limitWait(wait time.Duration) time.Duration {
 	return l.tx.Scope().Timeout.LimitWait(wait)
 }
 
-// holder returns the request key, and draws one if there is none.
+// holder returns the request key, and generates one if there is none yet.
 func (l *Locker) holder() string {
 	if l.requestKey == "" {
 		l.requestKey = l.tx.Scope().Caller.NewRequestKey()
@@ -95,7 +110,8 @@ func (l *Locker) holder() string {
 	return l.requestKey
 }
 
-// Taken is a lock conflict that the caller resolves by rolling back and waiting for Keys.
+// Taken is the error for rows that another global transaction holds or has reserved. The caller resolves it by rolling
+// back, waiting for Keys, and running the statement again.
 type Taken struct {
 	Conflict error
 	XID      string

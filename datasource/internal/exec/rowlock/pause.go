@@ -8,7 +8,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/poolwatch"
 )
 
-// Pause is a wait for global locks, as the connection pool sees it.
+// Pause registers a wait for global locks with the connection pool, so that waiters do not take all connections from
+// the locks' holder. If possible, the waiter gives up (parks) its connection during the wait. If the waits still cause
+// a deadlock over connections, package poolwatch cancels the wait.
 type Pause struct {
 	session *session.Session
 	waiter  poolwatch.Waiter
@@ -17,7 +19,8 @@ type Pause struct {
 	deadlock error
 }
 
-// StartPause begins a wait for rows, and returns its context. idle means that the database has no transaction open.
+// StartPause begins a wait for the rows in keys, and returns the context to wait with. idle is true if the connection
+// has no open transaction, and so may be parked. After the wait, the caller must call End and then Unpark.
 func StartPause(ctx context.Context, s *session.Session, waiter poolwatch.Waiter, keys string, idle bool) (context.Context, *Pause) {
 	watch := s.Source.Watch
 	ctx, cancel := context.WithCancel(ctx)
@@ -33,14 +36,15 @@ func StartPause(ctx context.Context, s *session.Session, waiter poolwatch.Waiter
 	return ctx, p
 }
 
-// End takes the outcome of the wait, and returns it as the caller should see it.
+// End finishes a wait that had the outcome err. It returns the error that the caller should report; see Explain.
 func (p *Pause) End(err error) error {
 	p.session.Source.Watch.Leave(&p.waiter, err)
 	p.cancel()
 	return p.Explain(err)
 }
 
-// Explain follows End. It replaces the error of a wait by the deadlock that has ended it, if any.
+// Explain returns the deadlock error in place of a non-nil err, if the wait was cancelled to break a deadlock.
+// Otherwise it returns err. It may only be called after End.
 func (p *Pause) Explain(err error) error {
 	if err == nil {
 		return nil
@@ -48,7 +52,7 @@ func (p *Pause) Explain(err error) error {
 	return cmp.Or(p.deadlock, err)
 }
 
-// Unpark gets a connection again, if the wait has given it up.
+// Unpark gets a connection again, if StartPause has parked the previous one.
 func (p *Pause) Unpark(ctx context.Context) error {
 	if !p.waiter.Parked {
 		return nil

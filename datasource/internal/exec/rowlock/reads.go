@@ -16,15 +16,20 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// This file has the Locker's part in preset 2: the reservations of readers, and the check of a branch against the reads
-// of its global transaction.
+// This file implements the Locker's part of preset 2: reservations for queries, and the check of a branch's writes
+// against the earlier reads of its global transaction.
 
 // maxColumnsPerCheck keeps an ext.CheckWrites well below the size limit of a request.
 const maxColumnsPerCheck = 10_000
 
-// ReserveForRead queues for rows that a query is about to read again. The reservation outlasts the local transaction, since
-// the write may come from another process. It ends with the global transaction, or with release. If the wait fails, release
-// is nil and the query goes on: safety rests on CheckWrites. idle means that the database has no transaction open.
+// ReserveForRead queues for rows that a query is about to read again. idle is true if the connection has no open
+// transaction.
+//
+// The reservation outlasts the local transaction, because the write that follows the read may come from another
+// process. It ends with the global transaction, or when release is called.
+//
+// If the wait fails, release is nil and the query continues without a reservation. That is safe, because CheckWrites
+// still detects a lost update.
 func (l *Locker) ReserveForRead(ctx context.Context, keys lockkey.Set, idle bool) (release func(), _ error) {
 	if l.source.Optional.Reserver == nil {
 		return nil, nil
@@ -49,8 +54,8 @@ func (l *Locker) ReserveForRead(ctx context.Context, keys lockkey.Set, idle bool
 	return release, cmp.Or(p.Unpark(ctx), ctx.Err())
 }
 
-// NoteRead records that the coordinator remembers a read of the global transaction from a table. If a coordinator without
-// that memory takes over, this is the only sign that a write needs a check.
+// NoteRead records that the coordinator is tracking a read from table by this global transaction. After a failover to a
+// coordinator that has lost the reads, this record is the only sign that a write to the table needs a check.
 func (l *Locker) NoteRead(table string) {
 	h := &l.shared.held
 	h.mu.Lock()
@@ -60,6 +65,8 @@ func (l *Locker) NoteRead(table string) {
 
 type readTable struct{ xid, table string }
 
+// hasReadChangedTable reports whether NoteRead has recorded a read from any table that the local transaction has
+// changed.
 func (l *Locker) hasReadChangedTable() bool {
 	h := &l.shared.held
 	h.mu.Lock()
@@ -72,29 +79,35 @@ func (l *Locker) hasReadChangedTable() bool {
 	return false
 }
 
-// staleWrite is the lock conflict of a branch that could lose an update. Repeating its statement cannot help, because the
-// statement's values are out of date.
+// staleWrite is the lock conflict of a branch that could cause a lost update. Repeating its statement cannot help,
+// because the values in the statement are out of date.
 type staleWrite struct {
 	error
-	// readsLost means that the coordinator could not compare.
+	// readsLost is true if the coordinator no longer has the transaction's reads, and so could not compare them.
 	readsLost bool
 }
 
 func (e *staleWrite) Unwrap() error { return e.error }
 
-// CheckWrites follows Register. Under preset 2 it fails if the branch overwrites a value that has changed since the global
-// transaction read it. The rows are locked by now, both globally and in the database, so the answer stays true.
+// CheckWrites returns an error if the branch overwrites a value that has changed since the global transaction read it.
+// It does nothing except under preset 2.
+//
+// Call it after Register. The rows are then locked both globally and in the database, so they cannot change after the
+// check.
 func (l *Locker) CheckWrites(ctx context.Context, branchID int64) error {
 	if !l.source.CommittedReads || l.source.Optional.ReadTracker == nil || l.noReads && !l.journal.HasRereads() && !l.hasReadChangedTable() {
 		return nil
 	}
 	err := l.checkWrites(ctx, branchID, map[uint64]bool{})
 	if stale, ok := errors.AsType[*staleWrite](err); ok && stale.readsLost {
-		return l.checkWrites(ctx, branchID, l.insertedEarlier(ctx)) // these rows need no memory of reads
+		// Try again without counting the rows that this global transaction has inserted, which are safe even if the
+		// reads are lost.
+		return l.checkWrites(ctx, branchID, l.insertedEarlier(ctx))
 	}
 	return err
 }
 
+// checkWrites sends the journal's writes to the coordinator, split into requests of about maxColumnsPerCheck columns.
 func (l *Locker) checkWrites(ctx context.Context, branchID int64, inserted map[uint64]bool) error {
 	var rows []ext.RowWrite
 	columns := 0
@@ -115,6 +128,8 @@ func (l *Locker) checkWrites(ctx context.Context, branchID int64, inserted map[u
 	return l.sendWrites(ctx, branchID, rows)
 }
 
+// sendWrites sends one ext.CheckWrites request. If the coordinator does not support it, an overwrite is refused if the
+// transaction has made a tracked read from a table that it changes.
 func (l *Locker) sendWrites(ctx context.Context, branchID int64, rows []ext.RowWrite) error {
 	if len(rows) == 0 {
 		return nil
@@ -122,7 +137,7 @@ func (l *Locker) sendWrites(ctx context.Context, branchID int64, rows []ext.RowW
 	stale, err := l.source.Optional.ReadTracker.CheckWrites(ctx, l.xid(), l.source.ResourceID, ext.CheckWrites{Branch: branchID, RequestKey: rand.Text(), Rows: rows})
 	if errors.Is(err, errors.ErrUnsupported) {
 		i := slices.IndexFunc(rows, ext.RowWrite.Overwrites)
-		if i < 0 || !l.hasReadChangedTable() { // with this coordinator, queries lock their rows
+		if i < 0 || !l.hasReadChangedTable() { // Nothing is at risk, because with this coordinator queries lock their rows.
 			return nil
 		}
 		stale = &ext.StaleWrite{Index: i}
@@ -133,8 +148,8 @@ func (l *Locker) sendWrites(ctx context.Context, branchID int64, rows []ext.RowW
 	return &staleWrite{&rm.LockConflict{FailFast: true, Message: stale.Describe(l.source.ResourceID, rows)}, stale.Query == ""}
 }
 
-// insertedEarlier returns the rows that earlier branches of the global transaction have inserted into the changed tables,
-// as far as their undo records can be read.
+// insertedEarlier returns the fingerprints of the rows that earlier branches of the global transaction have inserted
+// into the tables that this branch changes. It skips undo records that it cannot read.
 func (l *Locker) insertedEarlier(ctx context.Context) map[uint64]bool {
 	tables := map[string]*schema.Table{}
 	for _, c := range l.journal.Changes() {

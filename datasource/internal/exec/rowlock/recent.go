@@ -8,13 +8,13 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
 )
 
-// recentFor is how long recentKeys has a lock key.
+// recentFor is how long an entry stays in recentKeys.
 const recentFor = 10 * time.Second
 
 var recentSeed = maphash.MakeSeed()
 
-// recentKeys is a set of lock keys that may have false positives. Its slots are the Unix times, in nanoseconds, at which
-// the keys of a hash expire.
+// recentKeys is a lock-free set of recently added lock keys. Each key hashes to a slot that holds its expiry time, in
+// Unix nanoseconds. Keys can share a slot, so a lookup may give a false positive.
 type recentKeys [4096]atomic.Int64
 
 func (r *recentKeys) slot(keys lockkey.Set) *atomic.Int64 {

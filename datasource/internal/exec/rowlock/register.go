@@ -13,12 +13,13 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// Register returns the ID of a branch that holds all locks of the journal.
+// Register registers the local transaction as a branch with all the locks in its journal, and returns the branch ID. It
+// reuses an early registration by RegisterDuring if that was for the same keys.
 func (l *Locker) Register(ctx context.Context) (int64, error) {
 	keys := l.journal.Keys()
 	if r := l.early; r != nil && (r.keys == keys || r.err != nil) {
 		l.early = nil
-		if r.err == nil && l.onlyLocks() { // which was not known then
+		if r.err == nil && l.onlyLocks() { // the early registration could not know this yet
 			l.report(ctx, r.branchID, protocol.BranchPhaseOneDone, l.branchData())
 		}
 		return r.branchID, r.err
@@ -27,9 +28,11 @@ func (l *Locker) Register(ctx context.Context) (int64, error) {
 	return l.register(ctx, keys)
 }
 
-// onlyLocks reports whether the branch has changed nothing, and would count as an orphan if its call were to fail.
+// onlyLocks reports whether the branch must be flagged as unchanged. That is so if a handler's branch has left all its
+// rows as they were. Without the flag, the branch would count as an orphan if the call to the handler failed.
 func (l *Locker) onlyLocks() bool { return l.tx.Scope().Caller.OwesReceipt() && l.journal.Unchanged() }
 
+// branchData returns the application data for the branch's registration, with the flags that apply to it.
 func (l *Locker) branchData() string {
 	data := l.source.BranchData
 	if l.tx.Scope().Caller.Checked() {
@@ -57,7 +60,7 @@ func (l *Locker) register(ctx context.Context, keys lockkey.Set) (id int64, err 
 		return err
 	})
 	if err == nil {
-		l.requested = nil // the registration has ended them
+		l.requested = nil // the registration has ended these reservations
 		scope.Caller.Registered()
 		l.source.Watch.Hold(scope.XID, keys.String())
 	}
@@ -65,13 +68,14 @@ func (l *Locker) register(ctx context.Context, keys lockkey.Set) (id int64, err 
 	return id, err
 }
 
-// ReportFailed tells the coordinator that a branch has changed nothing. That only saves work: without the report, the
-// rollback finds no record.
+// ReportFailed reports to the coordinator that a branch's local transaction did not commit. The report only saves work:
+// without it, the branch's rollback would find no undo record and change nothing.
 func (l *Locker) ReportFailed(ctx context.Context, branchID int64) {
 	l.report(ctx, branchID, protocol.BranchPhaseOneFailed, "")
 }
 
-// report also replaces the branch's application data, unless data is empty.
+// report sends a branch's status to the coordinator, even if ctx has ended, and only logs a failure. A non-empty data
+// replaces the branch's application data.
 func (l *Locker) report(ctx context.Context, branchID int64, status protocol.BranchStatus, data string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), config.CleanupWait)
 	defer cancel()
@@ -84,14 +88,16 @@ func (l *Locker) report(ctx context.Context, branchID int64, status protocol.Bra
 	}
 }
 
-// AwaitFree returns a lock conflict if another global transaction holds one of the rows.
+// AwaitFree checks that no other global transaction holds any of the rows, without locking them. It may wait briefly
+// (see askUnderLock), and returns a lock conflict if a row is still held.
 func (l *Locker) AwaitFree(ctx context.Context, keys lockkey.Set) error {
 	x := l.Owner(ctx)
 	check := func() error {
 		return l.source.Coordinator.CheckLocks(ctx, x, protocol.TypeAT, l.source.ResourceID, keys.String())
 	}
 	if supported, _ := l.source.Optional.Reservations(); supported && l.tx.Scope().LocksOnly && !l.tx.Implicit() {
-		// A check that waits would queue behind reservations, whose holders may be waiting for these rows in the database.
+		// Check without waiting first. A waiting check would queue behind reservations, whose holders may themselves be
+		// waiting for these rows in the database.
 		if err := check(); !CanWait(err) {
 			return err
 		}
@@ -104,8 +110,12 @@ func (l *Locker) AwaitFree(ctx context.Context, keys lockkey.Set) error {
 	})
 }
 
-// askUnderLock asks for rows that are locked in the database meanwhile. So it waits only briefly, and not for a holder that
-// rolls back, nor with the whole database locked. An implicit transaction rolls back before it waits.
+// askUnderLock calls ask to request or check rows that the transaction has locked in the database. These database locks
+// can block the holder, so the wait is limited:
+//
+//   - An explicit transaction waits for at most HoldWait, and not for a holder that is rolling back. It does not wait
+//     at all if it has locked the whole database, or has already timed out in the queue.
+//   - An implicit transaction gets a *Taken at once, so that it rolls back before it waits.
 func (l *Locker) askUnderLock(ctx context.Context, x string, keys lockkey.Set, ask func(wait time.Duration) error) error {
 	if l.tx.Implicit() || !l.session.Caps.RowLocks || l.timedOut != nil {
 		err := ask(0)

@@ -8,34 +8,38 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// A reservation must not keep others from a row that the database would let them have: the application may be waiting
-// for them. So it ends if its statement has not matched the row, or was rolled back to a savepoint.
+// This file releases reservations early. A reservation must not keep other transactions from a row that the database
+// would let them have, because the application may be waiting for these transactions. So a reservation ends if its
+// statement has not matched the row, or was rolled back to a savepoint.
 
-// grant is a reservation that the transaction has.
+// grant is a reservation that the coordinator has granted to the transaction.
 type grant struct {
+	// holder is the request key under which the rows were reserved.
 	holder string
 	keys   lockkey.Set
-	// savepoints counts the savepoints that were set before it.
+	// savepoints is the number of the application's savepoints that were set before the grant.
 	savepoints int
 }
 
-// Grants counts the transaction's grants. The methods below take such a count to name the later ones.
+// Grants returns the number of the transaction's grants. Pass it as first to the methods below, to select the grants
+// made after this call.
 func (l *Locker) Grants() int { return len(l.grants) }
 
-// GrantedSince reports whether there are later grants, and whether they would outlast the call.
+// GrantedSince reports whether there are grants from index first on that may need releasing. It is always false for an
+// implicit transaction, whose grants end with the call anyway.
 func (l *Locker) GrantedSince(first int) bool { return first < len(l.grants) && !l.tx.Implicit() }
 
-// GrantedBeyond reports whether the later grants have rows that matched lacks.
+// GrantedBeyond reports whether the grants from index first on include rows that are not in matched.
 func (l *Locker) GrantedBeyond(first int, matched lockkey.Set) bool {
 	return slices.ContainsFunc(l.grants[first:], func(g grant) bool { return !matched.Covers(g.keys) })
 }
 
-// Narrow replaces the later grants by one of the matched rows.
+// Narrow replaces the grants from index first on with a single grant for the matched rows.
 func (l *Locker) Narrow(ctx context.Context, first int, matched lockkey.Set) {
 	l.replaceGrants(ctx, first, grant{keys: matched, savepoints: l.journal.Savepoints()})
 }
 
-// ReleaseSince ends the later grants, whose statements were taken back.
+// ReleaseSince releases the grants from index first on, after their statements were undone.
 func (l *Locker) ReleaseSince(ctx context.Context, first int) {
 	switch {
 	case !l.GrantedSince(first):
@@ -46,7 +50,9 @@ func (l *Locker) ReleaseSince(ctx context.Context, first int) {
 	}
 }
 
-// FollowSavepoint follows Journal.Follow. unlocked means that the database has released the rows since the last savepoint.
+// FollowSavepoint updates the grants after a savepoint statement. Call it after Journal.Follow. unlocked is true if the
+// database has released the row locks taken since the last savepoint. The grants made since then are released too in
+// that case.
 func (l *Locker) FollowSavepoint(ctx context.Context, unlocked bool) {
 	n := l.journal.Savepoints()
 	first := len(l.grants)
@@ -58,8 +64,10 @@ func (l *Locker) FollowSavepoint(ctx context.Context, unlocked bool) {
 	}
 }
 
-// replaceGrants ends the grants from first on. The protocol releases all rows of a holder at once, so those that stay
-// move to a new holder first. Later statements get yet another, so that each row moves only once.
+// replaceGrants releases the grants from index first on, and adds the grants in instead.
+//
+// The protocol can only release all rows of a holder at once. So the rows to keep are first reserved under a new holder
+// name. Later statements get yet another name, so that each row is moved only once.
 func (l *Locker) replaceGrants(ctx context.Context, first int, instead ...grant) {
 	start := slices.IndexFunc(l.grants, func(g grant) bool { return g.holder == l.grants[first].holder })
 	earlier := slices.Clip(l.grants[:start])
@@ -75,21 +83,21 @@ func (l *Locker) replaceGrants(ctx context.Context, first int, instead ...grant)
 		kept = nil
 	} else {
 		r := l.reservation(keys, 0)
-		r.HoldsLocks = !l.tx.Implicit() // also a first statement keeps its locks in the database now
-		_ = l.request(ctx, keys, r)     // without it, the registration decides
+		r.HoldsLocks = !l.tx.Implicit() // even a first statement keeps its database locks at this point
+		_ = l.request(ctx, keys, r)     // on failure, the registration still detects conflicts
 	}
 	l.grants = append(earlier, kept...)
 	l.changeHolder()
 	l.releaseHolders(ended)
 }
 
-// changeHolder gives later requests a new name, so that a release under the old one cannot overtake them.
+// changeHolder makes later requests use a new request key. A delayed release under the old key then cannot cancel them.
 func (l *Locker) changeHolder() {
 	l.requested = nil
 	l.requestKey = ""
 }
 
-// Release ends the reservations that no registration has ended.
+// Release releases all of the transaction's reservations, except for any that its registration has already ended.
 func (l *Locker) Release() {
 	l.releaseHolders(l.grants)
 	if l.requested != nil {
@@ -99,7 +107,7 @@ func (l *Locker) Release() {
 	l.grants = nil
 }
 
-// releaseHolders releases the holders of grants, except the current one.
+// releaseHolders releases the reservations of each holder name in grants, except for the current request key.
 func (l *Locker) releaseHolders(grants []grant) {
 	for i, g := range grants {
 		if g.holder != l.requestKey && (i == 0 || g.holder != grants[i-1].holder) {

@@ -14,7 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// StartStatement begins the wait of a statement. st is nil for several statements.
+// StartStatement must be called before each statement. It decides whether the statement reserves its rows, and sets the
+// deadline for its wait. st is nil for a group of statements.
 func (l *Locker) StartStatement(st *sqlparse.Statement) {
 	l.deadline = time.Now().Add(l.limitWait(l.source.QueueWait))
 	l.queues = false
@@ -22,16 +23,19 @@ func (l *Locker) StartStatement(st *sqlparse.Statement) {
 	noWait := st != nil && st.Kind == sqlparse.SelectForUpdate && st.Lock.Wait == sqlparse.NoWait
 	if (l.xid() != "" || !l.tx.Implicit()) && l.timedOut == nil && !noWait {
 		supported, bypassed := l.source.Optional.Reservations()
-		l.queues = supported && (!l.tx.Implicit() || bypassed && !l.reservesLast) // else the registration queues
+		// An implicit transaction needs a reservation only if its registration would bypass the queue.
+		l.queues = supported && (!l.tx.Implicit() || bypassed && !l.reservesLast)
 	}
 }
 
-// StartBatch leaves the reservations of an implicit transaction to EndBatch.
+// StartBatch must be called before a batch. In an implicit transaction, it postpones the statements' reservations until
+// EndBatch.
 func (l *Locker) StartBatch() {
-	l.reservesLast = l.tx.Implicit() && !l.source.LockReads // reads that lock register at once
+	l.reservesLast = l.tx.Implicit() && !l.source.LockReads // locking reads register at once, and cannot be postponed
 }
 
-// EndBatch follows a batch whose statements have all run.
+// EndBatch makes the reservation that StartBatch has postponed, if any. Call it after all statements of the batch have
+// run.
 func (l *Locker) EndBatch(ctx context.Context) error {
 	if !l.reservesLast {
 		return nil
@@ -41,7 +45,8 @@ func (l *Locker) EndBatch(ctx context.Context) error {
 	return l.TryReserve(ctx, l.journal.Keys())
 }
 
-// queuesAs returns the XID of the reservations. Outside of global transactions, a random name ties them together.
+// queuesAs returns the XID under which reservations are made. Outside of global transactions it generates a random
+// name, so that the coordinator can see that they belong together.
 func (l *Locker) queuesAs() string {
 	if x := cmp.Or(l.xid(), l.owner, l.alias); x != "" {
 		return x
@@ -56,13 +61,16 @@ func (l *Locker) waitsUnlocked() bool { return l.tx.Implicit() || l.tx.Restartab
 // Queues reports whether the current statement reserves its rows.
 func (l *Locker) Queues() bool { return l.queues }
 
-// TriesFirst reports whether it does so without waiting, and rolls back if they are taken.
+// TriesFirst reports whether the current statement tries to reserve its rows without waiting. If they are taken, its
+// transaction rolls back and then queues.
 func (l *Locker) TriesFirst() bool { return l.queues && l.waitsUnlocked() }
 
-// QueuesInPlace reports whether it waits for them with the locks of earlier statements instead.
+// QueuesInPlace reports whether the current statement waits for its rows while its transaction keeps the database locks
+// of earlier statements.
 func (l *Locker) QueuesInPlace() bool { return l.queues && !l.waitsUnlocked() }
 
-// MayWait reports whether the first statement of an explicit transaction may roll back and queue once more.
+// MayWait reports whether the current statement is the first of an explicit transaction, and has time left to roll back
+// and queue again.
 func (l *Locker) MayWait() bool {
 	return l.queues && !l.tx.Implicit() && l.tx.Restartable() && time.Now().Before(l.deadline)
 }
@@ -75,6 +83,8 @@ func (l *Locker) reservation(keys lockkey.Set, wait time.Duration) rm.Reservatio
 	}
 }
 
+// reserve reserves the rows, waiting for at most wait, unless they are already granted. It notes contended rows for the
+// advice on counters.
 func (l *Locker) reserve(ctx context.Context, keys lockkey.Set, wait time.Duration) error {
 	if keys.Empty() || l.requested[keys] {
 		return nil
@@ -93,15 +103,16 @@ func (l *Locker) reserve(ctx context.Context, keys lockkey.Set, wait time.Durati
 	return err
 }
 
+// request sends the reservation r, and records it if it may need releasing.
 func (l *Locker) request(ctx context.Context, keys lockkey.Set, r rm.Reservation) error {
 	err := l.source.Optional.Reserver.ReserveLocks(ctx, r)
-	if !errors.Is(err, rm.ErrLockConflict) || ctx.Err() != nil { // after a conflict the coordinator keeps nothing
+	if !errors.Is(err, rm.ErrLockConflict) || ctx.Err() != nil { // after a conflict there is nothing to release
 		l.noteRequest(keys, err)
 	}
 	return err
 }
 
-// noteRequest records a reservation that must be released, and that was granted unless it failed with err.
+// noteRequest records a reservation that must be released later. If err is nil, it also records the grant.
 func (l *Locker) noteRequest(keys lockkey.Set, err error) {
 	if l.requested == nil {
 		l.requested = map[lockkey.Set]bool{}
@@ -113,20 +124,24 @@ func (l *Locker) noteRequest(keys lockkey.Set, err error) {
 	}
 }
 
-// Queue waits for a grant. If that does not come, the statement runs all the same, and the registration decides: the
-// keys were a guess.
+// Queue waits in the coordinator's queue until the rows are granted. It returns an error only after a deadlock, when
+// ctx ends, or if a parked connection cannot be regained.
+//
+// After a timeout it returns nil, and the statement runs without a grant. The keys were only a guess, and the
+// registration will detect any real conflict.
 func (l *Locker) Queue(ctx context.Context, keys lockkey.Set) error {
 	return l.queue(ctx, keys, l.suspendSharing)
 }
 
-// QueueAtThreshold is Queue for a threshold update that has matched, which is too rare to suspend sharing for.
+// QueueAtThreshold works like Queue, but a timeout does not suspend shared locks. It serves a threshold update that has
+// matched its row, which is too rare to justify a suspension.
 func (l *Locker) QueueAtThreshold(ctx context.Context, keys lockkey.Set) error {
 	return l.queue(ctx, keys, func(error) {})
 }
 
 func (l *Locker) queue(ctx context.Context, keys lockkey.Set, onTimeout func(conflict error)) error {
 	if l.waitsUnlocked() {
-		l.Release() // it may get other rows this time, and keeping the earlier ones could deadlock
+		l.Release() // The statement may need different rows this time, and keeping the earlier ones could cause a deadlock.
 	}
 	began := time.Now()
 	waitCtx, p := StartPause(ctx, l.session, poolwatch.Waiter{XID: l.xid()}, keys.String(), l.waitsUnlocked())
@@ -134,7 +149,8 @@ func (l *Locker) queue(ctx context.Context, keys lockkey.Set, onTimeout func(con
 	if lost := p.Unpark(ctx); lost != nil {
 		return cmp.Or(err, lost)
 	}
-	// Local transactions may deadlock among themselves, and their programs expect the database's error for that.
+	// Ignore a deadlock outside of global transactions. Local transactions may deadlock among themselves, and their
+	// programs expect the database's own error for that.
 	if errors.Is(err, rm.ErrDeadlock) && !l.tx.Scope().LocksOnly || ctx.Err() != nil {
 		return err
 	}
@@ -146,7 +162,8 @@ func (l *Locker) queue(ctx context.Context, keys lockkey.Set, onTimeout func(con
 	return nil
 }
 
-// TryReserve reserves rows without waiting, if the statement TriesFirst. It fails only with Taken.
+// TryReserve reserves rows without waiting. It does nothing unless TriesFirst is true. It returns a *Taken if the rows
+// are taken, and ignores all other errors.
 func (l *Locker) TryReserve(ctx context.Context, keys lockkey.Set) error {
 	if !l.TriesFirst() {
 		return nil
@@ -160,7 +177,8 @@ func (l *Locker) TryReserve(ctx context.Context, keys lockkey.Set) error {
 	return nil
 }
 
-// ReserveChanged is TryReserve for all rows of the journal, after a statement that has changed some.
+// ReserveChanged calls TryReserve for all rows in the journal, and confirms the grant if necessary. Call it after a
+// statement that has changed rows.
 func (l *Locker) ReserveChanged(ctx context.Context) error {
 	if !l.TriesFirst() {
 		return nil
@@ -172,8 +190,9 @@ func (l *Locker) ReserveChanged(ctx context.Context) error {
 	return l.confirmGrant(ctx, keys)
 }
 
-// AwaitTaken precedes an implicit transaction. It waits for the rows that an earlier one did not get, and reserves them
-// where it can.
+// AwaitTaken waits for the rows that the previous transaction of an autocommit call failed to get. Call it before the
+// next implicit transaction begins. It reserves the rows if the coordinator supports that, and otherwise only waits
+// until they are free.
 func (l *Locker) AwaitTaken(ctx context.Context, taken *Taken, wait time.Duration) error {
 	if supported, _ := l.source.Optional.Reservations(); supported && l.xid() != "" {
 		l.plan = taken.plan

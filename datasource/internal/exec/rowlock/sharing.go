@@ -5,22 +5,26 @@ import (
 	"time"
 )
 
-// exclusiveFor is how long explicit transactions do without shared locks after suspendSharing.
+// exclusiveFor is how long explicit transactions take only exclusive locks after suspendSharing.
 const exclusiveFor = time.Minute
 
-// CoordinatorShares reports whether the coordinator knows shared locks.
+// CoordinatorShares reports whether the coordinator supports shared locks.
 func (l *Locker) CoordinatorShares(ctx context.Context) bool {
 	c := l.source.Optional.Sharer
 	return c != nil && c.SharesLocks(ctx)
 }
 
-// MayShare reports whether a debit takes shared locks.
+// MayShare reports whether a debit of a counter may take shared locks in this transaction.
 func (l *Locker) MayShare(ctx context.Context) bool {
 	return (l.tx.Implicit() || time.Now().UnixNano() >= l.shared.exclusiveUntil.Load()) && l.CoordinatorShares(ctx)
 }
 
-// suspendSharing follows a wait in vain. If the transaction has a counter locked in the database, a rollback that holds
-// the awaited row may need that counter. Ordinary locks put such transactions in a row instead.
+// suspendSharing turns off shared locks in the data source's explicit transactions for a while, if this transaction
+// holds any. It is called after a timeout in the lock queue.
+//
+// The timeout may hide a deadlock: this transaction has locked a counter's row in the database, and the holder of the
+// awaited row needs that counter for its rollback. Exclusive locks avoid this, because they make the two transactions
+// run one after the other.
 func (l *Locker) suspendSharing(cause error) {
 	if !l.journal.HasSharedLocks() {
 		return

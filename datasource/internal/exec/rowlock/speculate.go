@@ -16,42 +16,50 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// Most rows are free, so a first statement runs while its reservation is under way. If the rows turn out to be taken,
-// the transaction rolls back and queues as if it had asked first.
+// This file implements speculation. Most rows are free, so a transaction's first statement can run while its
+// reservation request is still in flight. If the rows turn out to be taken, the transaction rolls back and queues, as
+// if it had asked first.
 
-// blockedAfter is when a statement whose rows are taken is assumed to wait for them in the database.
+// blockedAfter is the delay after which a running statement whose rows are taken is assumed to be blocked in the
+// database.
 const blockedAfter = 20 * time.Millisecond
 
-// speculations is what a data source remembers of them.
+// speculations holds a data source's state for deciding whether a statement should speculate.
 type speculations struct {
+	// running counts the calls of Speculate that are in progress.
 	running atomic.Int32
-	// snapshots means that a session's default isolation level has turned out to keep a snapshot.
+	// snapshots is set when a session's default isolation level turns out to use one snapshot for the whole
+	// transaction. It turns speculation off.
 	snapshots atomic.Bool
-	// askFirst has the rows on which a speculation has failed, or would have. Their statements await the reservation.
+	// askFirst holds the rows on which a speculation has recently failed, or would have failed. Statements on these
+	// rows get their reservation before they run.
 	askFirst recentKeys
 }
 
-// Speculator is a statement that can run twice unnoticed.
+// Speculator is a statement that can be rolled back and run again without the application noticing.
 type Speculator interface {
 	Run(context.Context) error
-	// Fail follows a Run that the caller's context has cut short.
+	// Fail records the error of a Run that was cut short by the caller's context.
 	Fail(error)
-	// Discard follows one that was interrupted to end a deadlock.
+	// Discard cleans up after a Run that was interrupted to end a deadlock.
 	Discard(ctx context.Context, deadlock error)
 }
 
-// MaySpeculate reports whether the rows are probably free.
+// MaySpeculate reports whether a statement should run before its reservation is granted, because the rows are probably
+// free.
 func (l *Locker) MaySpeculate(keys lockkey.Set) bool {
 	all := &l.shared.speculations
 	return !keys.Empty() && l.requested == nil && !all.snapshots.Load() && !all.askFirst.has(keys)
 }
 
-// Speculate reserves rows while the statement runs.
+// Speculate runs the statement and reserves its rows concurrently. If the rows are taken, it returns a *Taken, and the
+// caller must roll the statement back.
 func (l *Locker) Speculate(ctx context.Context, keys lockkey.Set, statement Speculator) error {
 	all := &l.shared.speculations
 	n := int(all.running.Add(1))
 	defer all.running.Add(-1)
-	// Under MaxConns a waiter gives its connection up, which a statement that is blocked in the database cannot do.
+	// Under MaxConns, a waiter must give up its connection, which a statement blocked in the database cannot do. So at
+	// most a quarter of the connections may speculate.
 	if limit := l.source.Watch.MaxConns; limit > 0 && n > limit/4 {
 		if err := l.TryReserve(ctx, keys); err != nil {
 			return err
@@ -92,7 +100,8 @@ func (l *Locker) Speculate(ctx context.Context, keys lockkey.Set, statement Spec
 	return err
 }
 
-// queueWhileBlocked shows a wait in the database to the coordinator and the pool, which detect deadlocks.
+// queueWhileBlocked queues for the rows if the speculating statement is still running after blockedAfter. This makes
+// its wait in the database visible to the coordinator and the pool, so that they can detect deadlocks.
 func (l *Locker) queueWhileBlocked(running context.Context, request rm.Reservation) error {
 	_ = sleep.For(running, blockedAfter)
 	if running.Err() != nil {
@@ -100,6 +109,6 @@ func (l *Locker) queueWhileBlocked(running context.Context, request rm.Reservati
 	}
 	ctx, p := StartPause(running, l.session, poolwatch.Waiter{XID: request.XID}, request.LockKey, false)
 	request.Wait = max(time.Until(l.deadline), 0)
-	request.HoldsLocks = true // it may have locked its row
+	request.HoldsLocks = true // the statement may have locked its row
 	return p.End(l.source.Optional.Reserver.ReserveLocks(ctx, request))
 }

@@ -22,13 +22,15 @@ type conflictAfterTimeout struct {
 
 func (e *conflictAfterTimeout) Unwrap() []error { return []error{e.conflict, e.timeout.conflict} }
 
-// Error describes the earlier conflict only as far as it adds something, because usually both are about the same lock.
+// Error describes the conflict and the earlier wait. It adds details of the earlier conflict only if they are new,
+// because usually both conflicts are about the same lock.
 func (e *conflictAfterTimeout) Error() string {
 	text := fmt.Sprintf("%v; before that it waited %v for global locks", e.conflict, e.timeout.waited.Round(time.Millisecond))
 	last, _ := errors.AsType[*rm.LockConflict](e.conflict)
 	earlier, _ := errors.AsType[*rm.LockConflict](e.timeout.conflict)
 	switch {
-	case last == nil || earlier == nil || last.Message == "": // an older coordinator names the row only to a reservation
+	case last == nil || earlier == nil || last.Message == "":
+		// An older coordinator names the row only in its response to a reservation.
 		return fmt.Sprintf("%s: %v", text, e.timeout.conflict)
 	case earlier.Holder != last.Holder && earlier.Holder != "":
 		return text + " held by " + earlier.Holder

@@ -1,5 +1,9 @@
-// Package schemacheck proves that the cached schema is the database's before a change can count, and knows what stored
-// functions do.
+// Package schemacheck verifies that cached table definitions still match the database. AT builds its images from the
+// cache, so a change may commit only if no migration has altered its table.
+//
+// Each local transaction has a [Checker], which sends a cheap probe query for each table that the transaction changes.
+// A [Cache] is shared by the data source, and also records whether stored functions have effects that AT cannot undo.
+// See "Schemas that change" in datasource/at/DESIGN.md.
 package schemacheck
 
 import (
@@ -15,24 +19,25 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Cache is what the checks of one data source share. The zero value is empty.
+// Cache holds the state that all Checkers of one data source share. The zero value is ready to use.
 type Cache struct {
 	functions functionCache
 	reads     readChecks
 }
 
-// Forget drops all that is cached of the catalogue.
+// Forget clears the cached definitions of tables and functions.
 func (c *Cache) Forget(d dialect.Dialect) {
 	d.Tables().Clear()
 	c.functions.clear()
 }
 
-// Checker checks the tables of one local transaction.
+// Checker verifies the schemas of the tables that one local transaction uses. A check takes a table lock that blocks
+// DDL, so its result stays valid as long as the transaction holds that lock.
 type Checker struct {
 	cache   *Cache
 	session *session.Session
 	tx      txstate.View
-	// verified are the tables that cannot change while the transaction holds their locks.
+	// verified lists the checked tables. Their schemas cannot change while the transaction holds their locks.
 	verified []verifiedTable
 	// passed counts all checks that have passed.
 	passed int
@@ -41,19 +46,22 @@ type Checker struct {
 type verifiedTable struct {
 	table *schema.Table
 	need  meta.Need
-	// probe is acquired: the table cache relies on the lock.
+	// probe has been acquired, which lets other transactions rely on this transaction's table lock. Forget releases it.
 	probe meta.Probe
 }
 
-// Checker returns that of a new transaction.
+// Checker returns the Checker for a new local transaction.
 func (c *Cache) Checker(s *session.Session, tx txstate.View) Checker {
 	return Checker{cache: c, session: s, tx: tx}
 }
 
-// Verify defers a check of a table before its rows change, once for each local transaction. Foreign keys are checked
-// each time, as some servers can add one without locking its parent. updated is nil if rows are deleted.
+// Verify schedules a check of a table whose rows are about to change. The session sends the check with its next round
+// trip. updated lists the assigned columns, and is nil if rows are deleted.
 //
-// A check that finds a migration ends with retry.SchemaChanged. The cache has the new schema then.
+// A table is normally checked once in each local transaction. Its foreign keys are checked for each statement that
+// depends on them, because some servers can add a foreign key without locking the parent table.
+//
+// A check that finds a migration fails with retry.SchemaChanged. The cache then already has the new schema.
 func (c *Checker) Verify(unseen *UnseenWrites, table *schema.Table, updated []string) {
 	unseen.Tables = append(unseen.Tables, table)
 	need := meta.NeedOf(table, updated == nil, updated)
@@ -68,7 +76,7 @@ func (c *Checker) Verify(unseen *UnseenWrites, table *schema.Table, updated []st
 	if p := c.session.Pipeline(); p != nil && p.Accepts(dialect.Statement{}) {
 		probe = probe.Pipelined()
 	}
-	if !c.tx.Restartable() { // its snapshot may hide a migration
+	if !c.tx.Restartable() { // the transaction's snapshot may hide a migration
 		probe.Outside = c.session.Outside()
 	}
 	c.session.Defer(session.Check{Probe: probe, Confirm: func(ctx context.Context, answers [][][]any) error {
@@ -76,15 +84,19 @@ func (c *Checker) Verify(unseen *UnseenWrites, table *schema.Table, updated []st
 			return err
 		}
 		if side, ok := probe.Outside.(*session.Outside); ok && side.Failed() && (need == meta.NeedReferences || !c.tx.Scope().LocksOnly) {
-			return unseen.arm(ctx, c.session, need) // which covers this statement only
+			// The side connection has failed, so watch for the effects of a migration instead. That covers this
+			// statement only.
+			return unseen.arm(ctx, c.session, need)
 		}
-		if !probe.AdmitsDDL { // or else neither later statements nor other transactions can rely on this check
+		if !probe.AdmitsDDL { // The table lock blocks DDL, so later statements and other transactions can rely on this check.
 			c.rely(table, need, probe)
 		}
 		return nil
 	}})
 }
 
+// confirm evaluates the results of a probe. It returns retry.SchemaChanged if the table, or the session's role or
+// search path, is not as the plan assumed.
 func (c *Checker) confirm(ctx context.Context, table *schema.Table, probe meta.Probe, answers [][][]any) error {
 	s := c.session
 	s.LearnLevel(probe.Isolation(answers))
@@ -96,8 +108,9 @@ func (c *Checker) confirm(ctx context.Context, table *schema.Table, probe meta.P
 	return fmt.Errorf("table %s: %w", table.Name, retry.SchemaChanged)
 }
 
+// rely records a passed check, so that later statements and other transactions can skip it.
 func (c *Checker) rely(table *schema.Table, need meta.Need, probe meta.Probe) {
-	// A table is checked again for each statement that needs its foreign keys, and one entry serves for all.
+	// A table is checked again for each statement that needs its foreign keys. Keep a single entry for it.
 	if i := slices.IndexFunc(c.verified, func(v verifiedTable) bool { return v.table == table }); i >= 0 {
 		c.verified[i].need = max(need, c.verified[i].need)
 	} else {
@@ -110,8 +123,8 @@ func (c *Checker) rely(table *schema.Table, need meta.Need, probe meta.Probe) {
 // Passed counts the checks on which the transaction has relied so far.
 func (c *Checker) Passed() int { return c.passed }
 
-// Forget must precede whatever may release the table locks that keep migrations out, since other transactions rely on
-// them too.
+// Forget discards the transaction's passed checks. It must be called before anything that may release the table locks,
+// such as COMMIT or a rollback, because other transactions also rely on these locks to keep migrations out.
 func (c *Checker) Forget() {
 	for _, v := range c.verified {
 		v.probe.Release()

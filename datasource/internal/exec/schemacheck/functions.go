@@ -22,7 +22,7 @@ const (
 	maxFunctions = 4096
 )
 
-// functionCache remembers what stored functions do.
+// functionCache caches the effects of stored functions, such as whether they change rows.
 type functionCache struct {
 	mu    sync.Mutex
 	known map[sqlparse.Call]cachedFunction
@@ -39,7 +39,7 @@ func (f *functionCache) clear() {
 	clear(f.known)
 }
 
-// Function returns what a stored function does.
+// Function returns the effects of a called function. It reads them from the catalogue, and caches them for functionTTL.
 func (c *Cache) Function(ctx context.Context, s *session.Session, call sqlparse.Call) (dialect.Function, error) {
 	f := &c.functions
 	f.mu.Lock()
@@ -71,17 +71,21 @@ func (c *Cache) Function(ctx context.Context, s *session.Session, call sqlparse.
 	return read, nil
 }
 
-// Calls is what the functions of a statement may do.
+// Calls summarizes the possible effects of the functions that a statement calls.
 type Calls struct {
-	// Unproven is set if only running them can tell whether they write. It is the refusal in case they do. That is so for
-	// lack of a connection, and for dynamic SQL in a plain query.
+	// Unproven is non-nil if the only way to learn whether the functions write is to run them. It is the refusal to
+	// return if they do. This happens if no side connection was available to inspect a function, or if a plain query
+	// calls a function with dynamic SQL.
 	Unproven error
-	// Set means that they may change settings.
+	// Set is true if the functions may change session settings.
 	Set bool
 }
 
-// CheckCalls refuses functions that report on the previous statement, and those that change rows, even indirectly.
-// autocommit means that the statement will be a branch by itself.
+// CheckCalls inspects the functions that a statement calls, and the functions that these call in turn. It refuses the
+// statement if a function changes rows. It also refuses a function that reports on the previous statement, since that
+// statement may be one of AT's own.
+//
+// autocommit is true if the statement will be a branch by itself.
 func (c *Cache) CheckCalls(ctx context.Context, s *session.Session, st *sqlparse.Statement, autocommit bool) (found Calls, _ error) {
 	for _, call := range st.Calls {
 		if instead := s.Dialect.LastStatementFunction(strings.ToLower(call.Name), autocommit); instead != "" {
@@ -99,7 +103,8 @@ func (c *Cache) CheckCalls(ctx context.Context, s *session.Session, st *sqlparse
 				"run its statements one by one, or, "+f.Remedy)
 		}
 		dynamic = dynamic || f.Dynamic
-		catches = catches || f.Catches // a handler would take the refused write for a failure of its own
+		// An exception handler in the function would mistake a refused write for an ordinary failure, and hide it.
+		catches = catches || f.Catches
 		if f.Writes || dynamic && (catches || st.Kind != sqlparse.Read) {
 			return Calls{}, found.Unproven
 		}

@@ -17,7 +17,7 @@ const (
 	readChecksPerGeneration = 4096
 )
 
-// readChecks has the time of each table's last check, and of its last check for each query.
+// readChecks records when each table was last checked for a read, both overall and for each query.
 type readChecks struct {
 	mu sync.Mutex
 	at aging.Map[readCheck, time.Time]
@@ -31,9 +31,10 @@ type readCheck struct {
 
 var querySeed = maphash.MakeSeed()
 
-// VerifyForRead checks a cached table before a query of preset 2, which could not protect a column or key that it does
-// not know. It does so once a second, and for each new query, since that may name a new column. It takes no lock, and
-// returns retry.SchemaChanged after a migration.
+// VerifyForRead checks a table's cached schema before a query under preset 2, which cannot protect a column or key that
+// the cache lacks. It takes no lock, and returns retry.SchemaChanged after a migration.
+//
+// A table is checked at most once a second, and also for each new query, because that query may use a new column.
 func (c *Checker) VerifyForRead(ctx context.Context, table *schema.Table, query string) error {
 	checks := &c.cache.reads
 	ofTable := readCheck{table: table}
@@ -54,7 +55,7 @@ func (c *Checker) VerifyForRead(ctx context.Context, table *schema.Table, query 
 		}
 		answers = append(answers, rows)
 	}
-	if len(answers) > 0 { // SQLite's cache checks itself
+	if len(answers) > 0 { // SQLite has no probe queries, because its cache validates itself
 		if err := c.confirm(ctx, table, probe, answers); err != nil {
 			return err
 		}

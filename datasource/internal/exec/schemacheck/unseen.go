@@ -11,18 +11,21 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// UnseenWrites notices a foreign key or trigger that is younger than the transaction's snapshot, when no side connection
-// could look for one. It does so by its effect: the statement writes a table that no known key leads to. It serves one attempt.
+// UnseenWrites detects a foreign key or trigger that was created after the transaction's snapshot, and is therefore
+// invisible to it. It is the fallback for when no side connection is available to check the schema.
+//
+// It compares the server's write counts for each table before and after the statement. A write to a table that no known
+// foreign key leads to reveals the migration. One UnseenWrites serves one attempt.
 type UnseenWrites struct {
-	// Tables are those that the statement is known to change.
+	// Tables lists the tables that the statement is known to change.
 	Tables []*schema.Table
-	// before is nil until arm is called.
+	// before holds the write counts from before the statement. It is nil until arm is called.
 	before map[dialect.WrittenTable]dialect.Writes
-	// mayCascade means that the statement deletes rows or changes their keys.
+	// mayCascade is true if the statement deletes rows or changes their keys.
 	mayCascade bool
 }
 
-// arm must precede the statement.
+// arm turns the detection on by recording the current write counts. It must be called before the statement runs.
 func (u *UnseenWrites) arm(ctx context.Context, s *session.Session, need meta.Need) (err error) {
 	u.mayCascade = u.mayCascade || need == meta.NeedReferences
 	if counter, ok := s.Dialect.(dialect.TableWriteCounter); ok && u.before == nil {
@@ -31,7 +34,8 @@ func (u *UnseenWrites) arm(ctx context.Context, s *session.Session, need meta.Ne
 	return err
 }
 
-// Check follows the statement.
+// Check returns journal.ErrRowsMoved if the statement has written a table that the known schema does not account for.
+// Call it after the statement. It does nothing unless arm was called.
 func (u *UnseenWrites) Check(ctx context.Context, s *session.Session) error {
 	if u.before == nil {
 		return nil
@@ -39,7 +43,7 @@ func (u *UnseenWrites) Check(ctx context.Context, s *session.Session) error {
 	known := map[string]bool{}
 	for _, t := range u.Tables {
 		if slices.ContainsFunc(t.Triggers, func(r schema.Trigger) bool { return r.Trusted }) {
-			return nil // it may write any table
+			return nil // a trusted trigger may write any table
 		}
 		known[t.FullName()] = true
 		if t.Root != "" {
@@ -59,7 +63,7 @@ func (u *UnseenWrites) Check(ctx context.Context, s *session.Session) error {
 		if written.Rows == 0 || known[t.Name] || known[t.Root] {
 			continue
 		}
-		if u.mayCascade && written.Rows > written.Inserted { // which a foreign key may have done
+		if u.mayCascade && written.Rows > written.Inserted { // a foreign key can cause updates and deletes
 			return u.migrated(t.Name)
 		}
 		other = t.Name
@@ -70,7 +74,8 @@ func (u *UnseenWrites) Check(ctx context.Context, s *session.Session) error {
 	return u.explain(ctx, s, other)
 }
 
-// explain blames a migration for a write to another table, unless the known schema calls a function that writes.
+// explain handles an unexpected write to the table other. It returns nil if the known schema calls a function that
+// writes, which would explain it. Otherwise it reports a migration.
 func (u *UnseenWrites) explain(ctx context.Context, s *session.Session, other string) error {
 	hidden, err := meta.HiddenWrites(ctx, s.Catalog(), s.Dialect.ID())
 	if err != nil {

@@ -11,17 +11,21 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 )
 
-// Catalog answers questions about the schema. Where they depend on the transaction's snapshot, it asks on another
-// connection. The answers might be old otherwise, and the snapshot might start before the program has waited for a lock.
+// Catalog runs queries on the database's catalogue for package meta.
+//
+// On databases where these queries use the transaction's snapshot, it runs them on a side connection. In the
+// transaction they could return outdated definitions, or start the snapshot before the program has waited for a lock.
 type Catalog struct{ s *Session }
 
-// Catalog returns the session's.
+// Catalog returns the Catalog for this session.
 func (s *Session) Catalog() Catalog { return Catalog{s} }
 
+// Query runs a catalogue query. If it needs a side connection and that fails, for example because the server allows no
+// more connections, it falls back to the session's own connection; see TakeCatalogSnapshot.
 func (q Catalog) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
 	s := q.s
 	if q.needsSide(query) {
-		if rows, err := (&Outside{source: s.Source}).Query(ctx, query, args...); err == nil { // the server may allow no further connection
+		if rows, err := (&Outside{source: s.Source}).Query(ctx, query, args...); err == nil {
 			return rows, nil
 		}
 		s.tx.readCatalog = true
@@ -33,20 +37,24 @@ func (q Catalog) Query(ctx context.Context, query string, args ...any) ([][]any,
 	return rows, err
 }
 
-// noteExplained follows a query that has succeeded. The server counts the EXPLAIN of a write as that write.
+// noteExplained must be called after a successful catalogue query. The server counts the EXPLAIN of a write as a write,
+// so the session must count it too; see NoteWrite.
 func (s *Session) noteExplained(query string) {
 	if statement, explains := strings.CutPrefix(query, "EXPLAIN "); explains {
 		s.noteIfWrite(statement)
 	}
 }
 
+// needsSide reports whether a catalogue query should run on a side connection.
 func (q Catalog) needsSide(query string) bool {
-	// EXPLAIN takes no snapshot, but waits for migrations, which may be waiting for this transaction.
+	// EXPLAIN stays on the session's connection. It takes no snapshot, and on a side connection it would wait for
+	// migrations that may be waiting for this transaction.
 	own := strings.HasPrefix(query, "EXPLAIN") || strings.HasPrefix(query, "SHOW SESSION")
 	return q.s.Caps.CatalogSnapshots && q.s.tx.state != nil && q.s.Path() == "" && !own
 }
 
-// QueryBatch lets package meta send queries together, if they are all for one connection.
+// QueryBatch runs several catalogue queries in one round trip. It returns errors.ErrUnsupported if that is not
+// possible, for example because they need different connections. Package meta then sends them one by one.
 func (q Catalog) QueryBatch(ctx context.Context, queries []string, args [][]any) (answers [][][]any, err error) {
 	s := q.s
 	batch := make([]dialect.Statement, len(queries))
@@ -69,12 +77,13 @@ func (q Catalog) QueryBatch(ctx context.Context, queries []string, args [][]any)
 				return err
 			})
 		})
-		if err != nil { // Query knows what to do without a side connection
+		if err != nil { // the caller falls back to Query, which can do without a side connection
 			return nil, errors.ErrUnsupported
 		}
 		return answers[:len(queries)], nil
 	}
-	if len(s.checks) > 0 { // they go first, and their errors must not pass for those of the batch
+	if len(s.checks) > 0 {
+		// Deferred checks must be sent first, and their errors must not be mistaken for errors of the batch.
 		return nil, errors.ErrUnsupported
 	}
 	answers, err = s.send(ctx, batch)
@@ -86,8 +95,8 @@ func (q Catalog) QueryBatch(ctx context.Context, queries []string, args [][]any)
 	return answers, err
 }
 
-// TakeCatalogSnapshot reports whether the Catalog may have started the transaction's snapshot, for lack of another
-// connection. The caller restarts the transaction then.
+// TakeCatalogSnapshot reports whether a catalogue query may have started the transaction's snapshot, because no side
+// connection was available. It clears that flag. If it returns true, the caller restarts the transaction.
 func (s *Session) TakeCatalogSnapshot() bool {
 	started := s.tx.readCatalog
 	s.tx.readCatalog = false

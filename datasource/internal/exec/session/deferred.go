@@ -10,13 +10,15 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 )
 
-// DeferBegin has the transaction begin with whatever is sent next. The session must have a Pipeline.
+// DeferBegin postpones BEGIN until the next statement is sent, which saves a round trip. The session must have a
+// Pipeline.
 func (s *Session) DeferBegin() { s.begin = beginDue }
 
-// BeginDue reports whether the server is not known to have begun the transaction.
+// BeginDue reports whether a deferred BEGIN still has to be sent, because it has not been sent yet or may have failed.
 func (s *Session) BeginDue() bool { return s.begin == beginDue || s.begin == beginInDoubt }
 
-// NoteSent follows a round trip that may have begun the transaction.
+// NoteSent records a round trip that may have included the deferred BEGIN. stillDue is true if BEGIN may not be in
+// effect, and must be sent again.
 func (s *Session) NoteSent(stillDue bool) {
 	s.begin = begun
 	if stillDue {
@@ -24,13 +26,13 @@ func (s *Session) NoteSent(stillDue bool) {
 	}
 }
 
-// Defer adds a schema check.
+// Defer queues a schema check, to be sent with the next round trip.
 func (s *Session) Defer(c Check) { s.checks = append(s.checks, c) }
 
 // Checks returns the deferred schema checks.
 func (s *Session) Checks() []Check { return s.checks }
 
-// TakeChecks removes and returns them.
+// TakeChecks removes the deferred schema checks from the session, and returns them.
 func (s *Session) TakeChecks() []Check {
 	checks := s.checks
 	s.checks = nil
@@ -39,7 +41,7 @@ func (s *Session) TakeChecks() []Check {
 
 func (s *Session) deferred() bool { return s.BeginDue() || len(s.checks) > 0 }
 
-// Flush sends the deferred work.
+// Flush sends the deferred BEGIN and schema checks, if there are any.
 func (s *Session) Flush(ctx context.Context) error {
 	if !s.deferred() {
 		return nil
@@ -48,10 +50,14 @@ func (s *Session) Flush(ctx context.Context) error {
 	return err
 }
 
-// Carry runs queries that lock the tables under check, along with the deferred work if it can. With writes, the last one
-// is the application's own change.
+// Carry runs queries and returns their rows. If it can, it sends the deferred BEGIN and schema checks in the same round
+// trip.
+//
+// The queries must lock the tables whose checks are deferred, as the query for a before image does. writes is true if
+// the last query is the application's own write.
 func (s *Session) Carry(ctx context.Context, writes bool, queries ...dialect.Statement) ([][][]any, error) {
-	// A query that was made for a stale schema may fail. Where that aborts the transaction, it must be able to restart.
+	// A query built for a stale schema may fail. If that would abort a transaction that cannot restart, run the checks
+	// first.
 	if p := s.Pipeline(); s.deferred() && (s.Caps.ErrorAborts && !s.tx.state.Restartable() || p != nil && !accepts(p, queries)) {
 		if err := s.Flush(ctx); err != nil {
 			return nil, err
@@ -60,11 +66,11 @@ func (s *Session) Carry(ctx context.Context, writes bool, queries ...dialect.Sta
 	return s.carry(ctx, writes, queries)
 }
 
-// carry sends queries with the deferred work. A probe follows the statement that locks its table, so no DDL can come
-// between the probe and the end of the transaction.
+// carry sends the queries together with the deferred work. Each probe is placed after the statement that locks its
+// table, so no DDL can run between the probe and the end of the transaction.
 func (s *Session) carry(ctx context.Context, writes bool, queries []dialect.Statement) ([][][]any, error) {
 	checks := s.TakeChecks()
-	batch := make([]dialect.Statement, 0, 8) // on the stack, as send copies it
+	batch := make([]dialect.Statement, 0, 8) // stays on the stack, because send copies it
 	for _, c := range checks {
 		if c.Probe.Lock != "" && !writes && (len(queries) == 0 || !c.Probe.ImageLocks) {
 			batch = append(batch, dialect.Statement{SQL: c.Probe.Lock})
@@ -87,7 +93,8 @@ func (s *Session) carry(ctx context.Context, writes bool, queries []dialect.Stat
 	return answers[first : first+len(queries)], nil
 }
 
-// Confirm judges checks by answers that begin with those to their probes.
+// Confirm evaluates each check, and returns the first error. answers must begin with the results of the checks' probe
+// queries, in order.
 func Confirm(ctx context.Context, checks []Check, answers [][][]any) error {
 	for _, c := range checks {
 		if err := c.Confirm(ctx, answers[:len(c.Probe.Queries)]); err != nil {
@@ -98,7 +105,7 @@ func Confirm(ctx context.Context, checks []Check, answers [][][]any) error {
 	return nil
 }
 
-// send runs a batch in as few round trips as the connection allows.
+// send runs a batch in as few round trips as the connection allows, preceded by BEGIN if that is due.
 func (s *Session) send(ctx context.Context, batch []dialect.Statement) (answers [][][]any, err error) {
 	batch = slices.Clone(batch)
 	for i := range batch {
@@ -111,7 +118,8 @@ func (s *Session) send(ctx context.Context, batch []dialect.Statement) (answers 
 	} else if s.BeginDue() {
 		_, err = p.Queries(ctx, true, nil)
 	}
-	// After an error BEGIN is sent again, as it may be what failed. Nothing has been changed that this could commit.
+	// After an error, BEGIN stays due, because it may be the statement that failed. A second BEGIN can commit
+	// implicitly, but there are no changes yet that it could commit.
 	s.NoteSent(s.BeginDue() && err != nil)
 	for i := 0; i < len(batch) && !together && err == nil; i++ {
 		var rows [][]any
@@ -121,8 +129,11 @@ func (s *Session) send(ctx context.Context, batch []dialect.Statement) (answers 
 	return answers, err
 }
 
-// End ends a transaction whose BEGIN was deferred. COMMIT may take as long as the caller allows, since a server may wait
-// for its replicas. ROLLBACK must run even after that.
+// End sends statement, COMMIT or ROLLBACK, for a transaction whose BEGIN was deferred. It does nothing if BEGIN was
+// never sent.
+//
+// COMMIT may take as long as ctx allows, since the server may wait for its replicas. ROLLBACK must run even after ctx
+// has ended, so it gets another config.CleanupWait.
 func (s *Session) End(ctx context.Context, statement string) error {
 	if s.begin == beginDue || s.begin == notDeferred {
 		s.begin = notDeferred

@@ -13,46 +13,52 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Driver is the application's connection, as an adapter presents it. Its Session runs AT's own statements.
+// Driver is the interface that an adapter implements for one connection of the application. The embedded
+// dialect.Session runs AT's own statements.
 type Driver interface {
 	dialect.Session
 	// Run sends a statement of the application.
 	Run(context.Context, Command) (Result, error)
 	Begin(context.Context, TxOptions) (DriverTx, error)
-	// Pipeline returns nil if the connection has none.
+	// Pipeline returns the pipeline that sends several statements in one round trip, or nil if the connection has none.
 	Pipeline() pipeline.Pipeline
-	// CheckSyntax has the server parse a text without running it.
+	// CheckSyntax asks the server to parse a text without running it.
 	CheckSyntax(ctx context.Context, query string) error
-	// ForgetPrepared is called when a setting may have changed what prepared texts mean.
+	// ForgetPrepared drops cached prepared statements. It is called when a changed setting may have altered their
+	// meaning.
 	ForgetPrepared()
 	// ReplicaCheckedAt points to the time of the physical connection's last replica check, which the executor updates.
 	ReplicaCheckedAt() *time.Time
 }
 
-// Pooled is a Driver that can change its connection while the application could not notice.
+// Pooled is implemented by a Driver that can give up or replace its physical connection, at moments when the
+// application cannot notice.
 type Pooled interface {
-	// Replaceable reports whether nothing that the application has done depends on this session.
+	// Replaceable reports whether the connection could be replaced, because the application has left no state in its
+	// session.
 	Replaceable() bool
 	// Discard closes a replaceable connection, which rolls its transaction back, and reports whether it did.
 	Discard(ctx context.Context) bool
-	// Park gives the connection up, and reports whether it did. Until Unpark has succeeded, statements fail.
+	// Park returns the physical connection to the pool, and reports whether it did. Statements then fail until Unpark
+	// has obtained a connection again.
 	Park() bool
 	Unpark(ctx context.Context, xid string) error
 }
 
-// Batcher is a Driver that can send statements of the application in one round trip.
+// Batcher is implemented by a Driver that can send several statements of the application in one round trip.
 type Batcher interface {
-	// RunBatch buffers the rows of each command. If one fails, it returns the results of those before it.
+	// RunBatch runs the commands and buffers their rows. If a command fails, it returns the results of the commands
+	// before it.
 	RunBatch(context.Context, []Command) ([]Result, error)
 }
 
-// DriverTx is a transaction of the driver. It may have been committed through the Pipeline instead.
+// DriverTx is a transaction that the driver has begun. AT may commit it through the Pipeline instead of calling Commit.
 type DriverTx interface {
 	Commit() error
 	Rollback() error
 }
 
-// TxOptions are those of a local transaction.
+// TxOptions holds the options of a local transaction.
 type TxOptions struct {
 	Isolation sql.IsolationLevel
 	ReadOnly  bool
@@ -60,35 +66,37 @@ type TxOptions struct {
 	Native any
 }
 
-// Request is a call of the application.
+// Request is a SQL text with its arguments, as the application has passed it to Exec or Query.
 type Request struct {
 	SQL string
 	// Args may contain values of type sql.NamedArg.
 	Args []any
-	// Query reports that the caller wants rows.
+	// Query is true if the caller expects rows.
 	Query bool
 	// Parsed is set for a prepared statement, whose meaning was fixed when it was prepared.
 	Parsed *sqlparse.Statement
-	// Prepared means that the application has prepared it. Stepwise keeps its text from being sent along with its images.
+	// Prepared is true if the application has prepared the statement. Stepwise prevents sending the statement in the
+	// same round trip as its image queries.
 	Prepared, Stepwise bool
 }
 
-// Command returns the request as the application wrote it. fetch applies if it wants rows, and the statement can have any.
+// Command returns a Command that runs the request as the application wrote it. fetch is used if the caller expects rows
+// and the statement can return any.
 func (r Request) Command(fetch Fetch) Command {
 	switch st := r.Parsed; {
 	case plan.Writes(st) && st.Returns && st.Kind != sqlparse.Insert:
-		fetch = Buffer // not every driver counts the rows of such a statement
+		fetch = Buffer // not every driver counts the rows of a write with RETURNING
 	case !r.Query, plan.Writes(st) && !st.Returns:
 		fetch = Discard
 	}
 	return Command{Statement: dialect.Statement{SQL: cmp.Or(r.Parsed.Rewritten, r.SQL), Args: r.Args}, Fetch: fetch}
 }
 
-// Fetch says what becomes of a Command's rows.
+// Fetch selects how a Command's result rows are handled.
 type Fetch uint8
 
 const (
-	// Discard returns a Summary only.
+	// Discard drops the rows, and returns only a Summary.
 	Discard Fetch = iota
 	// Stream leaves the rows for the application to read from the connection.
 	Stream
@@ -96,38 +104,42 @@ const (
 	Buffer
 )
 
-// Command is a statement of the application as it goes to the database.
+// Command is a statement of the application in the form that is sent to the database, including any changes by AT.
 type Command struct {
 	dialect.Statement
-	// Rebuilt reports that AT has put arguments of its own among the application's.
+	// Rebuilt is true if AT has added its own arguments to the application's.
 	Rebuilt bool
 	Fetch   Fetch
-	// Extra counts the trailing result columns that are AT's. They are hidden from the application.
+	// Extra is the number of trailing result columns that AT has added. They are hidden from the application.
 	Extra int
-	// MaxRows, unless zero, bounds the rows that are buffered. One more fails the command with ErrTooManyRows.
+	// MaxRows limits the number of buffered rows, unless it is zero. A larger result fails the command with
+	// ErrTooManyRows.
 	MaxRows int
 }
 
-// ErrTooManyRows means that a result exceeds Command.MaxRows. The connection can go on.
+// ErrTooManyRows means that a result exceeds Command.MaxRows. The connection remains usable.
 var ErrTooManyRows error = sqlparse.Refuse("a query of too many rows", "narrow its WHERE")
 
-// Result is the answer to a Command or a Request.
+// Result holds the result of a Command or a Request.
 type Result struct {
 	// Summary is nil for streamed rows. The driver leaves it nil for buffered ones too.
 	Summary
-	// Statement is the last one of a Request.
+	// Statement is the last parsed statement of the Request.
 	Statement *sqlparse.Statement
-	// Rows are buffered, and nil if the statement has no result columns. More are the further results of a script.
+	// Rows holds the buffered rows, and is nil if the statement has no result columns. More holds the further result
+	// sets of a multi-statement text.
 	Rows Rows
 	More []Rows
-	// Extra has AT's columns of each buffered row, even if there are none.
+	// Extra holds the values of AT's added columns. It has one element for each buffered row, even if AT has added no
+	// columns.
 	Extra [][]any
-	// Stream is the adapter's own value for streamed rows. It must pass their errors to OnError, if that is set.
+	// Stream is the adapter's own representation of streamed rows. If OnError is set, the adapter must pass it any
+	// error that occurs while the rows are read.
 	Stream  any
 	OnError func(error)
 }
 
-// Summary is what a statement without rows reports.
+// Summary reports the affected rows and the last generated key of a statement, like sql.Result.
 type Summary interface {
 	LastInsertId() (int64, error)
 	RowsAffected() (int64, error)
@@ -135,13 +147,14 @@ type Summary interface {
 
 // Rows are buffered rows in the adapter's own form.
 type Rows interface {
-	// Append adds rows with the same columns.
+	// Append adds rows that have the same columns.
 	Append(Rows)
-	// Filter keeps the rows, counted from 0, for which keep is true.
+	// Filter keeps only the rows for whose zero-based index keep returns true.
 	Filter(keep func(i int) bool)
 }
 
-// Affected is the Summary of a statement that ran as a query, or in parts.
+// Affected is a Summary that has only a row count. It is used when AT has run a statement as a query, or in several
+// parts.
 type Affected int64
 
 func (n Affected) RowsAffected() (int64, error) { return int64(n), nil }
@@ -149,5 +162,5 @@ func (Affected) LastInsertId() (int64, error) {
 	return 0, errors.New("LastInsertId is not supported by this driver")
 }
 
-// ErrMayRemain means that the server could not roll all of a statement back.
+// ErrMayRemain means that the server could not completely roll a statement back.
 var ErrMayRemain = errors.New("its changes may remain")

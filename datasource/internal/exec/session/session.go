@@ -1,5 +1,8 @@
-// Package session is the application's connection as the executor sees it: the driver, the work that is deferred on it,
-// what is known of its settings, and the reads that must stay out of its transaction.
+// Package session wraps the application's database connection for the executor.
+//
+// A [Session] sends statements through the adapter's [Driver]. It defers BEGIN and schema checks to save round trips,
+// and caches the session's settings. It also provides access to other connections, for reads that must stay out of the
+// application's transaction.
 package session
 
 import (
@@ -12,14 +15,16 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Session is one connection. BEGIN and schema checks are deferred on it. They share the round trip of the next image
-// where they can, and otherwise go out before anything else does.
+// Session represents one connection of the application. It is not safe for concurrent use.
+//
+// BEGIN and schema checks can be deferred on it. If possible, they are sent in the same round trip as the next image
+// query. Otherwise they are sent before any other statement.
 type Session struct {
 	Source  *config.Source
 	Driver  Driver
 	Dialect dialect.Dialect
 	Caps    dialect.Capabilities
-	// ServesWrite means that AT's queries are a part of a statement that writes.
+	// ServesWrite is true if AT's queries are currently running on behalf of a statement that writes; see OwnText.
 	ServesWrite bool
 
 	settings Settings
@@ -30,13 +35,14 @@ type Session struct {
 	writes int
 }
 
-// beginState is how far a deferred BEGIN has got.
+// beginState is the progress of a deferred BEGIN.
 type beginState uint8
 
 const (
 	notDeferred beginState = iota
 	beginDue
-	// beginInDoubt: it may have failed, so it is due again, but the transaction must also be ended.
+	// beginInDoubt means that BEGIN was sent but may have failed. It must be sent again, and the transaction must still
+	// be ended with COMMIT or ROLLBACK.
 	beginInDoubt
 	begun
 )
@@ -44,7 +50,7 @@ const (
 // Check is a deferred probe of a table's schema.
 type Check struct {
 	Probe meta.Probe
-	// Confirm judges the answers to the probe's queries.
+	// Confirm evaluates the results of the probe's queries. It returns an error if the check fails.
 	Confirm func(ctx context.Context, answers [][][]any) error
 }
 
@@ -53,7 +59,7 @@ func New(source *config.Source, driver Driver) Session {
 	return Session{Source: source, Driver: driver, Dialect: source.Dialect, Caps: source.Dialect.Capabilities()}
 }
 
-// Pipeline returns nil if statements cannot share a round trip.
+// Pipeline returns the connection's pipeline, or nil if statements cannot share a round trip.
 func (s *Session) Pipeline() pipeline.Pipeline {
 	if !s.Source.Pipelining {
 		return nil
@@ -61,7 +67,7 @@ func (s *Session) Pipeline() pipeline.Pipeline {
 	return s.Driver.Pipeline()
 }
 
-// Query runs a query of AT.
+// Query runs one of AT's own queries, after sending any deferred work.
 func (s *Session) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
 	if err := s.Flush(ctx); err != nil {
 		return nil, err
@@ -69,7 +75,8 @@ func (s *Session) Query(ctx context.Context, query string, args ...any) ([][]any
 	return s.Driver.Query(ctx, s.OwnText(query), args...)
 }
 
-// OwnText frees a query of AT's own from a time limit that the application's statement does not have.
+// OwnText returns the text to send for one of AT's own queries. A session may have a time limit that applies to queries
+// but not to writes. If the query serves a write, OwnText exempts it from that limit.
 func (s *Session) OwnText(query string) string {
 	if d, ok := s.Dialect.(dialect.SelectTimer); ok && s.ServesWrite {
 		return d.Untimed(query, s.QuoteMode())
@@ -77,7 +84,7 @@ func (s *Session) OwnText(query string) string {
 	return query
 }
 
-// Exec runs a statement of AT.
+// Exec runs one of AT's own statements, after sending any deferred work.
 func (s *Session) Exec(ctx context.Context, query string, args ...any) (int64, error) {
 	if err := s.Flush(ctx); err != nil {
 		return 0, err
@@ -92,7 +99,7 @@ func (s *Session) noteIfWrite(query string) {
 	}
 }
 
-// Run sends a statement of the application.
+// Run runs a statement of the application, after sending any deferred work.
 func (s *Session) Run(ctx context.Context, cmd Command) (Result, error) {
 	if err := s.Flush(ctx); err != nil {
 		return Result{}, err
@@ -104,11 +111,12 @@ func (s *Session) Run(ctx context.Context, cmd Command) (Result, error) {
 	return result, err
 }
 
-// NoteWrite counts a statement that changes rows, so that CountWrites does not take it for a trigger's.
+// NoteWrite counts a write statement that AT has sent, so that CountWrites does not attribute it to a trigger.
 func (s *Session) NoteWrite() { s.writes++ }
 
-// CountWrites returns the rows that the server has written during work, and the statements that triggers and functions
-// have run for that.
+// CountWrites runs work, and returns how the server's write counters have changed. The row counts include all writes.
+// The statement count excludes the statements that AT has sent, so it shows only the writes of triggers and functions.
+// The result is zero if the database has no such counters.
 func (s *Session) CountWrites(ctx context.Context, work func() error) (dialect.Writes, error) {
 	counter, counts := s.Dialect.(dialect.WriteCounter)
 	if !counts {

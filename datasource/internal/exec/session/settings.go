@@ -9,19 +9,24 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Settings is what the application's texts may have done to the meaning of later ones. The texts only raise the
-// suspicion; the server is then asked.
+// Settings caches the state of a database session that affects the meaning of SQL texts, such as the quote mode and the
+// search path.
+//
+// AT does not interpret SET statements. A text that might change a setting only invalidates the cached value, and AT
+// asks the server when it next needs that value.
 type Settings struct {
-	// unsettled means that the latest text may change settings.
+	// unsettled is true if the latest text may change settings.
 	unsettled bool
-	// hasTemporary means that the application has made temporary tables, which hide others of the same name.
+	// hasTemporary is true if the application may have created temporary tables, which hide other tables of the same
+	// name.
 	hasTemporary bool
-	// customized means that it may have changed a setting or variable. It is kept under preset 2 only.
+	// customized is true if the application may have changed a setting or variable. It is tracked only under preset 2.
 	customized bool
-	// migrated means that it has run DDL since the connection left the pool.
+	// migrated is true if the application has run DDL since the connection left the pool.
 	migrated bool
 
-	quoting   quoting
+	quoting quoting
+	// path encodes the session's role and search path. It is "" if they are the same as on AT's own connections.
 	path      string
 	pathState pathState
 	// defaultLevel is InnoDB's isolation level for the session, or "" if it is not known.
@@ -30,32 +35,33 @@ type Settings struct {
 	sharedArgs map[bool]bool
 }
 
-// quoting is how the session has last been found to read quotes.
+// quoting caches how the session interprets quotes and backslashes.
 type quoting struct {
 	mode  sqlparse.Mode
 	known bool
 }
 
-// pathState is what is known of the session's role, and of where it looks for tables.
+// pathState indicates whether Settings.path, the cached role and search path, can be trusted.
 type pathState uint8
 
 const (
-	// defaultPath: the application does not change them.
+	// defaultPath means that the application has not been seen to change the role or the search path, so the server
+	// need not be asked.
 	defaultPath pathState = iota
 	pathInDoubt
 	pathKnown
 )
 
-// Swap exchanges what is known of the database session, for adapters whose sessions outlive their connections.
+// Swap exchanges the cached settings with other. It serves adapters whose physical connections outlive a Session.
 func (s *Session) Swap(other *Settings) {
 	s.settings.settle()
 	s.settings, *other = *other, s.settings
 }
 
-// ForgetPath is for a session whose search path may have been set behind AT's back.
+// ForgetPath makes the next ReadPath ask the server. Call it if the search path may have been set without AT seeing it.
 func (s *Settings) ForgetPath() { s.pathState = pathInDoubt }
 
-// settle follows the latest text.
+// settle invalidates the cached quote mode if the previous text may have changed settings.
 func (s *Settings) settle() {
 	if s.unsettled {
 		s.quoting.known = false
@@ -63,6 +69,8 @@ func (s *Settings) settle() {
 	s.unsettled = false
 }
 
+// statementStart matches the position at which a statement can begin: the start of the text, or after a semicolon or a
+// comment.
 const statementStart = `(?:^|;|\*/|(?:--|#)[^\n]*\n)\s*`
 
 var (
@@ -71,7 +79,8 @@ var (
 	changesSchema  = regexp.MustCompile(`(?i)` + statementStart + `(CREATE|ALTER|DROP|RENAME)\s`)
 )
 
-// Watch notes a text that is about to run, and reports whether it may change the schema.
+// Watch inspects a SQL text that is about to run, and invalidates the cached settings that it may change. It reports
+// whether the text may change the schema.
 func (s *Session) Watch(query string) (migrates bool) {
 	s.settings.settle()
 	if IsPlain(s.Dialect.ID(), query) && !strings.Contains(query, "search_path") { // a SELECT may call set_config
@@ -94,7 +103,8 @@ func (s *Session) Watch(query string) (migrates bool) {
 	return migrates
 }
 
-// AssumeAnything precedes work that AT does not see.
+// AssumeAnything invalidates the cached settings, and assumes that temporary tables exist. Call it before work that
+// uses the connection without AT seeing its statements.
 func (s *Session) AssumeAnything() {
 	s.Driver.ForgetPrepared()
 	s.settings.ForgetPath()
@@ -112,13 +122,14 @@ func (s *Session) HasTemporary() bool { return s.settings.hasTemporary }
 // Migrated reports whether the application has run DDL since ForgetMigration.
 func (s *Session) Migrated() bool { return s.settings.migrated }
 
-// ForgetMigration is for a connection that returns to its pool.
+// ForgetMigration resets the flag that Migrated reports. It is called when the connection returns to its pool.
 func (s *Session) ForgetMigration() { s.settings.migrated = false }
 
-// QuoteMode returns the last result of ReadQuoteMode.
+// QuoteMode returns the mode that ReadQuoteMode has last read.
 func (s *Session) QuoteMode() sqlparse.Mode { return s.settings.quoting.mode }
 
-// ReadQuoteMode asks the session how it reads quotes, if that makes a difference to a text.
+// ReadQuoteMode asks the server how the session interprets quotes and backslashes. It skips the request if the mode is
+// already known, or makes no difference to query.
 func (s *Session) ReadQuoteMode(ctx context.Context, query string) error {
 	if s.settings.quoting.known || !strings.Contains(query, `"`) && !sqlparse.DependsOnMode(query) {
 		return nil
@@ -130,7 +141,8 @@ func (s *Session) ReadQuoteMode(ctx context.Context, query string) error {
 	return err
 }
 
-// SharesArgs is Dialect.ScriptArgs with a cache.
+// SharesArgs reports whether each statement of a multi-statement text takes its arguments from the start of the list.
+// It caches the result of Dialect.ScriptArgs.
 func (s *Session) SharesArgs(ctx context.Context, withArgs bool) (bool, error) {
 	if shared, known := s.settings.sharedArgs[withArgs]; known {
 		return shared, nil
@@ -145,7 +157,8 @@ func (s *Session) SharesArgs(ctx context.Context, withArgs bool) (bool, error) {
 // Path returns the last result of ReadPath.
 func (s *Session) Path() string { return s.settings.path }
 
-// ReadPath returns "" unless the application changes the role or the search path.
+// ReadPath returns a text that encodes the session's role and search path, and asks the server if the cached value is
+// in doubt. The text is "" unless the application has changed either of them.
 func (s *Session) ReadPath(ctx context.Context) (_ string, err error) {
 	if s.settings.pathState != pathInDoubt {
 		return s.settings.path, nil
@@ -157,15 +170,19 @@ func (s *Session) ReadPath(ctx context.Context) (_ string, err error) {
 	return s.settings.path, err
 }
 
-// DoubtPath has ReadPath ask again, if the application is known to change the path.
+// DoubtPath makes the next ReadPath ask the server again, but only if the application is known to change the path on
+// this connection.
 func (s *Session) DoubtPath() {
 	if s.settings.pathState == pathKnown {
 		s.settings.pathState = pathInDoubt
 	}
 }
 
-// LearnPath takes the session that a probe has found, and reports whether the statement was planned for another.
-// Hooks and functions change it without any text that shows it. Such a connection is asked beforehand from now on.
+// LearnPath stores the role and search path that a schema probe has found. It reports whether they differ from the
+// cached path, for which the statement was planned.
+//
+// Hooks and functions can change the path without any sign in a SQL text. Once a difference has been found, ReadPath
+// asks the server on this connection before statements are planned.
 func (s *Session) LearnPath(probed string) (differs bool) {
 	d, ok := s.Dialect.(dialect.SessionSwitcher)
 	if !ok || probed == "" || d.Path(probed) == s.settings.path {

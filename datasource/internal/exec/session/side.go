@@ -13,18 +13,20 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// SideWait bounds a read on a side connection, which may wait for a migration that waits for the transaction.
+// SideWait is the timeout of a read on a side connection. Such reads need a timeout because they may wait for a
+// migration, which in turn waits for the application's transaction.
 const SideWait = time.Second
 
-// Outside asks on a side connection, in a transaction so that no proxy asks a replica.
+// Outside runs queries on a side connection: a connection from AT's own pool, outside of the application's transaction.
+// Each query runs in a transaction, so that a proxy does not route it to a replica.
 type Outside struct {
 	source *config.Source
-	// path is the session whose view of the catalogue is wanted.
+	// path is the role and search path with which the queries run.
 	path   string
 	failed bool
 }
 
-// Outside returns one that has the session's role and search path.
+// Outside returns an Outside that uses this session's role and search path.
 func (s *Session) Outside() *Outside { return &Outside{source: s.Source, path: s.Path()} }
 
 func (q *Outside) Query(ctx context.Context, query string, args ...any) (rows [][]any, err error) {
@@ -41,46 +43,51 @@ func (q *Outside) Query(ctx context.Context, query string, args ...any) (rows []
 	return rows, err
 }
 
-// Failed reports whether one of its queries has got no answer.
+// Failed reports whether any query of q has failed.
 func (q *Outside) Failed() bool { return q.failed }
 
-// WithoutLocks returns a query without any locking clause, or "" if it cannot be read.
+// WithoutLocks returns query with all locking clauses removed, or "" if the query cannot be parsed.
 func (s *Session) WithoutLocks(query string) string {
 	unlocked, _ := sqlparse.WithoutLocks(s.Dialect.ID(), s.QuoteMode(), query)
 	return unlocked
 }
 
-// ReadUnlocked runs a query for a hint. It finds no rows where it would lock some, or has no connection.
+// ReadUnlocked runs a query without its locking clauses, to predict which rows a statement will match. The result is
+// only a hint. It returns no rows if the query cannot safely run without locks, or needs a side connection and gets
+// none.
 func (s *Session) ReadUnlocked(ctx context.Context, query dialect.Statement) (rows [][]any, err error) {
 	unlocked := s.WithoutLocks(query.SQL)
 	if unlocked == "" {
 		return nil, nil
 	}
 	if !s.Caps.ScanLocks {
-		if unlocked != query.SQL { // without its SKIP LOCKED, a subquery would choose the rows of other workers
+		if unlocked != query.SQL { // Without its SKIP LOCKED, a subquery would select rows that other workers have taken.
 			return nil, nil
 		}
 		return s.Query(ctx, query.SQL, query.Args...)
 	}
-	// In the transaction, the read would start the snapshot before the wait, and updates would get lost.
+	// Use a side connection. In the transaction, this read would start InnoDB's snapshot before the wait for rows,
+	// which could lead to lost updates.
 	pool := s.Source.Side
 	if pool.Suspended() {
 		return nil, nil
 	}
 	brief, cancel := context.WithTimeout(ctx, SideWait)
 	defer cancel()
-	err = pool.Do(brief, func(side *sidepool.Session) (err error) { // a transaction would add two round trips
+	err = pool.Do(brief, func(side *sidepool.Session) (err error) {
+		// Run the query without a transaction, which would add two round trips.
 		rows, err = side.Query(brief, unlocked, query.Args...)
 		return err
 	})
-	if err != nil { // suspends the pool if it lacks sessions
+	if err != nil { // Try suspends the pool if it cannot get a connection
 		_ = pool.Try(ctx, func(dialect.Session) error { return nil })
 	}
 	return rows, nil
 }
 
-// UndoRecords reads those of a global transaction, on the session's own connection or a side connection. Without that
-// one the answer is incomplete.
+// UndoRecords reads the undo records of the global transaction xid. It uses the session's own connection if own is
+// true, and otherwise a side connection. If no side connection is available, it returns no records and complete is
+// false.
 func (s *Session) UndoRecords(ctx context.Context, xid string, own bool) (records []*undolog.Stored, complete bool, err error) {
 	if own {
 		return s.Source.UndoLog.Remaining(ctx, s, xid)

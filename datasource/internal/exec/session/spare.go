@@ -7,15 +7,16 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 )
 
-// Sparer is a Driver that can lend a spare connection. Unlike a side connection, that has the settings of the
-// application's DSN, so it can run the application's queries.
+// Sparer is implemented by a Driver that can lend a spare connection, on which a query sees newer rows than its
+// transaction's snapshot. Unlike a side connection, a spare connection has the settings of the application's DSN, so it
+// can run the application's queries.
 type Sparer interface {
-	// WithSpare fails with sidepool.ErrUnavailable if it gets no connection soon.
+	// WithSpare calls work with a spare connection. It returns sidepool.ErrUnavailable if it cannot get one quickly.
 	WithSpare(ctx context.Context, work func(Driver) error) error
 }
 
-// HasSpare reports whether a spare connection can stand in for this one: the application has not changed its session.
-// Only InnoDB needs one.
+// HasSpare reports whether a spare connection can run queries in place of this one. That requires that the application
+// has not changed its session. It is true only on InnoDB, because other databases need no spare connection.
 func (s *Session) HasSpare() bool {
 	_, ok := s.Driver.(Sparer)
 	return ok && s.Caps.ScanLocks && !s.settings.customized && !s.settings.hasTemporary
@@ -24,13 +25,14 @@ func (s *Session) HasSpare() bool {
 // HasUsedSpare reports whether the open local transaction has called OnSpare.
 func (s *Session) HasUsedSpare() bool { return s.tx.usedSpare }
 
-// OnSpare sends the session's queries to a spare connection during work. They must buffer their rows.
+// OnSpare calls work, and redirects the session's queries to a spare connection until work returns. These queries must
+// buffer their rows.
 func (s *Session) OnSpare(ctx context.Context, work func(context.Context) error) error {
 	if err := s.Flush(ctx); err != nil {
 		return err
 	}
 	s.tx.usedSpare = true
-	// The query may wait for a migration that waits for this transaction.
+	// Limit the time, because the query may wait for a migration that is waiting for this transaction.
 	bounded, cancel := context.WithTimeout(ctx, max(s.Source.LockWait, SideWait))
 	defer cancel()
 	own := s.Driver

@@ -14,7 +14,8 @@ var (
 	statelessVerbs = []string{"SELECT", "INSERT", "UPDATE", "DELETE", "REPLACE", "WITH", "MERGE", "VALUES", "SHOW", "EXPLAIN",
 		"TRUNCATE", "SAVEPOINT", "RELEASE", "ROLLBACK"}
 	ddlVerbs = []string{"CREATE", "ALTER", "DROP", "RENAME", "COMMENT", "GRANT", "REVOKE", "ANALYZE", "VACUUM", "REINDEX", "OPTIMIZE"}
-	// statefulPart finds settings, named locks, variables and temporary tables. stateHints spare most texts the search.
+	// statefulPart matches changes of settings, named locks, variables and temporary tables. It is applied only to
+	// texts that contain one of stateHints, which saves the search for most texts.
 	statefulPart = regexp.MustCompile(`set_config|get_lock|advisory_lock|:=|\binto\s*@|\b(pg_)?temp\.|` +
 		`\b(into|create|replace|global|local)\s+temp(orary)?\s`)
 	localSetting = regexp.MustCompile(`set_config\s*\([^()]*,\s*true\s*\)`)
@@ -30,7 +31,7 @@ func IsPlain(d schema.Dialect, query string) bool {
 	return false
 }
 
-// IsDDL reports whether all statements of a text change the schema, and none single rows.
+// IsDDL reports whether a text consists only of schema or maintenance statements, and so changes no individual rows.
 func (s *Session) IsDDL(query string) bool {
 	verbs, err := sqlparse.Verbs(s.Dialect.ID(), query)
 	return err == nil && len(verbs) > 0 && !slices.ContainsFunc(verbs, func(verb string) bool {
@@ -38,7 +39,8 @@ func (s *Session) IsDDL(query string) bool {
 	})
 }
 
-// EndsTransaction reports whether a text begins or ends a transaction.
+// EndsTransaction reports whether a text begins or ends a transaction, either explicitly or by an implicit commit, as
+// DDL does on MySQL.
 func (s *Session) EndsTransaction(query string) bool {
 	switch verb := sqlparse.Verb(s.Dialect.ID(), query); verb {
 	case "BEGIN", "START", "COMMIT", "END", "ROLLBACK", "ABORT", "XA":
@@ -49,7 +51,8 @@ func (s *Session) EndsTransaction(query string) bool {
 	}
 }
 
-// LeavesState reports whether a text may change its session beyond the end of the transaction.
+// LeavesState reports whether a text may change the session in a way that outlasts the transaction, for example by
+// setting a variable, taking a named lock or creating a temporary table.
 func (s *Session) LeavesState(query string) bool {
 	lower := strings.ToLower(query)
 	hinted := slices.ContainsFunc(stateHints, func(hint string) bool { return strings.Contains(lower, hint) })

@@ -10,30 +10,32 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/txstate"
 )
 
-// transaction is what the session knows of its open local transaction.
+// transaction holds the session's information about its open local transaction.
 type transaction struct {
-	// state is nil outside of one.
+	// state is nil if no transaction is open.
 	state txstate.View
-	// isolation is the level that it has asked for, and level the one that PostgreSQL has named.
+	// isolation is the isolation level that the application has requested. level is the actual level as PostgreSQL has
+	// reported it, or "" if it is unknown.
 	isolation sql.IsolationLevel
 	level     string
-	// readCatalog means that AT may have started its snapshot.
+	// readCatalog is true if a catalogue query by AT may have started the transaction's snapshot.
 	readCatalog bool
-	// usedSpare means that one of its queries has read newer rows than its snapshot has.
+	// usedSpare is true if a query has run on a spare connection, and so may have seen newer rows than the snapshot
+	// has.
 	usedSpare bool
-	// savepoints counts those that AT has set, by name.
+	// savepoints counts the savepoints that AT has set, by name.
 	savepoints map[string]int
 }
 
-// EnterTx follows the beginning of a local transaction.
+// EnterTx records that a local transaction has begun.
 func (s *Session) EnterTx(state txstate.View, isolation sql.IsolationLevel) {
 	s.tx = transaction{state: state, isolation: isolation}
 }
 
-// LeaveTx follows its end.
+// LeaveTx records that the local transaction has ended.
 func (s *Session) LeaveTx() { s.tx = transaction{} }
 
-// Savepoint sets one of AT's own.
+// Savepoint sets a savepoint for AT's own use.
 func (s *Session) Savepoint(ctx context.Context, name string) error {
 	if s.tx.savepoints == nil {
 		s.tx.savepoints = map[string]int{}
@@ -43,21 +45,24 @@ func (s *Session) Savepoint(ctx context.Context, name string) error {
 	return err
 }
 
-// Savepoints returns how often the transaction has set it.
+// Savepoints returns how often AT has set a savepoint with this name in the open transaction.
 func (s *Session) Savepoints(name string) int { return s.tx.savepoints[name] }
 
 // Isolation returns the level that the transaction has asked for.
 func (s *Session) Isolation() sql.IsolationLevel { return s.tx.isolation }
 
-// LearnLevel takes the isolation level that a probe has found, which may be "".
+// LearnLevel stores the isolation level that a schema probe has found. level is "" if the probe does not report it.
 func (s *Session) LearnLevel(level string) { s.tx.level = level }
 
-// KnowsOfSnapshot reports whether PostgreSQL has named a level at which all statements see the snapshot of the first.
+// KnowsOfSnapshot reports whether PostgreSQL has reported an isolation level at which all statements use the first
+// statement's snapshot: REPEATABLE READ or SERIALIZABLE. Unlike UsesSnapshot, it never asks the server.
 func (s *Session) KnowsOfSnapshot() bool {
 	return s.tx.level != "" && !strings.HasPrefix(s.tx.level, "read ")
 }
 
-// UsesSnapshot reports whether the transaction's writes and locking reads may miss what others have committed since it began.
+// UsesSnapshot reports whether the transaction's writes and locking reads may miss changes that were committed after it
+// began. This can be true only on PostgreSQL. It asks the server for the isolation level if necessary, and returns true
+// if the level remains unknown.
 func (s *Session) UsesSnapshot(ctx context.Context) bool {
 	d, ok := s.Dialect.(dialect.ImageReturner)
 	if ok && s.tx.level == "" && !s.tx.state.Failed() {
@@ -66,13 +71,15 @@ func (s *Session) UsesSnapshot(ctx context.Context) bool {
 	return ok && (s.tx.level == "" || s.KnowsOfSnapshot())
 }
 
-// PhantomLevel names the isolation level if others can insert rows that a locking read has not found.
+// PhantomLevel returns the name of the isolation level if that level lets other transactions insert rows that a locking
+// read has not found. Otherwise it returns "".
 func (s *Session) PhantomLevel(ctx context.Context) (string, error) {
 	return s.Dialect.PhantomLevel(ctx, s, s.tx.isolation)
 }
 
-// LocksGaps reports whether InnoDB keeps the locks on rows that a statement has missed, and on the gaps where they would
-// be. It caches the session's default, so no proof of an image may rest on it.
+// LocksGaps reports whether InnoDB keeps its locks on rows that a statement has not matched, and on the gaps where
+// missing rows would be. The result may come from a cached default of the session, so it must not be used to prove that
+// an image is complete.
 func (s *Session) LocksGaps(ctx context.Context) bool {
 	const withGaps = "REPEATABLE READ"
 	if !s.Caps.ScanLocks {

@@ -15,15 +15,20 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// before is what a statement is about to change in one target. All of these rows are locked.
+// before holds the before image of one target table: the rows that a statement is about to change, with their current
+// values. All of these rows are locked in the database.
 type before struct {
 	plan.Target
 	rows image.Image
-	// cascade has the rows that foreign keys may change along with them.
+	// cascade holds the rows that foreign key actions may change along with rows.
 	cascade *cascade
 }
 
-// readBefore takes the before image of an UPDATE or DELETE, and refuses what that shows to be unsafe.
+// readBefore reads and locks the before image of an UPDATE or DELETE, together with the rows that foreign keys will
+// change. It refuses the statement if these rows show that it could not be undone.
+//
+// If the image is empty, or has fewer rows than the statement gives keys for, readBefore also prepares for late rows
+// (see expectLateRows).
 func readBefore(ctx context.Context, s *Step, t plan.Target) (b before, err error) {
 	b.Target = t
 	t, b.rows, err = lockBefore(ctx, s, t)
@@ -40,7 +45,8 @@ func readBefore(ctx context.Context, s *Step, t plan.Target) (b before, err erro
 	return b, err
 }
 
-// checkBefore refuses a change of rows that could not be recorded or undone.
+// checkBefore refuses a statement whose before image is too large to record, holds deleted rows that a rollback could
+// not insert again, or shows that a primary key would change.
 func checkBefore(ctx context.Context, s *Step, t plan.Target, rows image.Image) (err error) {
 	err = s.Journal.CheckSize(t.Table, rows)
 	if err == nil && t.Statement.Kind == sqlparse.Delete {
@@ -52,14 +58,16 @@ func checkBefore(ctx context.Context, s *Step, t plan.Target, rows image.Image) 
 	return checkKeysStay(ctx, s, t, rows)
 }
 
-// lockBefore reads and locks the rows of a target. ORMs assign all columns, also those that foreign keys refer to. If
-// these keep their values, the statement does not wait for referring rows, so neither may its image. The returned
-// target then lacks them.
+// lockBefore reads and locks the rows of a target. It also returns the target to use in the search for cascades.
+//
+// ORMs often assign every column, including columns that foreign keys refer to. If these columns keep their values, the
+// statement itself does not wait for the referring rows, so the query for its image must not wait for them either. In
+// that case lockBefore takes a weaker lock, and removes the assignments that change nothing from the returned target.
 func lockBefore(ctx context.Context, s *Step, t plan.Target) (plan.Target, image.Image, error) {
 	columns := image.SharedColumns(t.Table)
 	cascades := func(rows image.Image) bool { return len(withoutKept(s, t, rows).Cascades()) > 0 }
 	if s.caps.ReturnsImages && t.View == nil && len(t.Table.Triggers) == 0 && len(t.Cascades()) > 0 && !cascades(image.Image{}) {
-		query := s.Matching(t, columns) // without a lock, since raising one may deadlock
+		query := s.Matching(t, columns) // The first read takes no lock, because upgrading a lock later could deadlock.
 		values, err := s.Session.Query(ctx, query.SQL, query.Args...)
 		if err != nil {
 			return t, image.Image{}, err
@@ -76,7 +84,8 @@ func lockBefore(ctx context.Context, s *Step, t plan.Target) (plan.Target, image
 	return t, rows, err
 }
 
-// withoutKept drops the assignments that certainly leave all of the rows as they are.
+// withoutKept returns a copy of t without the assignments that certainly change none of the rows. An example is SET
+// code = 'a' when every row already has the code 'a'.
 func withoutKept(s *Step, t plan.Target, rows image.Image) plan.Target {
 	st := *t.Statement
 	st.Set = nil
@@ -103,7 +112,7 @@ func withoutKept(s *Step, t plan.Target, rows image.Image) plan.Target {
 	return t
 }
 
-// readMatching reads and locks the rows of a target that the statement's own clauses choose.
+// readMatching reads and locks the rows of a target that the statement's WHERE, ORDER BY and LIMIT select.
 func readMatching(ctx context.Context, s *Step, t plan.Target, columns []schema.Column) (image.Image, error) {
 	if t.View != nil {
 		columns = t.View.Columns
@@ -116,9 +125,10 @@ func readMatching(ctx context.Context, s *Step, t plan.Target, columns []schema.
 	return decodeTarget(ctx, s, t, columns, values, 0)
 }
 
-// decodeTarget converts result columns from offset on into rows of a target's table. A view gives keys only.
+// decodeTarget converts the result columns that start at offset into rows of the target's table. If the statement uses
+// a view, the result has only primary keys, and decodeTarget reads the full rows from the underlying table.
 func decodeTarget(ctx context.Context, s *Step, t plan.Target, columns []schema.Column, values [][]any, offset int) (image.Image, error) {
-	if s.Statement.Joined != nil { // an outer join may find no row
+	if s.Statement.Joined != nil { // An outer join yields a NULL key if the table has no matching row.
 		key := offset + slices.IndexFunc(columns, func(c schema.Column) bool { return t.Table.IsKey(c.Name) })
 		values = slices.DeleteFunc(slices.Clone(values), func(row []any) bool { return row[key] == nil })
 	}
@@ -137,12 +147,13 @@ func decodeTarget(ctx context.Context, s *Step, t plan.Target, columns []schema.
 	return rows, err
 }
 
-// without returns those of rows that are not among others, each once.
+// without returns the rows whose primary keys do not occur in others. The result has no duplicates.
 func without(table *schema.Table, rows, others image.Image) (image.Image, error) {
 	_, rest, err := image.Split(table, rows, others)
 	return rest, err
 }
 
+// distinct removes rows with duplicate primary keys. It fails if a row lacks its key.
 func distinct(table *schema.Table, rows image.Image) (image.Image, error) {
 	if len(rows.Rows) == 1 {
 		_, err := rows.Rows[0].Key(table)
@@ -151,7 +162,7 @@ func distinct(table *schema.Table, rows image.Image) (image.Image, error) {
 	return without(table, rows, image.Image{})
 }
 
-// readAfter reads those of the rows that exist after the statement.
+// readAfter reads the given rows again by primary key, to get their after image. Rows that no longer exist are omitted.
 func readAfter(ctx context.Context, s *Step, table *schema.Table, rows image.Image) (image.Image, error) {
 	after, err := s.Reader.Current(ctx, table, rows)
 	if err != nil {
@@ -160,7 +171,8 @@ func readAfter(ctx context.Context, s *Step, table *schema.Table, rows image.Ima
 	return after, nil
 }
 
-// checkKeysStay lets an UPDATE give a key column the value that it has, as programs do that write whole rows back.
+// checkKeysStay refuses an UPDATE that would change the primary key of one of the rows. It allows assigning a key
+// column its current value, because many programs write whole rows back.
 func checkKeysStay(ctx context.Context, s *Step, t plan.Target, rows image.Image) error {
 	for i, name := range t.Statement.Set {
 		if len(rows.Rows) == 0 || !t.Table.IsKey(name) || t.Statement.SetTo[i].Kind == sqlparse.ValueSame {
@@ -176,7 +188,8 @@ func checkKeysStay(ctx context.Context, s *Step, t plan.Target, rows image.Image
 		}
 		value := dialect.Plain(s.Given(t.Statement.SetTo[i]))
 		if _, isTime := value.(time.Time); isTime || s.caps.ReturnsImages && !stays(value) {
-			// The driver and the column decide what is written.
+			// The stored value depends on how the driver encodes the argument and on the column's type, so let the
+			// database convert it.
 			written, err := s.Session.Query(ctx, "SELECT "+image.SelectArgument(s.dialect.ID(), c), value)
 			if err != nil {
 				return fmt.Errorf("the value for the key column %s of table %s: %w", name, t.Table.Name, err)

@@ -12,53 +12,62 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// cascade has the rows that foreign keys may change along with those of a statement. They are found and locked before
-// it runs. What became of each is read afterwards, because several keys may lead to one row.
+// cascade holds the rows that foreign key actions, such as ON DELETE CASCADE, may change along with the rows of a
+// statement. The database does not report these changes, but a rollback must undo them too.
+//
+// findCascade finds and locks the rows before the statement runs. Afterwards, record reads each row again to see how it
+// changed. The change is not predicted, because several foreign keys may lead to the same row.
 type cascade struct {
 	step *Step
-	// sets has the rows of each table as they were, the nearest first.
-	sets   []rowSet
+	// sets holds the before image of each affected table. Tables that are fewer foreign keys away from the statement's
+	// table come first.
+	sets []rowSet
+	// listed holds the keys of the rows in sets and of the statement's own rows, so that no row is recorded twice.
 	listed rowFilter
-	// edges are the foreign keys that update rows, the nearest first.
+	// edges are the foreign keys that update rows, with those nearest to the statement's table first.
 	edges []edge
-	// updates means that the statement deletes nothing, so rows that are missing afterwards have got another key.
+	// updates is true if the statement deletes no rows. A row that is missing afterwards must then have a new primary
+	// key.
 	updates bool
-	// nested means that one of the statement's rows is deleted along with another, and so is not counted.
+	// nested is true if one of the statement's rows is deleted by a cascade from another of its rows. The server's
+	// count of affected rows may omit that row.
 	nested bool
-	// selfUpdates means that a foreign key updates rows of the statement's own table.
+	// selfUpdates is true if a foreign key updates rows of the statement's own table.
 	selfUpdates bool
-	// secured are the tables under row-level security that foreign keys may change.
+	// secured lists the tables with row-level security that foreign keys may change.
 	secured []securedTable
 }
 
-// rowSet is rows of one table that are about to change.
+// rowSet holds rows of one table that are about to be updated or deleted.
 type rowSet struct {
 	table *schema.Table
 	rows  image.Image
-	// updated are the columns that may change. It is nil if the rows are deleted.
+	// updated lists the columns that may change. It is nil if the rows are deleted.
 	updated []string
 }
 
-// id names the table and the kind of change.
+// id returns a string that identifies the table and the kind of change, for use as a map key.
 func (r rowSet) id() string {
 	return fmt.Sprintf("%q %t %q", r.table.FullName(), r.updated == nil, r.updated)
 }
 
-// edge is a foreign key by which a change of parent updates child.
+// edge represents a foreign key that updates the child rows when the parent rows are updated or deleted.
 type edge struct {
 	parent, child rowSet
 	key           schema.Reference
 }
 
-// rekeys reports whether the children get another primary key.
+// rekeys reports whether the foreign key changes the primary key of the child rows.
 func (e edge) rekeys() bool { return slices.ContainsFunc(e.key.Columns, e.child.table.IsKey) }
 
-// references reads through foreign keys with queries that return no images.
+// references returns a reader for checking which foreign keys refer to given rows. Unlike Step.Reader, it sends its
+// queries directly on the session, because their results are not images.
 func (s *Step) references() rowread.Reader {
 	return rowread.Reader{Dialect: s.dialect, Session: s.Session}
 }
 
-// findCascade walks the foreign keys level by level. If nothing refers to the rows, it costs one query at most.
+// findCascade finds and locks all rows that foreign keys may change along with the given rows of t. It follows the
+// foreign keys breadth-first. If nothing refers to the rows, it costs at most one query.
 func findCascade(ctx context.Context, s *Step, t plan.Target, rows image.Image) (*cascade, error) {
 	own := rowSet{t.Table, rows, t.Updated()}
 	c := &cascade{step: s, updates: own.updated != nil}
@@ -72,7 +81,7 @@ func findCascade(ctx context.Context, s *Step, t plan.Target, rows image.Image) 
 	}
 	var seen rowFilter
 	seen.pass(own.id(), own)
-	c.listed.pass(t.Table.FullName(), own) // the statement records its own rows
+	c.listed.pass(t.Table.FullName(), own) // Keep the statement's own rows out of c.sets, because the strategy records them.
 	for queue := []rowSet{own}; len(queue) > 0; queue = queue[1:] {
 		parent := queue[0]
 		if err := checkUnproven(ctx, s, parent); err != nil {
@@ -108,6 +117,7 @@ func findCascade(ctx context.Context, s *Step, t plan.Target, rows image.Image) 
 	return c, nil
 }
 
+// add merges the rows of set into c.sets, skipping rows that are already listed.
 func (c *cascade) add(set rowSet) {
 	name := set.table.FullName()
 	set.rows.Rows = c.listed.pass(name, set)
@@ -118,10 +128,10 @@ func (c *cascade) add(set rowSet) {
 	}
 }
 
-// rowFilter remembers the keys of rows, under names.
+// rowFilter removes duplicate rows. Each map key is the name of a list and the primary key of a row in that list.
 type rowFilter map[[2]string]bool
 
-// pass returns those rows of a set that are new under the name.
+// pass adds the rows of set to the named list, and returns the rows that the list did not contain yet.
 func (f *rowFilter) pass(list string, set rowSet) (fresh []image.Row) {
 	if *f == nil {
 		*f = rowFilter{}
@@ -140,7 +150,8 @@ func (f *rowFilter) pass(list string, set rowSet) (fresh []image.Row) {
 	return fresh
 }
 
-// readChildren reads and locks the rows that a foreign key changes along with parent.
+// readChildren reads and locks the rows that one foreign key changes when the parent rows change. It refuses the
+// statement if a rollback could not undo that change of the child table.
 func readChildren(ctx context.Context, s *Step, parent rowSet, key schema.Reference) (child rowSet, err error) {
 	action := "ON UPDATE"
 	change := plan.Cascaded(key, parent.updated)
@@ -165,7 +176,7 @@ func readChildren(ctx context.Context, s *Step, parent rowSet, key schema.Refere
 	return rowSet{table, rows, change.Set}, err
 }
 
-// lookupChild returns the table that has a foreign key.
+// lookupChild returns the child table of a foreign key, which is the table that holds the referring rows.
 func (s *Step) lookupChild(ctx context.Context, key schema.Reference) (*schema.Table, error) {
 	if s.dialect.CheckSchema(key.Schema, key.Table) != nil {
 		return nil, sqlparse.Refuse("row locks cover only the database of the data source",
@@ -174,7 +185,9 @@ func (s *Step) lookupChild(ctx context.Context, key schema.Reference) (*schema.T
 	return s.Lookup(ctx, s.Session.Path(), plan.Name{Schema: key.Schema, Table: key.Table})
 }
 
-// checkUnproven refuses to delete or correct rows that violate a constraint which was added without checking old rows.
+// checkUnproven refuses to delete or correct a row that violates an unproven constraint. That is a constraint added
+// with NOT VALID, so that existing rows were never checked. A rollback could not write the old row back, because the
+// constraint does apply to new writes.
 func checkUnproven(ctx context.Context, s *Step, set rowSet) error {
 	for _, constraint := range set.table.Unproven {
 		if set.updated != nil && !slices.ContainsFunc(constraint.Columns, func(c string) bool { return slices.Contains(set.updated, c) }) {

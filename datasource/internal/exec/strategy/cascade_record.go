@@ -11,7 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// record records what became of the rows, and locks those that have got other keys.
+// record adds the changes made by foreign keys to the journal, including global locks on any new primary keys. It must
+// be called after the statement has run.
 func (c *cascade) record(ctx context.Context) error {
 	if err := c.recordRows(ctx); err != nil {
 		return err
@@ -19,8 +20,11 @@ func (c *cascade) record(ctx context.Context) error {
 	return c.lockRekeyed(ctx)
 }
 
-// recordRows records the farthest first, since a rollback begins at the end. Rekeyed rows are
-// recorded as deleted: they get their keys back when their parents are restored.
+// recordRows reads the rows of the cascade again and records their changes. It records the tables farthest from the
+// statement's table first, because a rollback undoes entries in reverse order and must restore parents before children.
+//
+// A row whose primary key has changed is recorded as deleted. It gets its old key back when the rollback restores its
+// parent.
 func (c *cascade) recordRows(ctx context.Context) error {
 	recorder := &c.step.recorder
 	c.step.secured = c.secured
@@ -51,8 +55,8 @@ func (c *cascade) recordRows(ctx context.Context) error {
 	return nil
 }
 
-// checkRestorable refuses what a rollback could not reverse. Only keys that have acted count, because ORMs set columns
-// to the values that they have.
+// checkRestorable refuses the statement if a rollback could not reverse the changes d that foreign keys made in table.
+// It considers only foreign keys that actually changed a value, because ORMs often set columns to their current values.
 func (c *cascade) checkRestorable(table *schema.Table, d difference) error {
 	refuse := func(why string) error {
 		return sqlparse.Refuse("foreign keys change rows of table "+table.Name+", and "+why, "change or delete those rows first")
@@ -72,13 +76,15 @@ func (c *cascade) checkRestorable(table *schema.Table, d difference) error {
 		}
 		cascades[action == schema.Cascade] = true
 	}
-	if c.updates && len(cascades) > 1 { // a rollback would find them neither as before nor as after
+	if c.updates && len(cascades) > 1 {
+		// With mixed actions, a rollback would find rows that match neither the before image nor the after image.
 		return refuse("one key cascades while another takes their references away")
 	}
 	return nil
 }
 
-// differ reports whether a row has other values in one of the columns. The images have the same rows in the same order.
+// differ reports whether any row has different values in was and is, in one of the columns. Both images must have the
+// same rows in the same order.
 func differ(was, is image.Image, columns []string) bool {
 	for i, row := range was.Rows {
 		for _, column := range columns {
@@ -91,7 +97,8 @@ func differ(was, is image.Image, columns []string) bool {
 	return false
 }
 
-// lockRekeyed locks rows under the primary keys that foreign keys have given them.
+// lockRekeyed adds lock keys for the new primary keys that foreign keys have given to child rows. It finds these rows
+// by following the foreign keys again from the statement's updated rows.
 func (c *cascade) lockRekeyed(ctx context.Context) error {
 	edges := c.edges
 	for len(edges) > 0 && !edges[len(edges)-1].rekeys() {
@@ -100,7 +107,7 @@ func (c *cascade) lockRekeyed(ctx context.Context) error {
 	if len(edges) == 0 {
 		return nil
 	}
-	own := edges[0].parent // the statement's rows, which have kept their keys
+	own := edges[0].parent // Start from the statement's rows, whose keys cannot have changed.
 	after, err := readAfter(ctx, c.step, own.table, own.rows)
 	if err != nil {
 		return err

@@ -9,16 +9,19 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Foreign keys ignore row-level security, so a cascade may change rows that no image can show. The transaction's
-// statistics count these too, and so prove afterwards that there were none.
+// PostgreSQL's foreign keys ignore row-level security. A cascade can therefore change rows that the session cannot see,
+// and that are missing from the images. The transaction's table statistics do count hidden rows. So the code in this
+// file compares the statistics before and after the statement, to prove that no hidden row has changed.
 
-// securedTable is a table under row-level security, with its count of changed rows before the statement.
+// securedTable identifies a table with row-level security, and holds the transaction's count of changed rows in that
+// table before the statement.
 type securedTable struct {
 	schema, name string
 	changed      int64
 }
 
-// watchSecured returns the foreign keys that act on parent, and notes the counts of those that lead to such tables.
+// watchSecured returns the foreign keys whose actions the change of parent triggers. If a key leads to a table with
+// row-level security, it saves that table's count of changed rows for checkSecured.
 func (c *cascade) watchSecured(ctx context.Context, parent rowSet) ([]schema.Reference, error) {
 	s := c.step
 	keys := parent.table.Cascades(parent.updated)
@@ -26,11 +29,12 @@ func (c *cascade) watchSecured(ctx context.Context, parent rowSet) ([]schema.Ref
 		if !key.Policies || len(parent.rows.Rows) == 0 {
 			continue
 		}
-		// The undo of an update would cascade too, and checkSecured runs only for work that can be undone.
+		// Refuse the two cases that checkSecured cannot cover. The undo of an update would cascade as well, and
+		// checkSecured does not run for LocksOnly work, which is never undone.
 		if parent.updated != nil || s.LocksOnly {
 			return nil, plan.HiddenCascade(key)
 		}
-		keys[i].Policies = false // so the visible rows are enough
+		keys[i].Policies = false // checkSecured covers the hidden rows, so reading the visible rows is enough.
 		if slices.ContainsFunc(c.secured, func(t securedTable) bool { return t.schema == key.Schema && t.name == key.Table }) {
 			continue
 		}
@@ -43,7 +47,8 @@ func (c *cascade) watchSecured(ctx context.Context, parent rowSet) ([]schema.Ref
 	return keys, nil
 }
 
-// checkSecured refuses a statement that has changed other rows of these tables than it has recorded.
+// checkSecured refuses a statement if the statistics of a table in s.secured show a different number of changed rows
+// than the statement has recorded.
 func checkSecured(ctx context.Context, s *Step) error {
 	for _, t := range s.secured {
 		changed, err := s.dialect.Restoration().ChangedRows(ctx, s.Session, t.schema, t.name)
@@ -65,5 +70,6 @@ func checkSecured(ctx context.Context, s *Step) error {
 	return nil
 }
 
-// policiesMayForbid is Plan.OneWay with what the cascade has found on its deeper levels.
+// policiesMayForbid reports whether row-level security might allow the statement but forbid its undo. Unlike
+// Plan.OneWay, it also considers the tables that the cascade reached through several levels of foreign keys.
 func (s *Step) policiesMayForbid() bool { return s.OneWay() || len(s.secured) > 0 }

@@ -13,32 +13,38 @@ import (
 )
 
 const (
-	// SearchesPerQuery bounds the parts of a UNION.
+	// SearchesPerQuery is the maximum number of searches that are combined into one UNION query.
 	SearchesPerQuery = 100
-	// maxInexact bounds the rows that an inexact search may find.
+	// maxInexact is the maximum number of rows that an inexact search may find. See plan.Conflict.Inexact.
 	maxInexact = 1000
 )
 
-// conflicts are the rows that the searches of an upsert have found and locked.
+// conflicts holds the existing rows that an upsert may conflict with, found and locked by its searches. A search
+// (plan.Conflict) looks up one row of the INSERT in one unique index. The maps identify a row of the INSERT by its
+// position, starting at 0.
 type conflicts struct {
 	rows image.Image
-	// certain are those that conflict for certain.
+	// certain is the subset of rows that definitely conflict, because an exact search in a non-partial index found
+	// them.
 	certain image.Image
-	// found is the set of the statement's own rows whose searches had a result; exact counts exact searches only.
+	// found is the set of INSERT rows for which any search found an existing row. exact is the same set for exact
+	// searches only.
 	found, exact map[int]bool
-	// hits are the searches that had a result.
+	// hits lists the searches that found a row.
 	hits []plan.Conflict
-	// met has the results by the statement's own rows.
+	// met maps each INSERT row to the existing rows that its searches found.
 	met map[int][]image.Row
 }
 
-// conflictQuery selects the number of a search, and list. Each has a SELECT of its own, because an OR might lock the
-// whole table.
+// conflictQuery builds a SearchQuery on the table of the upsert.
 func conflictQuery(s *Step, searches []plan.Conflict, list, lock string) dialect.Statement {
 	return SearchQuery(s.dialect, s.Targets[0].Table, searches, list, lock)
 }
 
-// SearchQuery is conflictQuery for any table.
+// SearchQuery builds one query that runs all the searches. Each result row has the index of the search that found it,
+// followed by the columns in list. lock is a locking clause, or empty.
+//
+// The query is a UNION with one SELECT per search, because a single SELECT with OR might lock the whole table.
 func SearchQuery(d dialect.Dialect, table *schema.Table, searches []plan.Conflict, list, lock string) (query dialect.Statement) {
 	parts := make([]string, len(searches))
 	for i, search := range searches {
@@ -50,11 +56,12 @@ func SearchQuery(d dialect.Dialect, table *schema.Table, searches []plan.Conflic
 	return query
 }
 
-// findConflicts runs searches with the lock of an UPDATE.
+// findConflicts runs the searches, and locks the rows that they find as an UPDATE would.
 func findConflicts(ctx context.Context, s *Step, searches []plan.Conflict) (conflicts, error) {
 	return searchConflicts(ctx, s, searches, s.dialect.ForUpdate(dialect.LockValues, ""))
 }
 
+// searchConflicts runs the searches with the given locking clause, and collects their results.
 func searchConflicts(ctx context.Context, s *Step, searches []plan.Conflict, lock string) (c conflicts, err error) {
 	d := s.dialect
 	table := s.Targets[0].Table
@@ -93,8 +100,11 @@ func searchConflicts(ctx context.Context, s *Step, searches []plan.Conflict, loc
 	return c, err
 }
 
-// lockConflicts is findConflicts before the statement runs. It refuses an inexact search that finds too many rows, or
-// behind whose back another transaction could insert one.
+// lockConflicts finds and locks the conflicting rows before an upsert runs. If guardUpsert has already done so, it
+// returns that result.
+//
+// It refuses the statement if an inexact search finds too many rows, or if the isolation level lets another transaction
+// insert a matching row after an inexact search.
 func lockConflicts(ctx context.Context, s *Step) (conflicts, error) {
 	if s.foreseen != nil {
 		return *s.foreseen, nil

@@ -10,8 +10,13 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// checkUpdateCount compares the count with the rows that differ: beside an imaged row that stayed as it was, there is
-// room in the count for one that was not imaged.
+// checkUpdateCount uses the server's count of affected rows to verify that an UPDATE changed only rows of its before
+// image.
+//
+// MySQL usually counts only the rows whose values changed, so the count must be compared with the number of rows that
+// differ between the images. For example, if the image has two rows and one of them keeps its values, a count of 2
+// means that a row outside the image has changed. The comparison does not apply to connections that count matched rows
+// instead.
 func checkUpdateCount(ctx context.Context, s *Step, b before, after image.Image, count int) error {
 	if !s.caps.CountsChanged {
 		return nil
@@ -30,7 +35,9 @@ func checkUpdateCount(ctx context.Context, s *Step, b before, after image.Image,
 	return journal.RowsMoved(b.Table, "%d rows changed, %d of the imaged ones did", count, changed)
 }
 
-// probeCounting tries it on one of the updated rows. Triggers may falsify the answer, so it is not cached.
+// probeCounting reports whether the connection counts matched rows rather than changed rows. It finds out by running a
+// no-op UPDATE on one of the updated rows and rolling it back. The result is not cached, because the table's triggers
+// can distort it.
 func probeCounting(ctx context.Context, s *Step, table *schema.Table, rows image.Image) (bool, error) {
 	keys, err := rowread.Keys(table, rows)
 	if err != nil {

@@ -15,20 +15,26 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// cteWriter is a query of the statement that writes.
+// cteWriter holds the state of one INSERT, UPDATE, DELETE or MERGE within a statement that runs with the
+// plan.WritableCTE strategy.
 type cteWriter struct {
 	plan.Target
-	// locked are the rows that were read before the statement, and missed those that the last attempt needed besides.
+	// locked holds the rows that were read and locked before the statement. missed holds the rows that the last run
+	// changed although they were not in locked.
 	locked, missed image.Image
-	// cascade is that of the locked rows, or nil.
+	// cascade holds the rows that foreign keys may change along with the locked rows. It may be nil.
 	cascade *cascade
 	changes changesByKind
 }
 
+// changesByKind holds the images of a writer's inserts, updates and deletes, indexed by sqlparse.Kind.
 type changesByKind [sqlparse.Delete + 1]struct{ before, after image.Image }
 
-// writableCTE runs a rewritten statement that reads its before images from its own snapshot. It runs again if another
-// transaction has replaced one of the rows since, or if it has changed rows that should have been locked beforehand.
+// writableCTE implements plan.WritableCTE. It rewrites a PostgreSQL statement so that a single query makes the changes
+// and returns both images. The before images come from the statement's own snapshot.
+//
+// The statement is rolled back to a savepoint and run again in two cases: another transaction has updated one of its
+// rows since the snapshot, or it has changed rows that had to be locked beforehand (see cte_lock.go).
 func writableCTE(ctx context.Context, s *Step) (session.Result, error) {
 	tables := make([]*schema.Table, len(s.Targets))
 	writers := make([]*cteWriter, len(s.Targets))
@@ -38,7 +44,7 @@ func writableCTE(ctx context.Context, s *Step) (session.Result, error) {
 	}
 	cte := s.returner().CTE(s.Statement.Wrapped, tables)
 	for {
-		for _, w := range writers { // outside of the savepoint, so that the locks outlast the attempt
+		for _, w := range writers { // Lock before setting the savepoint, so that the locks survive a rollback to it.
 			if err := w.lock(ctx, s); err != nil {
 				return session.Result{}, err
 			}
@@ -61,6 +67,8 @@ func writableCTE(ctx context.Context, s *Step) (session.Result, error) {
 	}
 }
 
+// runCTE runs the rewritten statement once and records its changes. The result contains only the rows that the
+// application's original statement would have returned.
 func runCTE(ctx context.Context, s *Step, cte dialect.CTE, writers []*cteWriter) (session.Result, error) {
 	out, err := s.send(ctx, session.Command{Statement: dialect.Statement{SQL: cte.SQL, Args: s.Request.Args}, Fetch: session.Buffer, Extra: cte.Extra})
 	if err != nil {

@@ -12,12 +12,15 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// Two kinds of writer need their rows locked before the statement: a DELETE that cascades, to find the referring rows,
-// and an upsert on partitions, to tell updated rows from new ones.
+// Two kinds of cteWriter need their rows locked before the statement runs. A DELETE with cascades needs them in order
+// to find the referring rows. An upsert on a partitioned table needs them to distinguish updated rows from new rows.
 
+// errNotLocked means that a writer changed rows that were not locked beforehand. The application sees it only if that
+// still happens after several runs.
 var errNotLocked = errors.New("it chooses other rows each time that it runs; " + sqlparse.RemedyReadFirst)
 
-// lock adds to the locked rows those that the last attempt missed, and those that a DELETE would choose now.
+// lock reads and locks more rows before a run of the statement, and adds them to w.locked. These are the rows that the
+// previous run missed, and the rows that a cascading DELETE currently matches.
 func (w *cteWriter) lock(ctx context.Context, s *Step) error {
 	rows, err := s.Reader.ForChange(w.Table, w.Updated()).Current(ctx, w.Table, w.missed)
 	w.locked.Rows = append(w.locked.Rows, rows.Rows...)
@@ -41,7 +44,7 @@ func (w *cteWriter) lock(ctx context.Context, s *Step) error {
 	return err
 }
 
-// checkLocked returns errNotLocked if a writer has missed rows.
+// checkLocked sets the missed rows of each writer after a run, and returns errNotLocked if there are any.
 func checkLocked(ctx context.Context, s *Step, writers []*cteWriter) (missed error) {
 	for _, w := range writers {
 		var err error
@@ -60,7 +63,9 @@ func checkLocked(ctx context.Context, s *Step, writers []*cteWriter) (missed err
 	return missed
 }
 
-// sortUpserted takes the locked rows out of those that seem inserted. The rest are missed unless all of them are new.
+// sortUpserted splits the rows of an upsert on a partitioned table into updates and inserts. The statement's result
+// reports all of them as inserted. Rows that were locked beforehand must have existed, so they are updates. If the
+// database shows that any of the remaining rows existed too, all remaining rows are marked as missed.
 func (w *cteWriter) sortUpserted(ctx context.Context, s *Step) (err error) {
 	inserted := &w.changes[sqlparse.Insert]
 	updated := &w.changes[sqlparse.Update]

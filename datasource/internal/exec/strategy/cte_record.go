@@ -13,7 +13,7 @@ import (
 
 const remedyOwnDelete = "run the DELETE as a statement of its own"
 
-// recordCTE records what the writers and their foreign keys have changed.
+// recordCTE records the changes that the writers made, and the changes that foreign keys made as a result.
 func recordCTE(ctx context.Context, s *Step, writers []*cteWriter) error {
 	if slices.ContainsFunc(writers, func(w *cteWriter) bool { return w.cascade != nil && len(w.locked.Rows) > 0 }) {
 		return recordCascadingCTE(ctx, s, writers)
@@ -28,8 +28,12 @@ func recordCTE(ctx context.Context, s *Step, writers []*cteWriter) error {
 	return nil
 }
 
-// recordCascadingCTE orders the changes for a rollback, which begins at the end: it frees the keys of deleted rows,
-// restores these, points references back at them, and only then deletes the other new rows.
+// recordCascadingCTE records a statement that contains a DELETE with cascades. A rollback undoes entries in reverse
+// order, so the entries are ordered to give it these steps:
+//   - delete the new rows that reuse the primary keys of deleted rows,
+//   - restore the deleted rows,
+//   - undo the updates, so that references point at the restored rows again,
+//   - delete the remaining new rows.
 func recordCascadingCTE(ctx context.Context, s *Step, writers []*cteWriter) error {
 	all, err := mergeCTECascades(s, writers)
 	if err != nil {
@@ -69,8 +73,9 @@ func recordCascadingCTE(ctx context.Context, s *Step, writers []*cteWriter) erro
 	return err
 }
 
-// mergeCTECascades leaves out the rows that a writer has changed itself. It adds the locked rows that no writer has
-// chosen after all, since a foreign key may still have reached them.
+// mergeCTECascades combines the cascades of all writers. It omits rows that a writer changed directly, because the
+// writer records them. It includes rows that were locked but that no writer changed after all, because a foreign key
+// may still have changed them.
 func mergeCTECascades(s *Step, writers []*cteWriter) (all *cascade, err error) {
 	all = &cascade{step: s}
 	for _, w := range writers {
@@ -100,8 +105,12 @@ func changedRows(writers []*cteWriter, table *schema.Table) (rows image.Image) {
 	return rows
 }
 
-// reread brings the after images up to date, since foreign keys act after RETURNING. The statement may have moved
-// these rows into the cascade's way, so what refers to them is unknown, and the cascade must end there.
+// reread refreshes the writer's after images, because foreign key actions run after RETURNING and may have changed the
+// rows again.
+//
+// The statement itself may have made these rows refer to a deleted row. In that case findCascade has not seen them, and
+// their own children are unknown. So reread refuses the statement if the cascade deleted one of these rows, or could
+// continue from it.
 func (w *cteWriter) reread(ctx context.Context, s *Step) error {
 	if reached, err := w.refersTo(ctx, s, s.Unseen.Tables, true); err != nil || !reached {
 		return err
@@ -133,8 +142,9 @@ func (w *cteWriter) reread(ctx context.Context, s *Step) error {
 	return nil
 }
 
-// checkReplacement refuses references to new rows that may have the unique values of deleted ones. A rollback could
-// neither restore the old rows first, nor delete the new ones.
+// checkReplacement refuses the statement if w wrote rows that may refer to replacement rows. A replacement row is a new
+// row that may reuse a unique value of a row that the same statement deleted. A rollback could not restore the old row
+// first, because the value is taken. Nor could it delete the new row first, because other rows refer to it.
 func (w *cteWriter) checkReplacement(ctx context.Context, s *Step, writers []*cteWriter) error {
 	var replaced []*schema.Table
 	for _, other := range writers {
@@ -151,7 +161,8 @@ func (w *cteWriter) checkReplacement(ctx context.Context, s *Step, writers []*ct
 	return err
 }
 
-// refersTo reports whether the writer has inserted or updated rows of a table with a foreign key to one of parents.
+// refersTo reports whether the writer has inserted or updated rows, and its table has a foreign key to one of parents.
+// If withAction is true, only foreign keys with an ON DELETE or ON UPDATE action count.
 func (w *cteWriter) refersTo(ctx context.Context, s *Step, parents []*schema.Table, withAction bool) (bool, error) {
 	if len(w.changes[sqlparse.Insert].after.Rows)+len(w.changes[sqlparse.Update].after.Rows) == 0 {
 		return false, nil
@@ -162,7 +173,8 @@ func (w *cteWriter) refersTo(ctx context.Context, s *Step, parents []*schema.Tab
 			case withAction && key.OnDelete == schema.NoAction && key.OnUpdate == schema.NoAction:
 			case schema.FullName(key.Schema, key.Table) == w.Table.FullName():
 				return true, nil
-			case w.Table.Partitioned || w.Table.Root != "": // the key may belong to another level of the partitions
+			case w.Table.Partitioned || w.Table.Root != "":
+				// The foreign key may be declared on another level of the partition hierarchy.
 				if child, err := s.lookupChild(ctx, key); err != nil || plan.ShareRows(child, w.Table) {
 					return err == nil, err
 				}

@@ -13,11 +13,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Env is all that a strategy sees of its transaction. With it, a strategy cannot change the transaction's state, give up
-// global locks, or run again without asking the policy.
+// Env is a strategy's restricted view of its local transaction. It deliberately gives a strategy no way to change the
+// transaction's state, to release global locks, or to run a statement again without asking the retry policy.
 type Env struct {
 	Attempt
-	// Progress is where it reports how far it has got.
+	// Progress is updated by the strategy, so that after an error the executor knows how far the statement got.
 	*attempt.Progress
 	State   txstate.View
 	Locks   RowLocks
@@ -25,7 +25,7 @@ type Env struct {
 	Journal *journal.Journal
 }
 
-// Attempt is what a strategy may ask of an attempt.Attempt.
+// Attempt is the subset of the methods of attempt.Attempt that a strategy may call.
 type Attempt interface {
 	Lookup(ctx context.Context, path string, name plan.Name) (*schema.Table, error)
 	Verify(table *schema.Table, updated []string)
@@ -35,7 +35,8 @@ type Attempt interface {
 	Rerun(ctx context.Context, reason retry.Reason, failure error, from *attempt.Checkpoint) error
 }
 
-// RowLocks is what a strategy may ask of a rowlock.Locker.
+// RowLocks is the subset of the methods of rowlock.Locker that a strategy may call. They reserve and acquire global row
+// locks at the coordinator.
 type RowLocks interface {
 	NotHeld(keys lockkey.Set) lockkey.Set
 	Acquire(ctx context.Context, keys lockkey.Set) error

@@ -10,7 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// CascadeNotes describes the refusals that depend on whether any rows refer to those of the statement.
+// CascadeNotes returns notes for the explanation of a statement. Each note describes a refusal that occurs only if a
+// foreign key actually cascades to rows of some table.
 func (s *Step) CascadeNotes(ctx context.Context) (notes []string) {
 	if !plan.Writes(s.Statement) {
 		return nil
@@ -24,7 +25,8 @@ func (s *Step) CascadeNotes(ctx context.Context) (notes []string) {
 	return notes
 }
 
-// RoundTrips describes those of the plan's steps in autocommit mode.
+// RoundTrips describes the database round trips that the plan's steps take in autocommit mode, with one string per
+// round trip.
 func (s *Step) RoundTrips(steps []plan.Step) []string {
 	trips := roundTrips(s, steps)
 	if len(s.Conflicts) > 0 && s.guardable() {
@@ -33,7 +35,8 @@ func (s *Step) RoundTrips(steps []plan.Step) []string {
 	return trips
 }
 
-// roundTrips surrounds the steps of a plan with their transaction, and combines them as the session does.
+// roundTrips adds BEGIN, the schema check, the undo record and COMMIT to the steps of a plan. It joins steps with " + "
+// where the session would send them in one round trip.
 func roundTrips(s *Step, steps []plan.Step) (trips []string) {
 	for _, each := range steps {
 		trips = append(trips, each.Name)

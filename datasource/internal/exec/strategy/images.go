@@ -13,8 +13,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// betweenImages runs an UPDATE or DELETE of one table between two reads. The number of affected rows shows whether
-// others began or ceased to match in between.
+// betweenImages implements plan.Images and plan.ImagesByKeys. It reads the before image, runs an UPDATE or DELETE of
+// one table, and then reads the after image.
+//
+// Concurrent transactions can make rows start or stop matching between the before image and the statement. The count of
+// affected rows reveals this, and betweenImages then returns journal.ErrRowsMoved.
 func betweenImages(ctx context.Context, s *Step) (session.Result, error) {
 	b, err := readBefore(ctx, s, s.Targets[0])
 	if err != nil {
@@ -31,9 +34,14 @@ func betweenImages(ctx context.Context, s *Step) (session.Result, error) {
 	return out.Result, err
 }
 
+// runImaged runs the statement after its before image b has been read.
+//
+// Normally the count of affected rows proves that only rows of b changed. If it cannot, runImaged restricts the
+// statement to the keys of b, or uses another proof. For example, the count of a nested DELETE (see cascade.nested)
+// omits the rows that a cascade deleted first.
 func runImaged(ctx context.Context, s *Step, b before) (outcome, error) {
 	st := s.Statement
-	switch nested := b.cascade.nested && s.caps.RowLocks; { // the count leaves out rows that a cascade deleted first
+	switch nested := b.cascade.nested && s.caps.RowLocks; {
 	case b.cascade.nested && b.View != nil:
 		return outcome{}, sqlparse.Refuse("a DELETE through the view "+st.Table+" of rows that refer to each other",
 			"delete them from the table "+b.Table.Name)
@@ -52,10 +60,12 @@ func runImaged(ctx context.Context, s *Step, b before) (outcome, error) {
 	return s.run(ctx)
 }
 
-// noRows is a condition with which the server still checks the rest of a statement.
+// noRows is a WHERE condition that matches nothing. The statement is still sent, so that the server reports any errors
+// in the rest of it.
 const noRows = "1 = 0"
 
-// runByKeys runs the statement for exactly the imaged rows, in parts if they are many.
+// runByKeys runs the statement with the primary keys of the before image in place of its WHERE clause. head is the text
+// before WHERE. If there are too many keys for one condition, it runs several statements and combines their results.
 func runByKeys(ctx context.Context, s *Step, b before, head, orderBy sqlparse.Expr) (total outcome, err error) {
 	part := func(where string, args []any) (outcome, error) {
 		return s.runRebuilt(ctx, s.Build().Clause("", head).Text(" WHERE "+where, args...).
@@ -70,7 +80,9 @@ func runByKeys(ctx context.Context, s *Step, b before, head, orderBy sqlparse.Ex
 	}
 	for chunk := range slices.Chunk(keys, s.caps.MaxKeys) {
 		out, err := part(s.dialect.WhereKeys("", b.Named(), chunk))
-		if err != nil || len(chunk) == len(keys) { // the driver's own summary may carry a LAST_INSERT_ID(…)
+		if err != nil || len(chunk) == len(keys) {
+			// After a single statement, keep the driver's own result, which may carry a value set by
+			// LAST_INSERT_ID(expr).
 			return out, err
 		}
 		total.count += out.count
@@ -84,7 +96,9 @@ func runByKeys(ctx context.Context, s *Step, b before, head, orderBy sqlparse.Ex
 	return total, nil
 }
 
-// runVersioned runs an UPDATE whose subqueries may match other rows by now, and counts the imaged rows that it wrote.
+// runVersioned runs an UPDATE on PostgreSQL, and verifies that it wrote only rows of the before image. The statement's
+// subqueries may match different rows than they did for the image. So runVersioned counts how many imaged rows have a
+// new row version, and compares that with the count of affected rows.
 func runVersioned(ctx context.Context, s *Step, b before) (out outcome, err error) {
 	keys, err := rowread.Keys(b.Table, b.rows)
 	if err != nil {
@@ -111,6 +125,8 @@ func runVersioned(ctx context.Context, s *Step, b before) (out outcome, err erro
 	return out, err
 }
 
+// recordDelete verifies that a DELETE with count affected rows agrees with its before image, and records the deleted
+// rows and their cascade.
 func recordDelete(ctx context.Context, s *Step, b before, count int) error {
 	gone := b.rows
 	imaged := len(b.rows.Rows)
@@ -132,9 +148,13 @@ func recordDelete(ctx context.Context, s *Step, b before, count int) error {
 	return s.recorder.Record(b.Table, gone, image.Image{})
 }
 
+// recordUpdate reads the after image of an UPDATE with count affected rows, verifies that the images cover all changes,
+// and records them.
 func recordUpdate(ctx context.Context, s *Step, b before, count int) error {
 	imaged := len(b.rows.Rows)
-	if s.Statement.Ignores { // skipped rows count too, but it ran for the imaged ones only
+	if s.Statement.Ignores {
+		// The count of UPDATE IGNORE includes skipped rows. It need not be checked, because the statement ran only for
+		// the imaged keys.
 		count = 0
 	}
 	if count > imaged {
@@ -156,10 +176,12 @@ func recordUpdate(ctx context.Context, s *Step, b before, count int) error {
 	return s.recorder.Record(b.Table, b.rows, after)
 }
 
-// readUpdated reads the after image. An autocommit UPDATE registers its branch meanwhile, if its locks are known.
+// readUpdated reads the after image of an UPDATE. To save time, an autocommit UPDATE registers its branch concurrently
+// with that read, provided that all its lock keys are already known.
 func readUpdated(ctx context.Context, s *Step, b before) (after image.Image, err error) {
 	read := func() { after, err = readAfter(ctx, s, b.Table, b.rows) }
-	// Only the after image shows which unique values need locks, and whether triggers allow the change.
+	// If the statement assigns a unique column or fires triggers, the registration must wait. Only the after image
+	// shows which unique values need locks, and whether the triggers allow the change.
 	predictable := len(s.Journal.Changes()) == 0 && !s.FiresTriggers() && !slices.ContainsFunc(b.Updated(), b.Table.IsUnique)
 	locks := s.Session.Source.EmptyLocks
 	if s.Locks.MayRegisterEarly() && s.caps.RowLocks && predictable && len(b.rows.Rows) == 1 && locks.Add(b.Table, b.rows) == nil {

@@ -15,10 +15,13 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
+// insertByKeys implements plan.InsertByKeys. It runs an INSERT, and reads the new rows by the primary keys in the plan.
 func insertByKeys(ctx context.Context, s *Step) (_ session.Result, err error) {
 	t := s.Targets[0]
 	var existing image.Image
-	selected := t.Statement.Selected != nil // its query runs a second time, and might give other rows
+	// The keys of an INSERT … SELECT come from an earlier run of its query, and the statement's own run might return
+	// different rows.
+	selected := t.Statement.Selected != nil
 	if selected {
 		existing, err = s.Reader.ByKeys(ctx, t.Table, s.Keys)
 		if err != nil {
@@ -33,7 +36,8 @@ func insertByKeys(ctx context.Context, s *Step) (_ session.Result, err error) {
 	if selected && (out.count != made || len(existing.Rows) > 0) {
 		return session.Result{}, journal.RowsMoved(t.Table, "%d rows inserted, %d were looked up, %d of them there before", out.count, made, len(existing.Rows))
 	}
-	if t.Statement.Conflict == sqlparse.Skip { // for any constraint; the keys of skipped rows stay unused
+	if t.Statement.Conflict == sqlparse.Skip {
+		// Rows may be skipped because of any constraint. No row then exists under their keys.
 		made = out.count
 	}
 	after, err := readInserted(ctx, s, out, s.Keys, s.Generated, made)
@@ -43,7 +47,9 @@ func insertByKeys(ctx context.Context, s *Step) (_ session.Result, err error) {
 	return out.Result, s.recorder.Record(t.Table, image.Image{}, after)
 }
 
-// readInserted reads the made rows among keys, whose part at the position generated it fills in, unless that is -1.
+// readInserted reads the after image of an INSERT by primary keys, and fails unless it finds exactly made rows.
+// generated is the position of an auto-generated column in the primary key, or -1. readInserted fills in that part of
+// each key from the last insert ID.
 func readInserted(ctx context.Context, s *Step, out outcome, keys [][]any, generated, made int) (after image.Image, err error) {
 	table := s.Targets[0].Table
 	if made == 0 {
@@ -69,6 +75,7 @@ func readInserted(ctx context.Context, s *Step, out outcome, keys [][]any, gener
 	return after, nil
 }
 
+// generatedKeys returns the first of the n keys that an INSERT generated, and the increment between consecutive keys.
 func generatedKeys(ctx context.Context, s *Step, out outcome, n int) (first, distance int64, err error) {
 	reported, err := out.LastInsertId()
 	if err != nil {
@@ -77,6 +84,8 @@ func generatedKeys(ctx context.Context, s *Step, out outcome, n int) (first, dis
 	return s.keyFinder().GeneratedKeys(ctx, s.Session, reported, n)
 }
 
+// insertReturning implements plan.InsertReturning. It adds the key columns to the INSERT's RETURNING clause, and reads
+// the new rows by these keys.
 func insertReturning(ctx context.Context, s *Step) (session.Result, error) {
 	out, rows, err := runReturningKeys(ctx, s)
 	if err != nil {
@@ -99,7 +108,8 @@ func insertReturning(ctx context.Context, s *Step) (session.Result, error) {
 	return withOwnInsertID(ctx, s, out, after)
 }
 
-// withInsertID completes the summary of an INSERT that ran as a query, for a caller who wants no rows.
+// withInsertID adds the last insert ID to the result of an INSERT … RETURNING that the application ran with Exec. AT
+// had to send the statement as a query, and drivers report no last insert ID for queries.
 func withInsertID(ctx context.Context, s *Step, out outcome) (session.Result, error) {
 	if s.Request.Query || s.caps.ReturnsImages {
 		return out.Result, nil
@@ -109,6 +119,7 @@ func withInsertID(ctx context.Context, s *Step, out outcome) (session.Result, er
 	return out.Result, err
 }
 
+// inserted is a statement summary with a count of affected rows and a last insert ID.
 type inserted struct {
 	session.Affected
 	id string
@@ -116,9 +127,13 @@ type inserted struct {
 
 func (r inserted) LastInsertId() (int64, error) { return dialect.Int(r.id) }
 
-// insertByRange runs an INSERT whose generated keys ascend from the reported one. If other transactions take keys in
-// between, the count shows it, and the statement runs again: the snapshot has begun by then, and hides their new rows.
-// Beginning it earlier would show the program older rows than the statement has waited for.
+// insertByRange implements plan.InsertByRange. It runs an INSERT, and finds the new rows by reading upwards from the
+// first generated key.
+//
+// Other transactions may generate keys in the same range. The read then finds more rows than were inserted, and the
+// statement is rolled back and run again. By then the read has started the transaction's snapshot, which hides the rows
+// that others insert later. Starting the snapshot before the first run would be wrong: if the statement waited for a
+// lock, the program would afterwards see rows from before that wait.
 func insertByRange(ctx context.Context, s *Step) (session.Result, error) {
 	checkpoint, err := s.Mark(ctx, "qiao_generated")
 	if err != nil {
@@ -142,6 +157,8 @@ func insertByRange(ctx context.Context, s *Step) (session.Result, error) {
 	}
 }
 
+// readRange reads the rows of an INSERT whose keys were generated. It reads them by key if the keys are known to be
+// consecutive, and otherwise by a range scan.
 func readRange(ctx context.Context, s *Step, out outcome) (after image.Image, err error) {
 	table := s.Targets[0].Table
 	d := s.dialect
@@ -152,7 +169,7 @@ func readRange(ctx context.Context, s *Step, out outcome) (after image.Image, er
 			return after, err
 		}
 	}
-	if !scattered { // a read by keys needs no snapshot
+	if !scattered { // Prefer a read by keys, which does not start a snapshot.
 		return readInserted(ctx, s, out, slices.Collect(slices.Chunk(make([]any, out.count), 1)), 0, out.count)
 	}
 	listed := len(s.Statement.Rows)

@@ -10,6 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 )
 
+// keylessReturning implements plan.KeylessReturning. Rows of a table without a primary key cannot be read back, so the
+// INSERT returns all of their columns.
 func keylessReturning(ctx context.Context, s *Step) (session.Result, error) {
 	out, err := s.send(ctx, s.returningKeyless())
 	if err != nil {
@@ -22,12 +24,14 @@ func keylessReturning(ctx context.Context, s *Step) (session.Result, error) {
 	return withOwnInsertID(ctx, s, out, after)
 }
 
-// returningKeyless is the INSERT with the columns that recordKeyless takes.
+// returningKeyless builds the INSERT with all image columns added to its RETURNING clause.
 func (s *Step) returningKeyless() session.Command {
 	columns := image.Columns(s.Targets[0].Table)
 	return s.extended(s.dialect.SelectList("", columns), len(columns))
 }
 
+// recordKeyless decodes the columns that returningKeyless added, records them as inserted rows, and returns the after
+// image.
 func (s *Step) recordKeyless(rows [][]any) (image.Image, error) {
 	table := s.Targets[0].Table
 	after, err := s.Reader.Decode(table, image.Columns(table), rows, 0)
@@ -37,8 +41,12 @@ func (s *Step) recordKeyless(rows [][]any) (image.Image, error) {
 	return after, err
 }
 
-// withOwnInsertID is withInsertID for an INSERT to which AT may have added RETURNING. With AutoIncrement, that would have
-// reported a value of its own rows or 0, and not what an earlier statement has generated.
+// withOwnInsertID sets the last insert ID of an INSERT to which AT may have added RETURNING. The application must get
+// the ID that its original statement would have reported.
+//
+// On servers with the AutoIncrement capability, that ID is a value from the statement's own rows, or 0. It is taken
+// from the after image, because the session's LAST_INSERT_ID() may belong to an earlier statement. In all other cases
+// withOwnInsertID calls withInsertID.
 func withOwnInsertID(ctx context.Context, s *Step, out outcome, after image.Image) (session.Result, error) {
 	if s.Statement.Returns || !s.caps.AutoIncrement {
 		return withInsertID(ctx, s, out)
@@ -54,6 +62,8 @@ func withOwnInsertID(ctx context.Context, s *Step, out outcome, after image.Imag
 	return out.Result, nil
 }
 
+// keylessPredicted implements plan.KeylessPredicted, for a table without a primary key on a server without RETURNING.
+// It computes the after image from the statement's values, and fails if the server stored different values.
 func keylessPredicted(ctx context.Context, s *Step) (session.Result, error) {
 	t := s.Targets[0]
 	predictor := s.dialect.(dialect.RowPredictor)
@@ -63,10 +73,11 @@ func keylessPredicted(ctx context.Context, s *Step) (session.Result, error) {
 	if err != nil {
 		return session.Result{}, err
 	}
-	// A prepared statement may convert arguments to the types that they had the last time, so each mix gets its own.
+	// A prepared statement may convert its arguments to the types of its previous execution. Put a hash of the argument
+	// types into the text, so that each combination of types is prepared separately.
 	types := fnv.New64a()
 	for _, arg := range s.Args {
-		_, _ = fmt.Fprintf(types, "%T,", arg) // a hash takes everything
+		_, _ = fmt.Fprintf(types, "%T,", arg) // writing to a hash cannot fail
 	}
 	s.Request.SQL = fmt.Sprintf("/* %x */ %s", types.Sum64(), s.Request.SQL)
 	out, err := s.run(ctx)

@@ -18,8 +18,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
-// lockingRead runs a SELECT … FOR UPDATE, and waits until no other global transaction holds its rows. Their keys come
-// with the result or are selected after it, because a query before it might find fewer.
+// lockingRead implements plan.LockReturning and plan.LockThenSelect. It runs a SELECT … FOR UPDATE, and waits until no
+// other global transaction holds a global lock on its rows.
+//
+// The keys of the rows come with the result, or from a second query after it. A query that ran before the statement
+// might find fewer rows than the statement does.
 func lockingRead(ctx context.Context, s *Step) (session.Result, error) {
 	out, locked, err := runLocking(ctx, s)
 	locks := s.Session.Source.EmptyLocks
@@ -34,14 +37,14 @@ func lockingRead(ctx context.Context, s *Step) (session.Result, error) {
 		err = s.Locks.AwaitFreeOrRequeue(ctx, s.lockedByRead)
 	}
 	for i := 0; i < len(locked) && err == nil; i++ {
-		rows, _ := distinct(s.Targets[i].Table, locked[i]) // the locks have accepted their keys
+		rows, _ := distinct(s.Targets[i].Table, locked[i]) // This cannot fail, because locks.Add has accepted the same keys.
 		s.found = append(s.found, len(rows.Rows))
 		err = s.stopSharing(ctx, s.Targets[i].Table, locked[i])
 	}
 	return out.Result, err
 }
 
-// runLocking returns the locked rows of each target.
+// runLocking runs a locking read, and returns its result and the keys of the locked rows of each target.
 func runLocking(ctx context.Context, s *Step) (out outcome, locked []image.Image, err error) {
 	if s.Strategy == plan.LockReturning {
 		return runReturningKeys(ctx, s)
@@ -54,8 +57,12 @@ func runLocking(ctx context.Context, s *Step) (out outcome, locked []image.Image
 	return out, locked, err
 }
 
-// checkThenRun has COMMIT check the global locks of the rows that an UPDATE or DELETE matches, or whose keys an INSERT
-// lists. It refuses nothing, so it leaves out rows that may be too many for one request.
+// checkThenRun implements plan.CheckThenRun, for LocksOnly work. It adds the rows that an UPDATE or DELETE matches, or
+// whose keys an INSERT lists, to the journal's lock keys, and then runs the statement. COMMIT later checks that no
+// global transaction holds these rows.
+//
+// This strategy never refuses a statement. So it omits the keys beyond maxChecked, which might not fit into one request
+// to the coordinator.
 func checkThenRun(ctx context.Context, s *Step) (_ session.Result, err error) {
 	const maxChecked = 10_000
 	for _, t := range s.Targets {
@@ -77,7 +84,12 @@ func checkThenRun(ctx context.Context, s *Step) (_ session.Result, err error) {
 	return out.Result, err
 }
 
-// stopSharing ends the sharing of the rows of a locking read.
+// stopSharing makes the global transaction's locks exclusive for counter rows that it has both debited and read with a
+// locking read.
+//
+// A debit (see package counter) normally takes a shared global lock, so that other transactions can debit the row too.
+// But a transaction that has changed a row may rely on its locking read of that row until it ends. The journal handles
+// debits of this local transaction. For debits of earlier branches, stopSharing acquires the exclusive locks at once.
 func (s *Step) stopSharing(ctx context.Context, t *schema.Table, rows image.Image) error {
 	if len(t.Counters) == 0 || t.Unshared != "" || len(rows.Rows) == 0 || s.LocksOnly || s.State.Scope().XID == "" {
 		return nil
@@ -96,14 +108,19 @@ func (s *Step) stopSharing(ctx context.Context, t *schema.Table, rows image.Imag
 	return s.Locks.Acquire(ctx, lockkey.Exclusive(locks.String()))
 }
 
-// debitedEarlier returns those of the rows that other branches, in whichever process, may have debited.
+// debitedEarlier returns the subset of rows that earlier branches of the global transaction may have debited. These
+// branches may have run in any process, so it searches their undo records. If it cannot read all the records, it
+// returns all rows.
 func (s *Step) debitedEarlier(ctx context.Context, t *schema.Table, rows image.Image) (image.Image, error) {
 	if _, ok := s.dialect.(dialect.SessionSwitcher); ok {
-		if path, err := s.dialect.SearchPath(ctx, s.Session); err != nil || path != "" { // this session may not see undo_log
+		if path, err := s.dialect.SearchPath(ctx, s.Session); err != nil || path != "" {
+			// With a changed role or search path, this session may not see undo_log.
 			return rows, err
 		}
 	}
-	records, complete, err := s.Session.UndoRecords(ctx, s.State.Scope().XID, !s.caps.ScanLocks || s.State.Implicit()) // else it would start the snapshot
+	// In an explicit transaction on InnoDB, use a side connection, because a plain read would start the transaction's
+	// snapshot.
+	records, complete, err := s.Session.UndoRecords(ctx, s.State.Scope().XID, !s.caps.ScanLocks || s.State.Implicit())
 	if err != nil || !complete {
 		return rows, err
 	}

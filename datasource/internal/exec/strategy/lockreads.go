@@ -19,7 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// maxReadRows bounds the rows that one SELECT may lock.
+// maxReadRows is the maximum number of rows that one SELECT may lock.
 const maxReadRows = 100_000
 
 var (
@@ -27,7 +27,8 @@ var (
 	errMoreRows       = unlockable(fmt.Errorf("%w: it finds other rows each time that it runs", rm.ErrLockConflict))
 )
 
-// ExplainRead says what to do about an error that a query might not have had without its locks.
+// ExplainRead adds an explanation to an error that a query may have got only because LockReads made it lock its rows.
+// It returns other errors unchanged.
 func ExplainRead(d dialect.Dialect, err error) error {
 	switch class := d.Classify(err); {
 	case class.Is(dialect.Deadlock) && !class.Is(dialect.Victim):
@@ -38,6 +39,7 @@ func ExplainRead(d dialect.Dialect, err error) error {
 	return err
 }
 
+// unlockable wraps the reason why a query cannot lock its rows, and adds advice on how to run the query without locks.
 func unlockable(err error) error {
 	if errors.Is(err, errUnlockableRead) {
 		return err
@@ -45,20 +47,26 @@ func unlockable(err error) error {
 	return fmt.Errorf("%w: %w; if it may see changes that are rolled back later, give it a context of datasource.AllowDirty", errUnlockableRead, err)
 }
 
-// Selection is one planned SELECT of a query.
+// Selection is one SELECT within a statement, such as the main query or a subquery. It has a Step of its own, whose
+// plan gives the tables that the SELECT reads.
 type Selection struct {
 	*Step
 	sqlparse.Select
-	// Rows are those of each target that it has found last.
+	// Rows holds the keys of the rows that the SELECT found in its latest run, with one image per target.
 	Rows []image.Image
 }
 
-// LookAhead calls look, which counts the rows that a statement would find, and again after a wait for the holders of the
-// others that it names.
+// LookAhead is a callback that runs before a statement queues for its rows. It calls look, which counts the rows that
+// the statement would find. If the statement names rows by key that look did not find, LookAhead waits for the global
+// transactions that hold these rows, and calls look again. Package answer implements it.
 type LookAhead func(ctx context.Context, s *Step, targets []plan.Target, look func() (found int, _ error)) error
 
-// LockReads runs a query, and returns its result once the global transaction holds all rows that it was made of. Of a
-// statement that writes, it only locks the rows that its queries read.
+// LockReads runs a query under the LockReads setting. It returns the result only once the global transaction holds
+// global locks on all rows that contributed to it. If the database cannot lock all rows while the query reads them, the
+// query is repeated until it finds no new rows.
+//
+// If the statement is a write, LockReads does not run it. It only locks the rows that the queries within the statement
+// read.
 func (s *Step) LockReads(ctx context.Context, lookAhead LookAhead) (session.Result, error) {
 	selections, err := s.PlanSelections(ctx)
 	if err != nil || len(selections) == 0 && plan.Writes(s.Statement) {
@@ -112,7 +120,8 @@ func (s *Step) LockReads(ctx context.Context, lookAhead LookAhead) (session.Resu
 	}
 }
 
-// PlanSelections plans the statement's SELECTs, except those of temporary tables.
+// PlanSelections plans each SELECT in the statement, skipping SELECTs of temporary tables. It refuses a query of a
+// table without a primary key, because such rows have no lock keys.
 func (s *Step) PlanSelections(ctx context.Context) (all []*Selection, err error) {
 	for _, sel := range s.Statement.Reads.Selects {
 		part := NewStep(s.Env, Call{Request: s.Request, Args: s.Args, Fetch: session.Buffer, LocksReads: true})
@@ -133,7 +142,8 @@ func (s *Step) PlanSelections(ctx context.Context) (all []*Selection, err error)
 	return all, nil
 }
 
-// readClause returns the query's locking clause, and whether the database then locks all of its rows as it reads them.
+// readClause returns the locking clause to append to the query, which may be empty. locksAll reports whether the
+// database will lock all of the query's rows as it reads them.
 func (s *Step) readClause(selections []*Selection) (clause string, locksAll bool) {
 	if !s.caps.RowLocks {
 		return "", true
@@ -142,7 +152,8 @@ func (s *Step) readClause(selections []*Selection) (clause string, locksAll bool
 	simple := len(selections) == 1 && first.Inline && first.Keys.Joined == nil && first.Targets[0].View == nil && !first.Targets[0].Table.Policies
 	locksAll = s.caps.ScanLocks || simple
 	if own := s.Statement.Reads.Lock; own != "" {
-		return " " + own, locksAll && s.Statement.Lock.Strength != sqlparse.ForKeyShare // which admits updates
+		// FOR KEY SHARE does not block updates.
+		return " " + own, locksAll && s.Statement.Lock.Strength != sqlparse.ForKeyShare
 	}
 	if locksAll {
 		clause = s.dialect.ForUpdate(dialect.LockValues, "")
@@ -150,8 +161,10 @@ func (s *Step) readClause(selections []*Selection) (clause string, locksAll bool
 	return clause, locksAll
 }
 
-// queueForRead locks the rows that the query names by key. A transaction that cannot restart
-// also queues for the others, before the query takes those.
+// queueForRead acquires global locks on the rows that the query names by primary key, and adds them to known.
+//
+// A transaction that cannot restart also looks up the query's other rows and queues for them. It must do so before the
+// query locks them in the database, where it would block the rollback of their holder.
 func (s *Step) queueForRead(ctx context.Context, selections []*Selection, known *image.Locks, locksAll bool, lookAhead LookAhead) error {
 	guessed := s.Session.Source.EmptyLocks
 	for _, sel := range selections {
@@ -170,13 +183,13 @@ func (s *Step) queueForRead(ctx context.Context, selections []*Selection, known 
 	return s.Locks.Queue(ctx, s.Locks.NotHeld(lockkey.Exclusive(guessed.String())))
 }
 
-// Repeatable reports whether Find may run once more. A function may not be safe to repeat, and the rows of a view are
-// found under lock.
+// Repeatable reports whether it is safe to call Find an extra time, without locks. It is not safe if the query calls a
+// function, which may have side effects, or reads a view, whose rows are always looked up with a lock.
 func (sel *Selection) Repeatable() bool {
 	return (!sel.Inline || len(sel.Request.Parsed.Calls) == 0) && sel.Targets[0].View == nil
 }
 
-// peek finds the rows without locking them.
+// peek sets sel.Rows by a read that takes no locks.
 func (sel *Selection) peek(ctx context.Context, lookAhead LookAhead) error {
 	read := func(query dialect.Statement) ([][]any, error) { return sel.Session.ReadUnlocked(ctx, query) }
 	return lookAhead(ctx, sel.Step, sel.Targets[:1], func() (int, error) {
@@ -185,10 +198,13 @@ func (sel *Selection) peek(ctx context.Context, lookAhead LookAhead) error {
 	})
 }
 
-// queuesInPlace reports whether the transaction waits for a grant with the row locks of its earlier statements.
+// queuesInPlace reports whether the transaction waits in the coordinator's queue while it keeps the database locks of
+// its earlier statements.
 func (s *Step) queuesInPlace() bool { return s.Locks.QueuesInPlace() && s.caps.RowLocks }
 
-// acquire gets global locks. It does not queue for rows that are locked in the database: their holder may roll back.
+// acquire gets the global locks that the transaction does not hold yet. lockedLocally means that the rows are already
+// locked in the database. In that case acquire does not wait in the queue, because the holder of the global lock may
+// need the rows for its rollback.
 func (s *Step) acquire(ctx context.Context, locks *image.Locks, lockedLocally bool) error {
 	s.lockedByRead = lockkey.Exclusive(locks.String())
 	keys := s.Locks.NotHeld(s.lockedByRead)
@@ -205,7 +221,9 @@ func (s *Step) acquire(ctx context.Context, locks *image.Locks, lockedLocally bo
 	return s.Locks.Acquire(ctx, keys)
 }
 
-// runRead runs the query, and finds the rows of its selections. Further queries follow it, as earlier ones might find fewer.
+// runRead runs the query once, and sets the Rows of each selection. An inline selection gets its keys as hidden columns
+// of the result. The other selections need separate queries for their keys. These run after the main query, because
+// they might find fewer rows if they ran before it.
 func (s *Step) runRead(ctx context.Context, selections []*Selection, clause string, locksAll bool) (_ session.Result, err error) {
 	var out outcome
 	if i := slices.IndexFunc(selections, func(sel *Selection) bool { return sel.Inline }); i >= 0 {
@@ -219,7 +237,8 @@ func (s *Step) runRead(ctx context.Context, selections []*Selection, clause stri
 		if selections[0].Unlocked {
 			text = s.Statement.Reads.PlainText
 		}
-		if !s.Statement.Reads.Nested || s.Statement.Reads.Lock != "" { // MySQL refuses a second clause for one table
+		if !s.Statement.Reads.Nested || s.Statement.Reads.Lock != "" {
+			// MySQL rejects a second locking clause for the same table.
 			text += clause
 		}
 		out, err = s.send(ctx, session.Command{Statement: dialect.Statement{SQL: text, Args: s.Request.Args}, Fetch: session.Buffer})
@@ -240,7 +259,8 @@ func (s *Step) runRead(ctx context.Context, selections []*Selection, clause stri
 	return out.Result, err
 }
 
-// Find selects the keys of each target.
+// Find selects the primary keys of the rows that the SELECT reads, and stores them in sel.Rows. It calls read to run
+// one query per target.
 func (sel *Selection) Find(ctx context.Context, read func(dialect.Statement) ([][]any, error)) error {
 	sel.Rows = make([]image.Image, len(sel.Targets))
 	for i, t := range sel.Targets {
@@ -262,6 +282,7 @@ func (sel *Selection) Find(ctx context.Context, read func(dialect.Statement) ([]
 	return nil
 }
 
+// addTo adds the lock keys of sel.Rows to locks.
 func (sel *Selection) addTo(locks *image.Locks) (err error) {
 	for i, rows := range sel.Rows {
 		err = cmp.Or(err, checkReadSize(sel.Targets[i], len(rows.Rows)), locks.Add(sel.Targets[i].Table, rows))

@@ -11,7 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/rollback"
 )
 
-// debitMode says how the statement locks counters.
+// debitMode returns whether the statement is a debit of counters (see package counter), and if so, whether it takes
+// shared or exclusive global locks.
 func (s *Step) debitMode(ctx context.Context) journal.DebitMode {
 	switch debits, _ := s.Debit(); {
 	case !debits:
@@ -22,7 +23,8 @@ func (s *Step) debitMode(ctx context.Context) journal.DebitMode {
 	return journal.ExclusiveDebit
 }
 
-// KeysOf names rows in the mode that the prepared statement is expected to need.
+// KeysOf returns the lock keys of rows in the mode, shared or exclusive, that the statement is expected to need.
+// Prepare must have been called.
 func (s *Step) KeysOf(rows *image.Locks) lockkey.Set {
 	if s.recorder.Debit == journal.SharedDebit {
 		return s.SharedKeysOf(rows)
@@ -30,15 +32,15 @@ func (s *Step) KeysOf(rows *image.Locks) lockkey.Set {
 	return lockkey.Exclusive(rows.String())
 }
 
-// SharedKeysOf names rows as a debit of them would.
+// SharedKeysOf returns the lock keys of rows in the shared mode that a debit of the statement's table uses.
 func (s *Step) SharedKeysOf(rows *image.Locks) lockkey.Set {
 	return lockkey.Shared(counter.Group(s.Targets[0].Table), rows.String())
 }
 
-// Changes returns what the statement has recorded.
+// Changes returns the changes that the statement has recorded in the journal.
 func (s *Step) Changes() []rollback.Change { return s.recorder.Changes() }
 
-// Matched names the rows that the statement has locked in the database.
+// Matched returns the lock keys of the rows that the statement has locked in the database.
 func (s *Step) Matched() lockkey.Set {
 	if !plan.Writes(s.Statement) {
 		return s.lockedByRead
@@ -47,14 +49,14 @@ func (s *Step) Matched() lockkey.Set {
 		return s.Journal.Keys()
 	}
 	locks := s.Session.Source.EmptyLocks
-	for _, c := range s.Changes() { // the journal has accepted these rows
+	for _, c := range s.Changes() { // Add cannot fail here, because the journal has accepted the same rows.
 		_ = locks.Add(c.Table, c.Before)
 		_ = locks.Add(c.Table, c.After)
 	}
 	return s.KeysOf(&locks)
 }
 
-// Found counts the rows of a target that the statement has changed or locked.
+// Found returns the number of rows that the statement has changed or locked in s.Targets[target].
 func (s *Step) Found(target int) (n int) {
 	if s.found != nil {
 		return s.found[target]

@@ -11,12 +11,13 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// maxJoinedKeys is the most rows of a table that a join is restricted to. With more it runs as it is, and its count
-// shows whether it changed others.
+// maxJoinedKeys is the maximum number of primary keys per table that runJoined adds to a statement. With more rows the
+// statement runs unchanged, and its count of affected rows must show that it changed only imaged rows.
 const maxJoinedKeys = 1000
 
-// multiTable runs an UPDATE or DELETE that may change several tables. Its own joins choose the rows of each, and what
-// became of every row is read afterwards, as for a cascade.
+// multiTable implements plan.MultiTable, for an UPDATE or DELETE that may change several tables. It reads each table's
+// before image with the statement's own joins. After the statement it reads every row again to see how it changed, in
+// the same way as for a cascade.
 func multiTable(ctx context.Context, s *Step) (session.Result, error) {
 	targets := make([]before, len(s.Targets))
 	for i, t := range s.Targets {
@@ -46,7 +47,9 @@ func multiTable(ctx context.Context, s *Step) (session.Result, error) {
 	return out.Result, err
 }
 
-// mergeCascades collects the rows of all targets. Those that follow another target come first, as a rollback needs it.
+// mergeCascades combines the rows of all targets and of their cascades into one cascade. A target that a foreign key
+// updates along with another target is a follower. Followers are listed first, which gives the order that a rollback
+// needs.
 func mergeCascades(s *Step, targets []before) (*cascade, error) {
 	all := &cascade{step: s, updates: s.Statement.Kind == sqlparse.Update}
 	var followers, leaders []rowSet
@@ -58,7 +61,7 @@ func mergeCascades(s *Step, targets []before) (*cascade, error) {
 					continue
 				}
 				rank = &followers
-				if e.rekeys() { // no image would show the new keys
+				if e.rekeys() { // No image would contain the new primary keys.
 					return nil, sqlparse.Refuse(fmt.Sprintf("an UPDATE of table %s together with table %s, by which a foreign key changes its primary key",
 						b.Table.Name, e.parent.table.Name), "change each table with a statement of its own")
 				}
@@ -73,7 +76,9 @@ func mergeCascades(s *Step, targets []before) (*cascade, error) {
 	return all, nil
 }
 
-// runJoined restricts the statement to the imaged rows if it can, since others may match by now.
+// runJoined runs the statement with an added condition that restricts it to the imaged rows, because other rows may
+// have started to match since the image was read. If there are too many rows for that, it runs the statement unchanged,
+// and restricted is false.
 func runJoined(ctx context.Context, s *Step, targets []before) (out outcome, restricted bool, err error) {
 	if slices.ContainsFunc(targets, func(b before) bool { return len(b.rows.Rows) > maxJoinedKeys }) {
 		if slices.ContainsFunc(targets, func(b before) bool { return len(b.cascade.sets) > 0 || b.cascade.nested }) {
@@ -103,7 +108,8 @@ func runJoined(ctx context.Context, s *Step, targets []before) (out outcome, res
 		if len(keys) > 0 {
 			where, args = s.dialect.WhereKeys(name, b.Table, keys)
 		}
-		// An outer join stays one: its order of deletion may be the one that foreign keys allow.
+		// Allow a NULL key, so that an outer join remains an outer join. Otherwise the server could delete the rows in
+		// a different order, which foreign keys might not allow.
 		query.Text(keyword+"("+where+" OR "+s.dialect.QuoteTable(name, b.Table.PrimaryKey[0])+" IS NULL)", args...)
 		keyword = " AND "
 	}
@@ -111,6 +117,7 @@ func runJoined(ctx context.Context, s *Step, targets []before) (out outcome, res
 	return out, true, err
 }
 
+// checkJoinedCount verifies that the recorded changes explain the count of affected rows of an unrestricted statement.
 func checkJoinedCount(ctx context.Context, s *Step, targets []before, count int) error {
 	changed := 0
 	imaged := 0
@@ -131,7 +138,8 @@ func checkJoinedCount(ctx context.Context, s *Step, targets []before, count int)
 	return fmt.Errorf("%w: %d rows changed, %d of the imaged ones did", journal.ErrRowsMoved, count, changed)
 }
 
-// recordUnchanged records the rows of a target that are in none of the recorded changes.
+// recordUnchanged records the rows of a target that the UPDATE matched but did not change, with equal before and after
+// images.
 func recordUnchanged(s *Step, b before) (err error) {
 	for _, e := range s.Changes() {
 		if e.Before.Table == b.Table.FullName() {

@@ -13,41 +13,48 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// This file runs the plain queries of preset 2. It takes no lock, and reports which rows and values a query has read.
-// Package answer checks them.
+// This file runs plain queries under preset 2, which promises that they return only committed values. The queries take
+// no locks. Instead, Observe reports which rows and values a query has read, and package answer checks them with the
+// coordinator.
 
-// A SELECT with more rows than these is not checked: MaxListedRows if the query returns them, and maxMatchedRows if an
-// aggregate or a subquery only uses them.
+// A SELECT is not checked if it reads more rows than these limits. MaxListedRows applies to rows that the query
+// returns. maxMatchedRows applies to rows that only feed an aggregate or a subquery.
 const (
 	MaxListedRows  = 500
 	maxMatchedRows = 100
 )
 
-// ErrManyRows says why a query is not checked.
+// ErrManyRows means that a query reads too many rows to be checked.
 var ErrManyRows = sqlparse.Refuse(
 	fmt.Sprintf("a query that returns more than %d rows, or has more than %d in an aggregate or subquery", MaxListedRows, maxMatchedRows), "read them in pages")
 
-// Observation is one run of a query.
+// Observation holds the result of one run of a query, and the table rows that the query read to produce it.
 type Observation struct {
 	Result session.Result
 	Tables []TableRows
-	// Partial means that Tables lacks a SELECT with too many rows.
+	// Partial is true if Tables omits a SELECT because it read too many rows.
 	Partial bool
 }
 
-// TableRows are the rows that one SELECT has read from one table.
+// TableRows holds the rows that one SELECT has read from one table.
 type TableRows struct {
 	Selection *Selection
 	plan.Target
-	// Columns are the primary key and the columns that the query may use. The Rows have them in this order.
+	// Columns lists the primary key columns and the columns that the query may use. Each of the Rows has its fields in
+	// this order.
 	Columns []schema.Column
 	Rows    []image.Row
-	// KeysOnly means that the values may be newer than the query's, or that the query only counts the rows.
+	// KeysOnly is true if only the keys of the rows are meaningful. Either the values were read after the query and may
+	// be newer, or the query only counts the rows.
 	KeysOnly bool
 }
 
-// Observe runs the query. The rows that it returns come with hidden copies of their columns, in the exact form of images.
-// The rows behind aggregates and subqueries are selected separately. expectMany spares a long list the hidden columns.
+// Observe runs the query, and reports the rows and values that it read. For rows that the query returns, it adds hidden
+// copies of their columns, in exactly the form that images use. It reads the rows behind aggregates and subqueries with
+// separate queries.
+//
+// If expectMany is true, the query first runs without the hidden columns. That avoids their cost for a result that is
+// too long to be checked.
 func (s *Step) Observe(ctx context.Context, selections []*Selection, expectMany bool) (Observation, error) {
 	var o Observation
 	var inline *Selection
@@ -58,7 +65,9 @@ func (s *Step) Observe(ctx context.Context, selections []*Selection, expectMany 
 			inline = sel
 		case sel.Counts:
 			separate = append(separate, sel)
-		default: // before the query, so that no remembered value is newer than the one that it has used
+		default:
+			// Read these rows before the query runs, so that the coordinator never remembers a newer value than the
+			// query used.
 			few, err := o.addMatching(ctx, sel, false)
 			if err != nil {
 				return o, err
@@ -83,7 +92,7 @@ func (s *Step) Observe(ctx context.Context, selections []*Selection, expectMany 
 			return o, err
 		}
 	}
-	for _, sel := range separate { // for the rows that have begun to match just before the query
+	for _, sel := range separate { // Read the rows again, to catch any that started to match just before the query.
 		if _, err := o.addMatching(ctx, sel, true); err != nil {
 			return o, err
 		}
@@ -91,7 +100,8 @@ func (s *Step) Observe(ctx context.Context, selections []*Selection, expectMany 
 	return o, nil
 }
 
-// WithoutRows returns the query of one table of MySQL with a further condition, which rules out the rows with these keys.
+// WithoutRows returns a new Step for the same query, with an added condition that excludes the rows with the given
+// primary keys. It supports only single-table queries on MySQL.
 func (s *Step) WithoutRows(table *schema.Table, keys [][]any) (*Step, error) {
 	condition, args := s.dialect.WhereKeys("", table, keys)
 	mode := s.Session.QuoteMode()
@@ -110,10 +120,11 @@ func (s *Step) WithoutRows(table *schema.Table, keys [][]any) (*Step, error) {
 	return NewStep(s.Env, Call{Request: request, Args: args, Fetch: s.fetch, LocksReads: true}), nil
 }
 
-// IsLong reports whether the query has returned too many rows for a check.
+// IsLong reports whether the query has returned too many rows to be checked.
 func (o *Observation) IsLong() bool { return len(o.Result.Extra) > MaxListedRows }
 
-// addReturned runs the query with its hidden columns, unless a run without them has already returned too many rows.
+// addReturned runs the query with hidden columns, and adds the returned rows to the observation. It skips the run if an
+// earlier run without these columns has already returned too many rows.
 func (o *Observation) addReturned(ctx context.Context, sel *Selection) error {
 	tables, names := sel.ColumnsBy(sel.Request.Parsed.Reads.MayRead)
 	if !o.IsLong() {
@@ -131,7 +142,8 @@ func (o *Observation) addReturned(ctx context.Context, sel *Selection) error {
 	return o.decode(tables, o.Result.Extra)
 }
 
-// addMatching selects the rows that match the FROM and WHERE of an aggregate or subquery, and reports whether they are few.
+// addMatching selects the rows that match the FROM and WHERE of an aggregate or subquery, and adds them to the
+// observation. If there are more than maxMatchedRows, it adds nothing and returns false.
 func (o *Observation) addMatching(ctx context.Context, sel *Selection, keysOnly bool) (few bool, _ error) {
 	tables, names := sel.ColumnsBy(sel.Request.Parsed.Reads.MayRead)
 	lists := make([]string, len(tables))
@@ -152,12 +164,14 @@ func (o *Observation) addMatching(ctx context.Context, sel *Selection, keysOnly 
 	return true, o.decode(tables, values)
 }
 
-// decode adds the rows of a result that has the columns of each table in turn.
+// decode splits result rows by table, and appends them to o.Tables. Each result row has the columns of the first table,
+// then the columns of the second, and so on.
 func (o *Observation) decode(tables []TableRows, values [][]any) error {
 	offset := 0
 	for _, t := range tables {
 		key := offset + slices.IndexFunc(t.Columns, func(c schema.Column) bool { return t.Table.IsKey(c.Name) })
-		present := slices.DeleteFunc(slices.Clone(values), func(row []any) bool { return row[key] == nil }) // an outer join may find no row
+		// An outer join yields a NULL key if the table has no matching row.
+		present := slices.DeleteFunc(slices.Clone(values), func(row []any) bool { return row[key] == nil })
 		rows, err := t.Selection.Reader.Decode(t.Table, t.Columns, present, offset)
 		if err != nil {
 			return err
@@ -169,8 +183,9 @@ func (o *Observation) decode(tables []TableRows, values [][]any) error {
 	return nil
 }
 
-// ColumnsBy returns each target with its key and the columns that the query uses. It also returns these columns under the
-// query's names for them, which differ behind a view.
+// ColumnsBy returns a TableRows for each target, without rows. Its Columns are the primary key columns and the columns
+// for which uses returns true. names has the same columns under the names that the query must use, which differ if it
+// reads through a view.
 func (sel *Selection) ColumnsBy(uses func(qualifier, column string) bool) (tables []TableRows, names [][]schema.Column) {
 	for _, t := range sel.Targets {
 		var columns, named []schema.Column
@@ -190,7 +205,8 @@ func (sel *Selection) ColumnsBy(uses func(qualifier, column string) bool) (table
 	return tables, names
 }
 
-// ComputedColumn returns a column that the query uses and its view computes, or "".
+// ComputedColumn returns the name of a view column that the query uses and that is an expression rather than a table
+// column. It returns "" if there is none.
 func (t TableRows) ComputedColumn() string {
 	if t.View == nil {
 		return ""
@@ -203,7 +219,7 @@ func (t TableRows) ComputedColumn() string {
 	return ""
 }
 
-// nameInView returns "" if the view does not show the table's column.
+// nameInView returns the name under which a view exposes a column of its table, or "" if it does not expose the column.
 func nameInView(view *sqlparse.View, column string) string {
 	for _, c := range view.Columns {
 		if strings.EqualFold(c.Of, column) {

@@ -22,25 +22,29 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// oneTrip is a statement that travels with both of its images and the deferred work. It is optimistic: if the answers
-// show anything unusual, the statement is rolled back, and its strategy deals with that step by step.
+// oneTrip runs a simple MySQL statement in a single round trip, together with the queries for both images and the
+// session's deferred BEGIN and schema checks.
+//
+// This is optimistic, because the statement runs before AT has seen the before image or the schema checks. If the
+// results show anything unusual, the statement is rolled back, and its regular strategy runs it again step by step.
 type oneTrip struct {
 	*Step
 	plan    plan.OneTrip
 	changer pipeline.Changer
 	change  pipeline.Change
-	// imageAt and probesAt are positions in change.Before.
+	// imageAt and probesAt are the indexes in change.Before of the before image query and of the first schema probe.
 	imageAt, probesAt int
-	// start is where revert leads.
+	// start is the state before the statement, which revert restores.
 	start attempt.Checkpoint
-	// confirmed means that the table is known to be as cached.
+	// confirmed is true once the cached schema of the table is known to be current.
 	confirmed bool
 }
 
-// errStepwise means that the statement has had no effect, and is left to its strategy.
+// errStepwise means that the statement has had no effect, and must be run step by step by its regular strategy.
 var errStepwise = errors.New("the statement cannot travel with its images")
 
-// newOneTrip reports whether the connection and the statement allow it.
+// newOneTrip returns a oneTrip for s. ok is false if the connection or the statement does not allow a single round
+// trip.
 func newOneTrip(s *Step) (t oneTrip, ok bool) {
 	t = oneTrip{Step: s, start: s.Here(), confirmed: len(s.Session.Checks()) == 0}
 	t.changer, ok = s.Session.Pipeline().(pipeline.Changer)
@@ -51,6 +55,8 @@ func newOneTrip(s *Step) (t oneTrip, ok bool) {
 	return t, ok
 }
 
+// inOneTrip tries to run and record the statement in a single round trip. It returns errStepwise if the caller must run
+// the regular strategy instead.
 func inOneTrip(ctx context.Context, s *Step) (session.Result, error) {
 	t, ok := newOneTrip(s)
 	if !ok {
@@ -84,6 +90,7 @@ func inOneTrip(ctx context.Context, s *Step) (session.Result, error) {
 	return session.Result{Summary: summary}, s.recorder.Record(s.Targets[0].Table, old, now)
 }
 
+// assemble builds t.change from the statement, its image queries and the pending schema checks.
 func (t *oneTrip) assemble() {
 	literals := t.TakesLiterals(t.Request.SQL)
 	t.change = pipeline.Change{
@@ -101,7 +108,8 @@ func (t *oneTrip) assemble() {
 		before = append(before, query(t.Locking(t.Targets[0], image.SharedColumns(t.Targets[0].Table))))
 	}
 	hasImage := t.Statement.Kind != sqlparse.Insert
-	// The rate of a hot counter depends on how long its row is locked, so a debit checks the schema before that.
+	// A debit checks the schema before it reads its image. The throughput of a hot counter depends on how long its row
+	// stays locked.
 	imageFirst := hasImage && t.recorder.Debit == journal.NoDebit
 	for _, c := range t.Session.Checks() {
 		if c.Probe.Lock != "" && !(imageFirst && c.Probe.ImageLocks) {
@@ -125,34 +133,41 @@ func (t *oneTrip) assemble() {
 	}
 	t.change.Before = before
 	if t.plan.After.SQL != "" {
-		t.change.After = append(before[len(before):], query(t.plan.After)) // in its spare capacity
+		t.change.After = append(before[len(before):], query(t.plan.After)) // reuses the spare capacity of before
 	}
 }
 
-// failed deals with an error by how far the server has got.
+// failed handles an error of the round trip, depending on how far the server got through the text. It reverts the
+// statement if necessary, and returns either errStepwise or the error for the caller.
 func (t *oneTrip) failed(ctx context.Context, answers pipeline.Answers, err error) error {
 	class := t.dialect.Classify(err)
 	usable := class.Is(dialect.StatementOnly)
 	reached := len(answers.Before) == len(t.change.Before)
-	// A second BEGIN commits, so it stays due only if nothing has run, or the connection is gone.
+	// In MySQL a second BEGIN commits the open transaction. So BEGIN stays pending only if nothing has run, or if the
+	// connection is gone.
 	t.Session.NoteSent(t.change.Begin && len(answers.Before) == 0 &&
 		(usable || sqlerr.IsAny(err, driver.ErrBadConn, context.Canceled, context.DeadlineExceeded)))
 	switch {
-	case !reached && usable && class.Is(dialect.NotCommitted): // refused rather than interrupted
+	case !reached && usable && class.Is(dialect.NotCommitted):
+		// The server refused a query before the statement. It was not merely interrupted.
 		return errStepwise
 	case !reached && t.Statement.Kind != sqlparse.Insert:
 		return fmt.Errorf("before image of table %s: %w", t.Targets[0].Table.Name, wrap.Unanswered(err))
-	case !reached, !usable, answers.Rejected: // it keeps its locks, as on the bare driver
+	case !reached, !usable, answers.Rejected:
+		// Do not roll back. A rejected statement keeps its locks, as it would without AT.
 		return err
-	case answers.Unbound, (answers.Ran || t.plan.Summarized) && class.Is(dialect.NotCommitted): // it may be the after image's
+	case answers.Unbound, (answers.Ran || t.plan.Summarized) && class.Is(dialect.NotCommitted):
+		// The error may come from AT's argument binding or after image query, rather than from the statement.
 		return cmp.Or(t.revert(ctx, err), errStepwise)
 	}
-	// The statement may have run, and the query for its count have failed. If it cannot be reverted, Changed says so.
+	// The statement may have succeeded, and only the query for its count may have failed. If revert fails too, Changed
+	// stays true, so the error can be ignored.
 	_ = t.revert(ctx, err)
 	return err
 }
 
-// revert rolls the statement back because of cause. After an error the transaction cannot go on.
+// revert rolls the statement back, and schedules a new schema check. cause is the error that made this necessary. If
+// revert returns an error, the transaction cannot continue.
 func (t *oneTrip) revert(ctx context.Context, cause error) error {
 	t.Changed = true
 	err := t.start.RewindBy(func() error {
@@ -161,7 +176,8 @@ func (t *oneTrip) revert(ctx context.Context, cause error) error {
 			return cause
 		}
 		t.Session.NoteSent(t.change.Begin)
-		if !complete && !t.confirmed { // cause is not wrapped, so that nothing runs the statement again
+		if !complete && !t.confirmed {
+			// Do not wrap cause, because a caller that recognized it might run the statement again.
 			return fmt.Errorf("the statement was rolled back (%v), but %w, because a migration has given table %s "+
 				"an engine without transactions, or a trigger that writes to such a table: check the rows, and use InnoDB",
 				cause, session.ErrMayRemain, t.Targets[0].Table.Name)
@@ -176,7 +192,8 @@ func (t *oneTrip) revert(ctx context.Context, cause error) error {
 	return nil
 }
 
-// images decodes the changed rows, and proves that they are all.
+// images decodes the before image (old) and the after image (now). It uses the count of affected rows to verify that
+// they cover all changed rows.
 func (t *oneTrip) images(ctx context.Context, answers pipeline.Answers) (old, now image.Image, err error) {
 	target := t.Targets[0]
 	count := int(answers.Affected)
@@ -210,7 +227,7 @@ func (t *oneTrip) images(ctx context.Context, answers pipeline.Answers) (old, no
 	return old, now, err
 }
 
-// counts is a Summary with the methods of the driver's own.
+// counts is a statement summary that has the same methods as the MySQL driver's own result.
 type counts struct{ rows, id int64 }
 
 func (c counts) RowsAffected() (int64, error) { return c.rows, nil }

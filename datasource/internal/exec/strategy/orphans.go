@@ -9,12 +9,15 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Under a deferred foreign key, a transaction can delete a parent row, and then give its referenced value to another
-// parent. The children of the deleted row, the orphans, then belong to the updated row. Undoing that UPDATE would drag them
-// along by ON UPDATE CASCADE. A rollback cannot tell orphans from children that were added later and should follow,
-// so phase one records that there were none.
+// With a deferred foreign key, a transaction can delete a parent row, and then update another parent to take over the
+// referenced value. The children of the deleted row, called orphans here, then belong to the updated row. Undoing that
+// UPDATE would wrongly change them too, through ON UPDATE CASCADE.
+//
+// A rollback cannot distinguish orphans from children that were added later and should follow their parent. So phase
+// one records in the undo entry that there were no orphans.
 
-// noteOrphans precedes a statement that updates rows of a table.
+// noteOrphans must be called before a statement updates rows of table. If the transaction has deleted rows of that
+// table, it checks whether any rows still refer to them. If none do, it makes the recorder store that fact.
 func (s *Step) noteOrphans(ctx context.Context, table *schema.Table, cascades []schema.Reference) error {
 	keys := slices.DeleteFunc(slices.Clone(cascades), func(key schema.Reference) bool { return !key.CascadesToOrphans() })
 	if len(keys) == 0 {

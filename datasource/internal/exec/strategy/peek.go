@@ -13,8 +13,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// NeedsPeek reports whether the keys in a statement's text are not enough to queue for its rows. InnoDB also locks a row that
-// a statement misses, so there a key in the wrong spelling would let the statement block the holder's rollback.
+// NeedsPeek reports whether the executor must call Peek to learn which rows to queue for, because the statement's text
+// and arguments do not give their keys.
+//
+// On InnoDB the keys must also be spelled exactly as stored, for example in the same letter case. InnoDB locks even a
+// row that the statement ends up not matching. A statement that had queued under the wrong spelling could therefore
+// block the rollback of the row's holder.
 func (s *Step) NeedsPeek() bool {
 	if s.caps.ScanLocks {
 		return !s.KnowsExactKeys()
@@ -22,7 +26,8 @@ func (s *Step) NeedsPeek() bool {
 	return len(s.KnownRows().Rows) == 0
 }
 
-// Peek adds the keys of a statement's rows without locking them. It finds none for clauses that are not safe to repeat.
+// Peek looks up the rows that the statement will probably change or lock, and adds their keys to locks. It takes no
+// locks in the database. It finds nothing if the statement's clauses are not safe to evaluate twice.
 func (s *Step) Peek(ctx context.Context, locks *image.Locks) error {
 	for _, t := range s.Targets {
 		columns := rowread.KeyColumns(t.Table)
@@ -35,13 +40,14 @@ func (s *Step) Peek(ctx context.Context, locks *image.Locks) error {
 			return err
 		}
 		if rows, err := s.DecodePeek(ctx, t, columns, values); err == nil {
-			_ = locks.Add(t.Table, rows) // the keys are only a hint
+			_ = locks.Add(t.Table, rows) // ignore errors, since the keys are only a hint
 		}
 	}
 	return nil
 }
 
-// PeekableTargets returns those in which Peek shows whether a statement other than an INSERT will miss.
+// PeekableTargets returns the targets for which Peek can show whether the statement will find its rows. It returns none
+// for an INSERT.
 func (s *Step) PeekableTargets() (targets []plan.Target) {
 	for _, t := range s.Targets {
 		if s.Statement.Kind != sqlparse.Insert && s.PeekQuery(t, rowread.KeyColumns(t.Table)).SQL != "" {
@@ -51,7 +57,7 @@ func (s *Step) PeekableTargets() (targets []plan.Target) {
 	return targets
 }
 
-// DecodePeek converts the last columns of the answer to a PeekQuery.
+// DecodePeek decodes the result of a PeekQuery. The requested columns are the last columns of each row.
 func (s *Step) DecodePeek(ctx context.Context, t plan.Target, columns []schema.Column, values [][]any) (image.Image, error) {
 	for i, row := range values {
 		values[i] = row[len(row)-len(columns):]
@@ -59,7 +65,8 @@ func (s *Step) DecodePeek(ctx context.Context, t plan.Target, columns []schema.C
 	return decodeTarget(ctx, s, t, columns, values, 0)
 }
 
-// PeekQuery selects the rows of a target that the statement would choose. Its text is empty if it has no such query.
+// PeekQuery builds a query, without a locking clause, for the rows of t that the statement would change or lock. The
+// returned SQL is empty if there is no safe query for them.
 func (s *Step) PeekQuery(t plan.Target, columns []schema.Column) (query dialect.Statement) {
 	st := s.Statement
 	switch {
@@ -78,13 +85,15 @@ func (s *Step) PeekQuery(t plan.Target, columns []schema.Column) (query dialect.
 				s.dialect.SelectList("", columns), t.Table.Quoted(s.dialect.ID()), strings.Join(searches, ") OR ("))
 		}
 	case len(st.Calls) > 0 || st.Wrapped != nil || st.Kind == sqlparse.Delete && st.Where.SQL == "":
-	case st.Kind == sqlparse.SelectForUpdate && s.caps.ReturnsImages: // its clauses are not parsed, so it runs as it is, without the lock
+	case st.Kind == sqlparse.SelectForUpdate && s.caps.ReturnsImages:
+		// The clauses of this SELECT are not parsed, so run the whole statement without its locking clause.
 		if !st.NestedLock {
 			list := s.dialect.SelectList(t.Statement.Qualifier(), columns)
 			return dialect.Statement{SQL: s.Session.WithoutLocks(st.Head + list + st.Tail), Args: s.Args}
 		}
 	case s.caps.ScanLocks || st.Kind == sqlparse.Update || st.Joined == nil && !st.WhereHasSubquery:
-		// A failure must not abort the transaction: the query runs outside of it, is its before image, or is simple.
+		// A failure of the query must not abort a transaction in which the statement would have succeeded. So the query
+		// must run outside the transaction, be the same as the before image query, or be simple.
 		return s.Matching(t, columns).Statement
 	}
 	return query

@@ -12,10 +12,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// ExpressionsPerQuery bounds the result columns of one query.
+// ExpressionsPerQuery is the maximum number of expressions that AT evaluates in one SELECT.
 const ExpressionsPerQuery = 500
 
-// refine asks the database what the plan of an INSERT depends on, and plans the rest.
+// refine implements plan.AskZero, plan.SelectRows and plan.EvaluateKeys. The planner does no I/O, so it returns these
+// preliminary strategies when the plan of an INSERT depends on information from the database. refine queries that
+// information, and replaces s.Plan with the refined plan.
 func refine(ctx context.Context, s *Step) (err error) {
 	if err := s.Session.Flush(ctx); err != nil {
 		return err
@@ -58,14 +60,16 @@ func refine(ctx context.Context, s *Step) (err error) {
 	return err
 }
 
-// selectedQuery returns the query of an INSERT … SELECT, such that it gives all rows when it runs by itself.
+// selectedQuery returns the query of an INSERT … SELECT as a separate statement. It adds an explicit LIMIT where
+// necessary, so that a session's default limit cannot cut the result short.
 func (s *Step) selectedQuery() (query dialect.Statement, err error) {
 	query = s.Build().Clause("", s.Targets[0].Statement.Selected.Query).Statement
 	query.SQL, err = sqlparse.WithLimit(s.dialect.ID(), s.Session.QuoteMode(), query.SQL, s.dialect.NoLimit())
 	return query, err
 }
 
-// evaluate returns the rows of an INSERT with the values of the plan's expressions, and puts these into its text.
+// evaluate has the database compute the plan's Expressions, such as UUID() in a key column. It returns the rows of the
+// INSERT with the computed values. It also rewrites s.Request.SQL to insert exactly these values.
 func evaluate(ctx context.Context, s *Step, t plan.Target) ([][]sqlparse.Value, error) {
 	st := t.Statement
 	var values []any
@@ -77,9 +81,12 @@ func evaluate(ctx context.Context, s *Step, t plan.Target) ([][]sqlparse.Value, 
 			query.Clause(separator, sqlparse.Expr{SQL: s.keyFinder().Evaluate(e.SQL), Params: e.Params})
 			separator = ", "
 		}
-		// The lock is on no table: it keeps proxies from asking a replica.
+		// The query has no table, so FOR UPDATE locks nothing. It only stops proxies from sending the query to a
+		// replica.
 		answer, err := s.Session.Query(ctx, query.SQL+s.dialect.ForUpdate(dialect.LockRow, ""), query.Args...)
-		if s.dialect.Classify(err).Is(dialect.StatementOnly) { // one names other columns; the planner decides what then
+		if s.dialect.Classify(err).Is(dialect.StatementOnly) {
+			// An expression that refers to other columns cannot be computed alone. Return the rows unchanged, and let
+			// the planner decide.
 			return st.Rows, nil
 		}
 		if err != nil {
@@ -103,7 +110,8 @@ func evaluate(ctx context.Context, s *Step, t plan.Target) ([][]sqlparse.Value, 
 			}
 			value.Kind = sqlparse.ValueLiteral
 		}
-		// The expression stays in the text, because placeholders are counted.
+		// Keep the original expression in a branch that is never taken, so that the number of placeholders stays the
+		// same.
 		text.WriteString(st.Text[done:written.From] + "CASE WHEN 1 = 1 THEN " + literal + " ELSE " + st.Text[written.From:written.To] + " END")
 		rows[p.Row] = slices.Clone(rows[p.Row])
 		rows[p.Row][p.Column] = value
@@ -113,6 +121,8 @@ func evaluate(ctx context.Context, s *Step, t plan.Target) ([][]sqlparse.Value, 
 	return rows, nil
 }
 
+// selectValues implements plan.SelectValues. It runs the query of an INSERT … SELECT, and then runs an INSERT … VALUES
+// with the resulting rows in place of the original statement.
 func selectValues(ctx context.Context, s *Step) (session.Result, error) {
 	t := s.Targets[0]
 	query, err := s.selectedQuery()

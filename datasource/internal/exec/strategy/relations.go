@@ -10,7 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// resolve looks up the relations that the statement's plan depends on.
+// resolve looks up the tables and views that the planner needs for the statement.
 func (s *Step) resolve(ctx context.Context) (plan.Relations, error) {
 	names := plan.Names(s.Statement)
 	relations := make(plan.Relations, 0, len(names))
@@ -31,7 +31,8 @@ func (s *Step) resolve(ctx context.Context) (plan.Relations, error) {
 	return relations, nil
 }
 
-// relation leaves it to the planner whether an unusable table matters: a join may only read it.
+// relation looks up one name. If the table is unusable for AT, the reason goes into r.Err instead of failing the
+// lookup. The planner decides whether that matters, because a join may only read the table.
 func (s *Step) relation(ctx context.Context, name plan.Name) (r plan.Relation, err error) {
 	r.Name = name
 	if s.Session.HasTemporary() {
@@ -41,7 +42,9 @@ func (s *Step) relation(ctx context.Context, name plan.Name) (r plan.Relation, e
 		}
 	}
 	path, err := s.Session.ReadPath(ctx)
-	if err != nil && !(s.LocksOnly && errors.Is(err, sqlparse.ErrUnsupported)) { // which has no undo record to lose
+	if err != nil && !(s.LocksOnly && errors.Is(err, sqlparse.ErrUnsupported)) {
+		// LocksOnly work may use an unsupported search path, because it writes no undo record that phase two could fail
+		// to find.
 		return r, err
 	}
 	r.Table, r.Err = s.Lookup(ctx, path, name)
@@ -51,7 +54,7 @@ func (s *Step) relation(ctx context.Context, name plan.Name) (r plan.Relation, e
 	return r, r.Err
 }
 
-// view returns nil unless the name is that of an updatable view of one table.
+// view returns the parsed definition of an updatable view of one table. It returns nil if name refers to anything else.
 func (s *Step) view(ctx context.Context, name plan.Name) (*sqlparse.View, error) {
 	query, err := meta.ViewQuery(ctx, s.Session.Catalog(), s.dialect.ID(), name.Schema, name.Table)
 	if err != nil || query == "" {
@@ -69,8 +72,11 @@ func (s *Step) view(ctx context.Context, name plan.Name) (*sqlparse.View, error)
 	return &view, nil
 }
 
-// verify has the schema of a target checked. Work that takes no images may lack the privileges for the check's lock,
-// which shows as a hazard. The next statement then reads the table again.
+// verify schedules the check that the cached schema of a target is still current.
+//
+// A statement that takes no images may run without the privileges that the check needs for its table lock. Missing
+// privileges show up in the table's Hazards. In that case verify drops the table from the cache instead, so that the
+// next statement reads its schema again.
 func (s *Step) verify(t plan.Target) {
 	if (s.Strategy == plan.Direct || s.Strategy == plan.CheckThenRun) && len(t.Table.Hazards) > 0 {
 		s.dialect.Tables().Invalidate(t.Statement.Schema, t.Statement.Table)

@@ -10,12 +10,16 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 )
 
-// A before image cannot lock a row that is missing or does not match. Another transaction may insert or restock it just
-// before the statement, which then changes a row without an image. It is taken back, and runs again.
+// This file handles late rows. A before image cannot lock a row that does not exist or does not match yet. Another
+// transaction may insert the row, or make it match, between the image and the statement. For example, it may restock an
+// item just before an UPDATE … WHERE stock > 0. The statement then changes a row that has no before image, so it must
+// be rolled back and run again.
 
 const rematchSavepoint = "qiao_rematch"
 
-// expectLateRows precedes a statement whose before image lacks rows that it names.
+// expectLateRows prepares for running the statement again. It is called when the before image lacks rows that the
+// statement may change. It sets a savepoint, unless the whole transaction can restart or has already used too many
+// savepoints.
 func (s *Step) expectLateRows(ctx context.Context) (err error) {
 	s.ExpectsLateRows = s.caps.RowLocks
 	tooMany := s.caps.ErrorAborts && s.Session.Savepoints(rematchSavepoint) == attempt.MaxSubtransactions
@@ -25,7 +29,9 @@ func (s *Step) expectLateRows(ctx context.Context) (err error) {
 	return err
 }
 
-// rematch runs a strategy, and again from the checkpoint of expectLateRows. A first statement restarts instead.
+// rematch runs a strategy. If the strategy called expectLateRows and then changed a late row, rematch rolls back to the
+// savepoint and runs it again. The first statement of a transaction has no savepoint, and the executor restarts the
+// transaction instead.
 func rematch(ctx context.Context, s *Step, run strategy) (session.Result, error) {
 	for {
 		s.beforeLateRows = nil
@@ -37,7 +43,9 @@ func rematch(ctx context.Context, s *Step, run strategy) (session.Result, error)
 		if again {
 			err = s.Rerun(ctx, retry.LateRow, err, s.beforeLateRows)
 		}
-		if err == nil && s.caps.ErrorAborts { // elsewhere the next one replaces it
+		if err == nil && s.caps.ErrorAborts {
+			// Only PostgreSQL needs the release. In other databases, the next savepoint of the same name replaces this
+			// one.
 			err = s.beforeLateRows.Release(ctx)
 		}
 		if err != nil || !again {
@@ -46,7 +54,8 @@ func rematch(ctx context.Context, s *Step, run strategy) (session.Result, error)
 	}
 }
 
-// isConditional reports whether a WHERE that names rows by their keys seems to ask more of them.
+// isConditional reports whether a WHERE clause that gives a primary key seems to have further conditions, as in "id = ?
+// AND stock > 0".
 func (s *Step) isConditional() bool {
 	return s.Statement.Conjuncts > len(s.Targets[0].Table.PrimaryKey)
 }

@@ -18,22 +18,25 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// ReadMode says which locks a query takes in the database while it gets its global ones. A preset takes as few as it
-// can, because a program that does not expect them may wait for them on another connection.
+// ReadMode selects which database locks a query takes while LockReads acquires its global locks. A preset uses as few
+// database locks as possible. The program does not expect them, and might block on them from another of its own
+// connections.
 type ReadMode uint8
 
 const (
 	// LockRows runs the query with a locking clause.
 	LockRows ReadMode = iota
-	// LockIfFound does so unless it finds no row. InnoDB would lock the gap then, and two transactions that go on to insert
-	// there would deadlock.
+	// LockIfFound uses the locking clause only if the query finds rows. For a missing row InnoDB would lock the gap,
+	// and two transactions that then insert into that gap would deadlock.
 	LockIfFound
-	// Reread takes none. It runs the query until that finds only rows which were held before. Each run must see current rows.
+	// Reread takes no database locks. It repeats the query until it finds only rows whose global locks were held before
+	// the run began. Each run must see current rows rather than a snapshot.
 	Reread
 )
 
-// CannotLock reports whether an error of LockReads need not keep the statement from running without its locks. That
-// includes errors of the statement itself, which it then meets again.
+// CannotLock reports whether a statement may still run without read locks after LockReads has failed with err. It also
+// returns true for errors of the statement itself, which simply occur again in that run. It returns false for transient
+// errors such as deadlocks and lock conflicts.
 func CannotLock(d dialect.Dialect, err error) bool {
 	if plan.IsRefusal(err) || sqlerr.IsAny(err, errMoreRows, image.ErrUnlockable, image.ErrValue, attempt.ErrOtherTable, rm.ErrNotActive) {
 		return true
@@ -45,8 +48,8 @@ func CannotLock(d dialect.Dialect, err error) bool {
 	return class.Is(dialect.StatementOnly|dialect.Recoverable) && !transient
 }
 
-// spareCounters refuses a preset's locks on rows that were declared to be shared. Two transactions that debit such a row
-// and then read it would deadlock.
+// spareCounters refuses the read locks that a preset would take on a table with shared counters. Two transactions that
+// each debit the same row and then read it would deadlock, because each would wait for an exclusive lock.
 func (s *Step) spareCounters(selections []*Selection) error {
 	if !s.Session.Source.PresetReads || s.Statement.Reads.Lock != "" {
 		return nil
@@ -61,7 +64,7 @@ func (s *Step) spareCounters(selections []*Selection) error {
 	return nil
 }
 
-// reread is LockReads in the mode Reread. It adds the rows to held.
+// reread implements LockReads for the Reread mode. It adds the keys of the rows that it locks to held.
 func (s *Step) reread(ctx context.Context, held *image.Locks, lookAhead LookAhead) (session.Result, error) {
 	s.setUnlocked(true)
 	if err := s.queueForRead(ctx, s.Selections, held, false, lookAhead); err != nil {
@@ -85,14 +88,15 @@ func (s *Step) reread(ctx context.Context, held *image.Locks, lookAhead LookAhea
 	}
 }
 
-// runIfMissing runs the query without locks if a side connection finds no row for it. missed means that the transaction
-// has found none either.
+// runIfMissing implements LockIfFound. It first looks for the query's rows on a side connection, outside the
+// transaction. If there are none, it runs the query without locks. missed is true if that run found no rows either, and
+// only then is the result valid.
 func (s *Step) runIfMissing(ctx context.Context) (_ session.Result, missed bool, _ error) {
 	for _, sel := range s.Selections {
 		if !sel.Repeatable() {
 			return session.Result{}, false, nil
 		}
-		if sel.Rows == nil { // else queueForRead has looked
+		if sel.Rows == nil { // queueForRead may have looked already
 			err := sel.Find(ctx, func(query dialect.Statement) ([][]any, error) { return s.Session.ReadUnlocked(ctx, query) })
 			if err != nil {
 				return session.Result{}, false, err
@@ -119,7 +123,8 @@ func (s *Step) setUnlocked(unlocked bool) {
 	}
 }
 
-// keys returns the query for the keys of the selection's rows.
+// keys returns the statement that selects the keys of the selection's rows. If the selection is Unlocked, its
+// subqueries have no added locking clauses.
 func (sel *Selection) keys() *sqlparse.Statement {
 	if sel.Unlocked {
 		return sel.PlainKeys

@@ -18,17 +18,20 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// originColumns counts those of ImageReturner.RowOrigin.
+// originColumns is the number of result columns that ImageReturner.RowOrigin adds. The first is the OID of the row's
+// table, and the second shows whether the row existed before.
 const originColumns = 2
 
-// returning runs an INSERT, UPDATE or DELETE that answers with the rows it changed: deleted ones as they were, others as
-// they are now.
+// returning implements plan.Returning, plan.ImageReturning and plan.PipelinedImage. It adds the image columns to the
+// RETURNING clause of an INSERT, UPDATE or DELETE. The server returns deleted rows with their old values, and other
+// rows with their new values.
 func returning(ctx context.Context, s *Step) (_ session.Result, err error) {
 	t := s.Targets[0]
 	b := before{Target: t, cascade: &cascade{step: s}}
 	s.ExpectsLateRows = s.Strategy == plan.PipelinedImage
 	if s.ExpectsLateRows && !s.State.Restartable() && s.isConditional() {
-		s.Strategy = plan.ImageReturning // the image shows whether the statement needs a savepoint
+		// Read the image first, because it shows whether the statement needs a savepoint for late rows.
+		s.Strategy = plan.ImageReturning
 	}
 	if s.Strategy == plan.ImageReturning {
 		b, err = readBefore(ctx, s, t)
@@ -43,6 +46,8 @@ func returning(ctx context.Context, s *Step) (_ session.Result, err error) {
 	return out.Result, recordReturned(ctx, s, b, returned)
 }
 
+// recordReturned records the rows that a statement returned, and their cascade. It returns journal.ErrRowsMoved if a
+// returned row needs a before image and b lacks it.
 func recordReturned(ctx context.Context, s *Step, b before, returned image.Image) (err error) {
 	t := b.Target
 	old := image.Image{}
@@ -66,7 +71,8 @@ func recordReturned(ctx context.Context, s *Step, b before, returned image.Image
 	return err
 }
 
-// returningImages is the statement with the columns of its images, and RowOrigin at the end.
+// returningImages builds the statement with AT's columns added to RETURNING: the image columns, their old values if
+// returnsOld is true, and finally the RowOrigin columns.
 func (s *Step) returningImages(table *schema.Table) session.Command {
 	columns := image.SharedColumns(table)
 	name := s.Statement.Qualifier()
@@ -79,11 +85,13 @@ func (s *Step) returningImages(table *schema.Table) session.Command {
 	return s.extended(list+", "+s.returner().RowOrigin(table, name), n+originColumns)
 }
 
+// returnsOld reports whether an UPDATE gets its before image from RETURNING old.column.
 func (s *Step) returnsOld() bool {
 	return s.Strategy == plan.Returning && s.Statement.Kind == sqlparse.Update
 }
 
-// decodeReturned converts AT's columns of returningImages. If the before image is among them, that is stored in b.
+// decodeReturned decodes the columns that returningImages added. If they include the old values, it stores that before
+// image in b.
 func (s *Step) decodeReturned(b *before, rows [][]any) (_ image.Image, err error) {
 	columns := image.SharedColumns(b.Table)
 	if len(rows) > 0 {
@@ -98,7 +106,8 @@ func (s *Step) decodeReturned(b *before, rows [][]any) (_ image.Image, err error
 	return s.Reader.Decode(b.Table, columns, rows, 0)
 }
 
-// runReturningImages runs returningImages. If the before image comes with it, that is stored in b.
+// runReturningImages runs the statement that returningImages builds, and decodes the returned rows. If the before image
+// arrives in the same round trip, it is stored in b.
 func runReturningImages(ctx context.Context, s *Step, b *before) (out outcome, returned image.Image, err error) {
 	cmd := s.returningImages(b.Table)
 	if s.Statement.Returns || s.Strategy != plan.Returning && s.Strategy != plan.PipelinedImage {
@@ -109,15 +118,17 @@ func runReturningImages(ctx context.Context, s *Step, b *before) (out outcome, r
 	if err == nil {
 		returned, err = s.decodeReturned(b, out.Extra)
 	}
-	if err == nil && b.cascade.selfUpdates && s.Statement.Kind != sqlparse.Delete { // foreign keys have acted since
+	if err == nil && b.cascade.selfUpdates && s.Statement.Kind != sqlparse.Delete {
+		// Foreign key actions run after RETURNING, and may have changed the returned rows again.
 		returned, err = readAfter(ctx, s, b.Table, returned)
 	}
 	return out, returned, err
 }
 
-// runPipelined sends a statement whose result columns are all AT's along with its before image and the deferred work.
+// runPipelined sends the statement in one round trip with the session's deferred BEGIN and schema checks, and with the
+// before image query if it needs one. The statement must have no RETURNING columns of the application.
 func runPipelined(ctx context.Context, s *Step, b *before, statement dialect.Statement) (out outcome, err error) {
-	if !s.State.Restartable() { // the schema must be checked first, as nothing could take the change back
+	if !s.State.Restartable() { // Check the schema first, because this transaction could not undo the change by restarting.
 		if err := s.Session.Flush(ctx); err != nil {
 			return out, err
 		}
@@ -139,7 +150,8 @@ func runPipelined(ctx context.Context, s *Step, b *before, statement dialect.Sta
 	return outcome{session.Result{Summary: session.Affected(len(rows)), Extra: rows}, len(rows)}, err
 }
 
-// checkOrigin sees that rows are those of the cached table, since a name can mean another one in each session.
+// checkOrigin verifies that the rows come from the cached table, by comparing the OID in the given column. The same
+// table name can refer to a different table in each session.
 func checkOrigin(table *schema.Table, rows [][]any, column int) error {
 	for _, row := range rows {
 		if oid, _ := dialect.Int(row[column]); oid != int64(table.OID) {
@@ -150,7 +162,8 @@ func checkOrigin(table *schema.Table, rows [][]any, column int) error {
 	return nil
 }
 
-// runReturningKeys runs the statement with the key columns of each target, and returns the rows of each.
+// runReturningKeys runs the statement with the primary key columns of each target added to its result. It returns one
+// decoded image per target.
 func runReturningKeys(ctx context.Context, s *Step) (out outcome, rows []image.Image, err error) {
 	columns := make([][]schema.Column, 0, 1)
 	for _, t := range s.Targets {
@@ -165,7 +178,8 @@ func runReturningKeys(ctx context.Context, s *Step) (out outcome, rows []image.I
 	return out, rows, err
 }
 
-// runReturningColumns runs the statement with hidden columns of each target, which begin the result's Extra.
+// runReturningColumns runs the statement with columns[i] of each target i added to its result. These columns are hidden
+// from the application, and come first in the result's Extra.
 func runReturningColumns(ctx context.Context, s *Step, columns [][]schema.Column) (outcome, error) {
 	var lists []string
 	n := 0

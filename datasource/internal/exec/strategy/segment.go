@@ -17,27 +17,33 @@ import (
 
 const (
 	segmentSavepoint = "qiao_group"
-	// largeSegment is the size from which a segment is worth a savepoint even after attempt.MaxSubtransactions.
+	// largeSegment is the number of statements from which a segment is worth a savepoint, even if the transaction has
+	// already used attempt.MaxSubtransactions of them.
 	largeSegment = 32
 )
 
-// errOneByOne means that the statements of a segment turn out to need their own strategies.
+// errOneByOne means that the statements of a segment cannot run together after all. The executor then runs each with
+// its own strategy.
 var errOneByOne = errors.New("the statements cannot run together")
 
-// Segment is consecutive statements of a batch. They share a reservation, a schema check and a round trip.
+// Segment is a run of consecutive statements in a pgx batch that AT executes together. They share one reservation of
+// rows at the coordinator, one schema check and one round trip.
+//
+// The executor calls Add for each statement, and then Prepare, Foresee (if it reserves rows), Run and Finish.
 type Segment struct {
 	Env
 	Steps []*Step
 
 	batcher session.Batcher
-	// prepared are the tables whose undo is prepared, and settings what that has read.
+	// prepared is the set of tables for which prepareUndo has run.
 	prepared map[*schema.Table]bool
+	// settings holds the session settings that prepareUndo has read, by table OID.
 	settings map[uint32]map[string]string
-	// matched has the existing rows that each statement has changed.
+	// matched holds the existing rows that each statement has changed.
 	matched map[*Step]image.Image
 }
 
-// NewSegment returns an empty one.
+// NewSegment returns an empty segment that sends its statements through batcher.
 func NewSegment(env Env, batcher session.Batcher) *Segment {
 	env.ExpectsLateRows = true
 	return &Segment{
@@ -46,7 +52,8 @@ func NewSegment(env Env, batcher session.Batcher) *Segment {
 	}
 }
 
-// Add plans a statement, and reports whether it has become a part of the segment.
+// Add plans a statement, and appends it to the segment if it can run together with the earlier statements. It reports
+// whether the statement was appended.
 func (g *Segment) Add(ctx context.Context, call Call) (bool, error) {
 	s := NewStep(g.Env, call)
 	if err := s.MakePlan(ctx); err != nil || !s.fitsSegments() {
@@ -66,16 +73,19 @@ func (g *Segment) Add(ctx context.Context, call Call) (bool, error) {
 	return true, nil
 }
 
-// Worthwhile reports whether the statements should run together.
+// Worthwhile reports whether running the statements together is worth the savepoint that a segment may need.
 func (g *Segment) Worthwhile() bool {
 	return len(g.Steps) >= largeSegment || len(g.Steps) > 1 && g.Session.Savepoints(segmentSavepoint) < attempt.MaxSubtransactions
 }
 
-// fitsSegments reports whether all queries for the statement's images are known before any of them is answered. Those of
-// a DELETE's cascades are the exception: runCascading shares them.
+// fitsSegments reports whether the statement can be part of a segment. That requires all queries for its images to be
+// known in advance, without depending on another query's result. The queries for the cascades of a DELETE are the
+// exception: runCascading runs them once for the whole segment.
 func (s *Step) fitsSegments() bool {
 	st := s.Statement
-	if s.Strategy == plan.Direct { // it must take no lock that the program means to have before the later rows
+	if s.Strategy == plan.Direct {
+		// A query must take no locks. The segment reserves its rows up front, and the program may intend to get the
+		// query's lock before the rows of later statements.
 		return st.Kind == sqlparse.Read && st.Lock == sqlparse.Lock{} && !st.NestedLock
 	}
 	if len(s.Targets) != 1 || st.Joined != nil || s.FiresTriggers() || s.OneWay() || s.Threshold() {
@@ -87,7 +97,8 @@ func (s *Step) fitsSegments() bool {
 	}
 	switch s.Strategy {
 	case plan.Returning, plan.KeylessReturning, plan.PipelinedImage, plan.ImageReturning:
-		// A subquery may choose other rows after the earlier statements than when the segment queues.
+		// The segment queues for its rows before any statement runs. A subquery may select different rows once the
+		// earlier statements have run.
 		foreseeable := !st.WhereHasSubquery || len(s.KnownRows().Rows) > 0
 		return foreseeable && !slices.ContainsFunc(st.Set, t.Table.IsKey)
 	case plan.UpsertReturning:
@@ -97,7 +108,8 @@ func (s *Step) fitsSegments() bool {
 	return false
 }
 
-// fits keeps the DELETEs of a table with cascades in a segment of their own.
+// fits reports whether s can join the statements that are already in the segment. DELETEs with cascades share a segment
+// only with other DELETEs of the same table.
 func (g *Segment) fits(s *Step) bool {
 	if len(g.Steps) == 0 {
 		return true
@@ -106,7 +118,8 @@ func (g *Segment) fits(s *Step) bool {
 	return first.Cascades() == s.Cascades() && (!s.Cascades() || first.Targets[0].Table == s.Targets[0].Table)
 }
 
-// Prepare has each table checked once.
+// Prepare schedules the schema checks. It checks a table once rather than for each statement, unless a later statement
+// needs a more thorough check.
 func (g *Segment) Prepare() {
 	needs := map[*schema.Table]meta.Need{}
 	for _, s := range g.Steps {
@@ -119,7 +132,8 @@ func (g *Segment) Prepare() {
 	}
 }
 
-// allowRewind precedes work after which the statements may have to run one by one.
+// allowRewind sets the segment's savepoint, unless it is already set or the transaction can restart. It must be called
+// before any work that may have to be rolled back so that the statements can run one by one.
 func (g *Segment) allowRewind(ctx context.Context) (err error) {
 	if g.Savepoint == nil && !g.State.Restartable() {
 		g.Savepoint, err = g.Mark(ctx, segmentSavepoint)
@@ -127,7 +141,8 @@ func (g *Segment) allowRewind(ctx context.Context) (err error) {
 	return err
 }
 
-// Run returns the results of the statements up to an error. Changed says whether they were sent.
+// Run executes the statements and records their changes. After an error it returns the results of the statements before
+// the failure. The Changed field then shows whether the statements were sent.
 func (g *Segment) Run(ctx context.Context) ([]session.Result, error) {
 	if err := g.Session.Flush(ctx); err != nil {
 		return nil, err
@@ -138,7 +153,8 @@ func (g *Segment) Run(ctx context.Context) ([]session.Result, error) {
 	return g.run(ctx)
 }
 
-// Finish follows a Run whose answers stand.
+// Finish checks for writes by unknown triggers or foreign keys, and releases the segment's savepoint. Call it after Run
+// has succeeded and its results have been accepted.
 func (g *Segment) Finish(ctx context.Context) error {
 	if err := g.Unseen.Check(ctx, g.Session); err != nil || g.Savepoint == nil {
 		return err

@@ -11,9 +11,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/rowread"
 )
 
-// rowKeys collects the rows of several statements, each in the mode that its statement needs.
+// rowKeys collects the lock keys of several statements, grouped by the lock mode that each statement needs.
 type rowKeys map[lockMode]*image.Locks
 
+// lockMode is the mode of a global lock: exclusive (the zero value), or shared within a lock group.
 type lockMode struct {
 	shared bool
 	group  string
@@ -28,7 +29,7 @@ func (k rowKeys) add(ctx context.Context, s *Step, rows image.Image) {
 	if k[mode] == nil {
 		k[mode] = new(s.Session.Source.EmptyLocks)
 	}
-	_ = k[mode].Add(table, rows) // recording reports it, if there is such a row
+	_ = k[mode].Add(table, rows) // Ignore an invalid key here. If the row exists, recording it reports the error.
 }
 
 func (k rowKeys) set() lockkey.Set {
@@ -43,7 +44,8 @@ func (k rowKeys) set() lockkey.Set {
 	return lockkey.Union(sets...)
 }
 
-// Foresee names the rows that the statements will meet. It reads those that they do not give by key, without locks.
+// Foresee returns the lock keys of the rows that the statements will probably change, so that the executor can reserve
+// them. If a statement does not give its rows by primary key, Foresee looks them up without taking locks.
 func (g *Segment) Foresee(ctx context.Context) (lockkey.Set, error) {
 	keys := rowKeys{}
 	var peeking []*Step
@@ -67,14 +69,15 @@ func (g *Segment) Foresee(ctx context.Context) (lockkey.Set, error) {
 	for i, answer := range answers {
 		s := peeking[i]
 		table := peeking[i].Targets[0].Table
-		if rows, err := s.Reader.Decode(table, rowread.KeyColumns(table), answer.Extra, 0); err == nil { // they are only a hint
+		if rows, err := s.Reader.Decode(table, rowread.KeyColumns(table), answer.Extra, 0); err == nil {
+			// Ignore errors, since the keys are only a hint.
 			keys.add(ctx, s, rows)
 		}
 	}
 	return keys.set(), err
 }
 
-// Matched names the existing rows that the statements have changed.
+// Matched returns the lock keys of the existing rows that the statements have changed.
 func (g *Segment) Matched(ctx context.Context) lockkey.Set {
 	keys := rowKeys{}
 	for _, s := range g.Steps {

@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// read runs queries of AT ahead of the statements.
+// read runs AT's own queries as one batch, before the segment's statements are sent.
 func (g *Segment) read(ctx context.Context, queries []session.Command) ([]session.Result, error) {
 	if len(queries) == 0 {
 		return nil, nil
@@ -27,7 +27,8 @@ func (g *Segment) read(ctx context.Context, queries []session.Command) ([]sessio
 	return g.batcher.RunBatch(ctx, queries)
 }
 
-// beforeQuery reads and locks the rows that the statement will change. It is empty if the statement's result suffices.
+// beforeQuery builds the query that reads and locks the rows that the statement will change. It returns an empty
+// command if the statement's own result provides all images.
 func (s *Step) beforeQuery() session.Command {
 	switch {
 	case s.Strategy == plan.PipelinedImage, s.Strategy == plan.ImageReturning:
@@ -41,8 +42,8 @@ func (s *Step) beforeQuery() session.Command {
 	return session.Command{}
 }
 
-// send runs the statements, each directly behind its entry of before unless that is empty. It returns the rows of
-// those queries, and the results up to an error.
+// send runs all statements in one batch. If before[i] is not empty, that query runs directly before statement i, and
+// its rows are returned in old[i]. After an error, results covers only the statements before the failure.
 func (g *Segment) send(ctx context.Context, before []session.Command) (old [][][]any, results []session.Result, err error) {
 	var commands []session.Command
 	for i, s := range g.Steps {
@@ -81,13 +82,14 @@ func (g *Segment) send(ctx context.Context, before []session.Command) (old [][][
 	return old, results, err
 }
 
-// run sends the statements with their before images, and records each as if it had run alone.
+// run sends the statements with their before image queries, and records each statement as if it had run alone.
 func (g *Segment) run(ctx context.Context) ([]session.Result, error) {
 	before := make([]session.Command, len(g.Steps))
 	for i, s := range g.Steps {
 		before[i] = s.beforeQuery()
 		if before[i].SQL != "" && (s.Strategy != plan.PipelinedImage || s.isConditional()) {
-			if err := g.allowRewind(ctx); err != nil { // a row may begin to match after its image
+			if err := g.allowRewind(ctx); err != nil {
+				// A row may start to match after the image is read, which requires a rollback.
 				return nil, err
 			}
 		}
@@ -108,7 +110,8 @@ func (g *Segment) run(ctx context.Context) ([]session.Result, error) {
 	return results, nil
 }
 
-// startRecording sets up the recorder of a statement, which has not had its own Prepare.
+// startRecording sets up the recorder of a statement. Step.Prepare normally does this, but it is not called for
+// statements in a segment.
 func (g *Segment) startRecording(ctx context.Context, s *Step) {
 	s.recorder.Debit = s.debitMode(ctx)
 	s.recorder.Targets = s.Targets
@@ -116,7 +119,8 @@ func (g *Segment) startRecording(ctx context.Context, s *Step) {
 	s.recorder.Settings = g.settings
 }
 
-// record must not query the database, where later statements have run by now.
+// record records one statement, given the raw rows of its before image (old) and of AT's RETURNING columns (extra). It
+// must not query the database, because the later statements have already run.
 func (g *Segment) record(ctx context.Context, s *Step, old, extra [][]any) error {
 	table := s.Targets[0].Table
 	if s.Strategy == plan.KeylessReturning {
@@ -137,7 +141,8 @@ func (g *Segment) record(ctx context.Context, s *Step, old, extra [][]any) error
 	if s.Strategy != plan.UpsertReturning {
 		return recordReturned(ctx, s, b, returned)
 	}
-	// The other conflicting rows have stayed as they were, unless one got another key. The count shows that too.
+	// Keep only the conflicting rows that the upsert returned. The others are unchanged, unless one of them got a new
+	// primary key. The comparison of counts below detects that case too.
 	was, _, err = image.Split(table, was, returned)
 	if err != nil {
 		return err
@@ -149,7 +154,8 @@ func (g *Segment) record(ctx context.Context, s *Step, old, extra [][]any) error
 	return err
 }
 
-// runCascading images and records the DELETEs of one table as one statement, so that its foreign keys are walked once.
+// runCascading runs a segment of DELETEs from one table with cascades. It reads and records their rows as if they were
+// a single statement, so that the foreign keys are followed only once.
 func (g *Segment) runCascading(ctx context.Context) ([]session.Result, error) {
 	s := g.Steps[0]
 	queries := make([]session.Command, len(g.Steps))
@@ -171,7 +177,8 @@ func (g *Segment) runCascading(ctx context.Context) ([]session.Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	// One statement may then change the rows of another, or need the checks for triggers and row-level security.
+	// In these cases one statement may change the rows of another, or the checks for triggers and row-level security
+	// are needed. A segment can handle neither.
 	if c := b.cascade; c.nested || c.selfUpdates || slices.ContainsFunc(c.sets, func(set rowSet) bool {
 		return len(set.table.Triggers) > 0 || set.table.Policies ||
 			slices.ContainsFunc(set.table.References, func(key schema.Reference) bool { return key.Policies })

@@ -10,12 +10,14 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 )
 
-// outcome is the result of the application's statement, with its number of affected rows.
+// outcome holds the result of the application's statement, and its number of affected rows.
 type outcome struct {
 	session.Result
 	count int
 }
 
+// send runs cmd, which is the application's statement or a rewritten form of it. It adds a guard if the statement is an
+// upsert that needs one (see guardUpsert).
 func (s *Step) send(ctx context.Context, cmd session.Command) (outcome, error) {
 	if s.needsGuard() {
 		return sendGuarded(ctx, s, cmd)
@@ -23,8 +25,10 @@ func (s *Step) send(ctx context.Context, cmd session.Command) (outcome, error) {
 	return s.sendAsIs(ctx, cmd)
 }
 
+// sendAsIs runs cmd without a guard, and updates the attempt's Changed and Written fields.
 func (s *Step) sendAsIs(ctx context.Context, cmd session.Command) (outcome, error) {
-	if s.LocksReads && s.Session.Source.PresetReads && !plan.Writes(s.Statement) { // a larger result is streamed instead
+	if s.LocksReads && s.Session.Source.PresetReads && !plan.Writes(s.Statement) {
+		// Limit the buffered rows. A larger result is streamed instead.
 		cmd.MaxRows = maxReadRows
 	}
 	var result session.Result
@@ -55,20 +59,23 @@ func (s *Step) run(ctx context.Context) (outcome, error) {
 	return s.send(ctx, s.Request.Command(session.Buffer))
 }
 
-// runRebuilt sends another statement in its place.
+// runRebuilt sends the statement in b instead of the application's statement.
 func (s *Step) runRebuilt(ctx context.Context, b *plan.Builder) (outcome, error) {
 	return s.send(ctx, session.Command{Statement: b.Statement, Rebuilt: true, Fetch: s.Request.Command(session.Buffer).Fetch})
 }
 
-// extended is the statement with n further result columns.
+// extended builds the statement with the n columns in list added to its result. The application does not see these
+// columns.
 func (s *Step) extended(list string, n int) session.Command {
 	text := s.Statement.Head + list + s.Statement.Tail
 	return session.Command{Statement: dialect.Statement{SQL: text, Args: s.Request.Args}, Fetch: session.Buffer, Extra: n}
 }
 
-// carry runs queries of images along with the deferred work. With writes, the last one is the application's own change.
+// carry runs image queries in one round trip with the session's deferred work, which is BEGIN and the schema checks. If
+// writes is true, the last query is the application's own change.
 func (s *Step) carry(ctx context.Context, writes bool, queries ...dialect.Statement) ([][][]any, error) {
-	// The rate of a hot counter depends on how long its row is locked, so a debit checks the schema before that.
+	// A debit sends the schema checks first, in a separate round trip. The throughput of a hot counter depends on how
+	// long its row stays locked.
 	if s.recorder.Debit != journal.NoDebit {
 		if err := s.Session.Flush(ctx); err != nil {
 			return nil, err
@@ -77,7 +84,8 @@ func (s *Step) carry(ctx context.Context, writes bool, queries ...dialect.Statem
 	return s.Session.Carry(ctx, writes, queries...)
 }
 
-// imageSession lets each query carry the deferred work.
+// imageSession is the session behind Step.Reader. It sends queries through Step.carry, so that the first image query
+// shares its round trip with the deferred work.
 type imageSession struct{ step *Step }
 
 func (s imageSession) Query(ctx context.Context, query string, args ...any) ([][]any, error) {

@@ -1,4 +1,13 @@
-// Package strategy runs a planned statement, and records what it has changed. Each plan.Strategy is a function of a Step.
+// Package strategy runs one SQL statement in AT mode, and records the rows that it changes.
+//
+// To roll a statement back, AT needs the changed rows as they were before it (the before image) and after it (the after
+// image). How to get them depends on the statement and the database. Package plan chooses a plan.Strategy, and this
+// package implements each strategy as a function that takes a [Step]. The images and the keys for the global row locks
+// go into the transaction's journal. Package exec calls this package, and handles retries and COMMIT.
+//
+// Start with [Step] and its runStrategy method, and then read betweenImages, the basic strategy for UPDATE and DELETE.
+// [Segment] runs several statements of a batch together. [Step.LockReads] and [Step.Observe] protect plain queries.
+// datasource/at/DESIGN.md describes the whole design.
 package strategy
 
 import (
@@ -19,61 +28,68 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Call is a statement of the application, as the executor hands it over.
+// Call describes a statement of the application, as the executor passes it to NewStep.
 type Call struct {
 	Request session.Request
-	// Args are the request's by position.
+	// Args holds the request's arguments in positional order.
 	Args []any
-	// Fetch is how the rows of an unprotected statement are fetched.
+	// Fetch selects how rows are fetched if the statement needs no protection.
 	Fetch session.Fetch
-	// LocksReads means that it reads tables under LockReads, or under a preset.
+	// LocksReads is true if the statement reads tables, and the LockReads setting or a preset protects these reads.
 	LocksReads bool
-	// The rest is set under a preset only. MayRunTwice means that the program could not tell if its queries did.
+	// MayRunTwice is true if the program could not notice a second run of the statement's queries. This field and the
+	// following ones are set only under a preset, a numbered set of safe defaults.
 	MayRunTwice bool
-	// TracksReads means that the coordinator remembers reads, and ChecksReads that this query relies on that instead of locks.
+	// TracksReads is true if the coordinator remembers the values that queries have read. ChecksReads is true if this
+	// query relies on that instead of taking locks.
 	TracksReads, ChecksReads bool
 }
 
-// Step is one statement within an attempt.
+// Step holds the plan and the working state of one statement during one attempt to run it. The executor creates it with
+// NewStep, and then calls MakePlan, Prepare and Run.
 type Step struct {
 	plan.Plan
 	Env
 	Request    session.Request
 	LocksReads bool
-	Reader     rowread.Reader
-	// Began is when it went to the database.
+	// Reader reads images. Its queries also carry the session's deferred BEGIN and schema checks.
+	Reader rowread.Reader
+	// Began is the time at which the statement started to run.
 	Began time.Time
-	// Met has the keys of existing rows that it names, as far as they have been read.
+	// Met holds the existing rows that the statement names by a unique key, as far as the strategy has read them.
+	// Package answer uses their keys.
 	Met image.Image
-	// Selections are its SELECTs under LockReads.
+	// Selections lists the statement's SELECTs. It is set by LockReads.
 	Selections []*Selection
-	// ReadMode is how these lock their rows.
+	// ReadMode selects which database locks the Selections take.
 	ReadMode ReadMode
-	// Unlocked means that it is such a SELECT, and locks nothing in the database.
+	// Unlocked is true if this Step belongs to a Selection that takes no locks in the database.
 	Unlocked bool
 
 	fetch    session.Fetch
 	dialect  dialect.Dialect
 	caps     dialect.Capabilities
 	recorder journal.Recorder
-	// found counts its rows of each target, where the recorder does not have them.
+	// found holds the number of rows that the statement found in each target. It is set only if the recorded changes do
+	// not give these numbers.
 	found []int
-	// lockedByRead names the rows of a locking read.
+	// lockedByRead holds the lock keys of the rows of a locking read.
 	lockedByRead lockkey.Set
-	// countsWrites means that Written is kept.
+	// countsWrites is true if the server's write counters are read around the statement, to keep Written up to date.
 	countsWrites bool
-	// foreseen are the only rows that a guarded upsert can change. It is nil for other statements.
+	// foreseen holds the only existing rows that a guarded upsert can change (see guardUpsert). It is nil for other
+	// statements.
 	foreseen *conflicts
-	// beforeLateRows is set by expectLateRows.
+	// beforeLateRows is the checkpoint from which rematch runs the statement again. It is set by expectLateRows.
 	beforeLateRows *attempt.Checkpoint
-	// secured are the tables under row-level security that its foreign keys may have changed.
+	// secured lists the tables with row-level security that the statement may have changed through foreign keys.
 	secured []securedTable
 }
 
-// strategy runs a statement, and records what it has changed.
+// strategy is a function that runs a statement and records its changes in the journal.
 type strategy func(context.Context, *Step) (session.Result, error)
 
-// NewStep returns a statement that is still to be planned.
+// NewStep returns a Step for call. The Step has no plan until MakePlan is called.
 func NewStep(env Env, call Call) *Step {
 	scope := env.State.Scope()
 	s := &Step{
@@ -87,7 +103,8 @@ func NewStep(env Env, call Call) *Step {
 	return s
 }
 
-// MakePlan chooses the strategy, or refuses the statement.
+// MakePlan looks up the statement's tables and chooses its strategy. It returns a refusal if AT cannot protect the
+// statement.
 func (s *Step) MakePlan(ctx context.Context) (err error) {
 	s.Relations, err = s.resolve(ctx)
 	if err != nil {
@@ -98,7 +115,7 @@ func (s *Step) MakePlan(ctx context.Context) (err error) {
 	return err
 }
 
-// ChangesRows reports whether the plan protects a change.
+// ChangesRows reports whether the statement writes rows that AT must protect.
 func (s *Step) ChangesRows() bool { return s.Strategy != plan.Direct && plan.Writes(s.Statement) }
 
 // TouchesRows reports whether the statement changes or locks rows that exist already.
@@ -109,7 +126,8 @@ func (s *Step) TouchesRows() bool {
 // Cascades reports whether foreign keys may change other rows along with the statement's.
 func (s *Step) Cascades() bool { return len(s.Targets) > 0 && len(s.Targets[0].Cascades()) > 0 }
 
-// Prepare follows MakePlan. It locks no row.
+// Prepare chooses the lock mode, collects the information that an undo will need, and schedules the schema checks. Call
+// it after MakePlan. It locks no rows.
 func (s *Step) Prepare(ctx context.Context) error {
 	s.recorder.Debit = s.debitMode(ctx)
 	if s.ChangesRows() && s.Strategy != plan.CheckThenRun {
@@ -117,7 +135,8 @@ func (s *Step) Prepare(ctx context.Context) error {
 			return err
 		}
 	}
-	if s.ChangesRows() || s.Strategy == plan.Direct { // a locking read depends on little but the key, and changes nothing
+	if s.ChangesRows() || s.Strategy == plan.Direct {
+		// A locking read needs no schema check, because it changes nothing and depends on little but the primary key.
 		for _, target := range s.Targets {
 			s.verify(target)
 		}
@@ -125,7 +144,8 @@ func (s *Step) Prepare(ctx context.Context) error {
 	return nil
 }
 
-// Run runs the strategy. For a change that may be undone, it adds the checks for triggers and for unknown foreign keys.
+// Run executes the statement with its strategy. If the change may have to be undone, Run also checks that no trigger or
+// unknown foreign key would defeat the rollback.
 func (s *Step) Run(ctx context.Context) (session.Result, error) {
 	s.Began = time.Now()
 	if !s.ChangesRows() || s.LocksOnly {
@@ -138,6 +158,8 @@ func (s *Step) Run(ctx context.Context) (session.Result, error) {
 	return result, s.Unseen.Check(ctx, s.Session)
 }
 
+// runStrategy first tries to run the statement in a single round trip. Otherwise it calls the function that implements
+// s.Strategy.
 func (s *Step) runStrategy(ctx context.Context) (session.Result, error) {
 	if result, err := inOneTrip(ctx, s); !errors.Is(err, errStepwise) {
 		return result, err
@@ -185,11 +207,13 @@ func (s *Step) runStrategy(ctx context.Context) (session.Result, error) {
 	return session.Result{}, fmt.Errorf("the executor lacks the strategy %q", s.Strategy)
 }
 
+// direct implements plan.Direct. It runs the statement unchanged, and records nothing.
 func direct(ctx context.Context, s *Step) (session.Result, error) {
 	return s.Session.Run(ctx, s.Request.Command(s.fetch))
 }
 
-// prepareUndo sees to it that phase two will find the undo record and the rows.
+// prepareUndo makes sure that phase two will be able to find the undo record and the rows. It checks the privileges on
+// undo_log, and saves the session's search path and relevant settings in the recorder.
 func (s *Step) prepareUndo(ctx context.Context) error {
 	err := s.Session.Source.UndoLog.CheckPrivileges(ctx, s.Session.Catalog())
 	s.recorder.Path = s.Session.Path()
@@ -202,7 +226,8 @@ func (s *Step) prepareUndo(ctx context.Context) error {
 	return err
 }
 
-// readSettings notes the settings that the undo of a change of the table will need.
+// readSettings saves the session settings that the table's policies and triggers read. A rollback needs the same
+// settings to undo a change of the table.
 func (s *Step) readSettings(ctx context.Context, table *schema.Table) (err error) {
 	if len(table.Settings) == 0 {
 		return nil

@@ -19,8 +19,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// withTriggerChecks runs the strategy of a change, and refuses the change if triggers or policies would keep a rollback
-// from undoing it. Where that can be foreseen, a savepoint lets the transaction go on after the refusal.
+// withTriggerChecks runs the strategy of a write. It then refuses the write if triggers or row-level security policies
+// would prevent a rollback from undoing it.
+//
+// If the plan already shows that risk, a savepoint is set first, so that the transaction can continue after a refusal.
 func withTriggerChecks(ctx context.Context, s *Step) (result session.Result, err error) {
 	var checkpoint *attempt.Checkpoint
 	if (s.FiresTriggers() || s.OneWay()) && !s.State.Single() {
@@ -43,13 +45,16 @@ func withTriggerChecks(ctx context.Context, s *Step) (result session.Result, err
 	case err == nil:
 		err = checkpoint.Release(ctx)
 	case plan.IsRefusal(err):
-		_ = checkpoint.Rewind(ctx) // or else Changed stays set
+		_ = checkpoint.Rewind(ctx) // If the rewind fails, Changed stays set, which fails the transaction.
 	}
 	return result, err
 }
 
-// needsTrial reports whether the undo of a change may fire a trigger or violate a policy. A hidden trigger gives itself
-// away by a column that has changed without being assigned.
+// needsTrial reports whether the undo of a change might fire a trigger or violate a policy, so that tryUndo must test
+// it.
+//
+// The user may lack the privilege to see a table's triggers. A column that changed although the statement did not
+// assign it is then taken as evidence of a hidden trigger.
 func needsTrial(s *Step, c rollback.Change) bool {
 	unexplained := func(name string) bool {
 		column, _ := c.Table.Column(name)
@@ -66,7 +71,9 @@ func needsTrial(s *Step, c rollback.Change) bool {
 	})
 }
 
-// tryUndo rolls the statement back as phase two would, and takes that back.
+// tryUndo tests whether the statement can be rolled back. It sets a savepoint, undoes the changes as phase two would,
+// and rolls back to the savepoint. If the undo fails, it returns a refusal that names the triggers or policies
+// responsible.
 func tryUndo(ctx context.Context, s *Step) error {
 	checkpoint, err := s.Mark(ctx, "qiao_trial")
 	if err != nil {
@@ -81,7 +88,7 @@ func tryUndo(ctx context.Context, s *Step) error {
 		return err
 	})
 	if s.dialect.Classify(failure).Is(dialect.Deadlock) {
-		_ = checkpoint.Rewind(ctx) // the server may have ended the transaction
+		_ = checkpoint.Rewind(ctx) // This may fail, because the server may have ended the transaction.
 		return failure
 	}
 	if err := checkpoint.Discard(ctx); err != nil {
@@ -114,15 +121,18 @@ func tryUndo(ctx context.Context, s *Step) error {
 		"if the trigger derives a column, fill that in for existing rows first; otherwise do its work in the program")
 }
 
-// forbidden reports whether a trial has failed because of row-level security.
+// forbidden reports whether a trial rollback failed with err because of row-level security.
 func forbidden(s *Step, err error) bool {
 	class := s.dialect.Classify(err)
-	// A row that SET NULL has moved out of sight is recorded as deleted, and then is in the way of its own undo.
+	// SET NULL can make a row invisible to the session. The row is then recorded as deleted, and the undo collides with
+	// it when it tries to insert it again.
 	lostSight := len(s.secured) > 0 && (class.Is(dialect.Duplicate) || errors.Is(err, rollback.ErrDirty))
 	return errors.Is(err, rollback.ErrHidden) || s.policiesMayForbid() && class.Is(dialect.Denied) || lostSight
 }
 
-// tryAsOwnRole repeats a trial with the data source's role, which may own the table, and records that for the rollback.
+// tryAsOwnRole repeats a trial rollback under the data source's own role, instead of the role that the application has
+// set. The data source's role may own the table, and so bypass its policies. The role is also stored in the changes, so
+// that the real rollback uses it.
 func tryAsOwnRole(ctx context.Context, s *Step, beforeTrial *attempt.Checkpoint) error {
 	if err := beforeTrial.Rewind(ctx); err != nil {
 		return err
@@ -140,7 +150,8 @@ func tryAsOwnRole(ctx context.Context, s *Step, beforeTrial *attempt.Checkpoint)
 	return err
 }
 
-// counting returns what the server has written during work, if the statement may fire hidden triggers.
+// counting calls work. If the statement may fire hidden triggers, it also returns the server's counts of the writes
+// made during the call.
 func (s *Step) counting(ctx context.Context, work func() error) (dialect.Writes, error) {
 	if !s.countsWrites {
 		return dialect.Writes{}, work()
@@ -152,7 +163,7 @@ func (s *Step) counting(ctx context.Context, work func() error) (dialect.Writes,
 	})
 }
 
-// recentRows counts the rows in the statement's images, and those of them that existed before.
+// recentRows returns the number of rows in the statement's images, and how many of them existed before the statement.
 func recentRows(s *Step) (all, existing int) {
 	for _, c := range s.Changes() {
 		all = all + max(len(c.Before.Rows), len(c.After.Rows))
@@ -161,8 +172,11 @@ func recentRows(s *Step) (all, existing int) {
 	return all, existing
 }
 
-// checkHiddenWrites blames surplus rows on a trigger only if one has run a statement that writes, and on a foreign key
-// only if one can have acted. Otherwise they are those of temporary tables.
+// checkHiddenWrites refuses the statement if the server counted more written rows than the images contain, because of a
+// trigger or foreign key that the user cannot see.
+//
+// The counters also include writes to temporary tables, which are harmless. So extra rows are attributed to a trigger
+// only if a trigger ran a writing statement, and to a foreign key only if a foreign key could have acted.
 func checkHiddenWrites(s *Step) error {
 	_, existing := recentRows(s)
 	cascades := s.caps.CountsCascades && existing > 0 && slices.ContainsFunc(s.Targets, func(t plan.Target) bool {
@@ -174,8 +188,9 @@ func checkHiddenWrites(s *Step) error {
 	return nil
 }
 
-// surelyWritten is the least that the server counts for the statement itself. It may leave out rows that keep their
-// values and those of cascades, and a trigger's rows must not pass for these.
+// surelyWritten returns the minimum number of written rows that the server counts for the statement itself. The server
+// may omit rows that kept their values, and rows changed by cascades. If these were included here, a trigger's writes
+// could be mistaken for them.
 func surelyWritten(s *Step) (n int) {
 	for _, c := range s.Changes() {
 		if !slices.ContainsFunc(s.Targets, func(t plan.Target) bool { return t.Table.Name == c.Table.Name }) {
@@ -191,6 +206,7 @@ func surelyWritten(s *Step) (n int) {
 	return n
 }
 
+// hiddenWrites returns the refusal for writes by a trigger or foreign key that the user cannot see.
 func hiddenWrites(s *Step) error {
 	name := s.Targets[0].Table.Name
 	return sqlparse.Refuse("table "+name+": a trigger or foreign key that this user cannot see changes rows that are not in the images",

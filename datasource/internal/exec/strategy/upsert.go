@@ -14,8 +14,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// upsert finds the rows that an INSERT has made or changed by the unique indexes, by the keys of those that conflicted,
-// and by the keys that the database generated.
+// upsert implements plan.Upsert, for an INSERT without RETURNING that updates, replaces or skips conflicting rows.
+//
+// It first searches the unique indexes for the conflicting rows, which form the before image. After the statement it
+// finds the after image in three ways: by the unique values of the INSERT's rows, by the primary keys of the
+// conflicting rows, and by the keys that the database generated.
 func upsert(ctx context.Context, s *Step) (session.Result, error) {
 	t := s.Targets[0]
 	old, err := lockConflicts(ctx, s)
@@ -45,11 +48,12 @@ func upsert(ctx context.Context, s *Step) (session.Result, error) {
 	if t.Statement.Conflict == sqlparse.Skip && out.count == 0 {
 		return out.Result, nil
 	}
-	if s.foreseen != nil { // findSkipped may have added to them
+	if s.foreseen != nil { // findSkipped may have added rows to s.foreseen while the statement ran.
 		old = *s.foreseen
 		s.Met = old.rows
 	}
-	if s.needsGuard() && len(old.found) == 0 && out.count == len(t.Statement.Rows) { // it was a plain INSERT
+	if s.needsGuard() && len(old.found) == 0 && out.count == len(t.Statement.Rows) {
+		// No row conflicted, so the statement acted as a plain INSERT.
 		if keys, generated, err := s.NewKeys(); err == nil && generated >= 0 && len(t.Table.PrimaryKey) == 1 {
 			after, err := readInserted(ctx, s, out, keys, generated, len(keys))
 			if err != nil {
@@ -67,7 +71,9 @@ func upsert(ctx context.Context, s *Step) (session.Result, error) {
 		return session.Result{}, err
 	}
 	now.rows.Rows = append(now.rows.Rows, rest.Rows...)
-	maps.Copy(now.found, old.found) // the statement may have changed the values by which they conflicted
+	// Conflicting rows count as found, because the statement may have changed the unique values by which they
+	// conflicted.
+	maps.Copy(now.found, old.found)
 	if st := t.Statement; st.Conflict != sqlparse.Skip && !st.Ignores && len(now.found)+len(unsearched) < len(st.Rows) {
 		return session.Result{}, keyUnknown(t.Table, "%d rows were inserted or changed, %d are found by their unique values", len(st.Rows), len(now.found))
 	}
@@ -81,12 +87,15 @@ func upsert(ctx context.Context, s *Step) (session.Result, error) {
 	return out.Result, phantoms.finish(ctx, s, old.rows, now.rows)
 }
 
-// checkUpsertCount compares the count with the images. A row that another transaction has inserted between the search
-// and the statement would be taken for a new one, and a rollback would delete it.
+// checkUpsertCount verifies that the images explain the server's count of affected rows. MySQL counts 1 for an inserted
+// row and 2 for an updated row.
+//
+// The check detects a phantom: a row that another transaction inserted between the search and the statement. AT would
+// mistake that row for one that the statement inserted, and a rollback would delete it.
 func checkUpsertCount(ctx context.Context, s *Step, n tally, count int) error {
 	st := s.Targets[0].Statement
 	if !s.caps.RowLocks && st.Conflict != sqlparse.Skip {
-		return nil // nobody else writes meanwhile
+		return nil // the database has only one writer at a time
 	}
 	var found bool
 	if st.Conflict == sqlparse.Change {
@@ -95,7 +104,8 @@ func checkUpsertCount(ctx context.Context, s *Step, n tally, count int) error {
 		if err != nil && !s.Session.Source.TrialImpossible(err) {
 			return err
 		}
-		if (found || err != nil) && n.made > 0 { // such a row, if it stays as it is, may count as a new one
+		if (found || err != nil) && n.made > 0 {
+			// With clientFoundRows, a phantom that the statement leaves unchanged counts as 1, just like a new row.
 			if err := s.refusePhantoms(ctx, "an INSERT that updates rows, with clientFoundRows",
 				"use REPEATABLE READ, or a connection without clientFoundRows"); err != nil {
 				return err
@@ -106,14 +116,17 @@ func checkUpsertCount(ctx context.Context, s *Step, n tally, count int) error {
 	unchanged := n.before - n.changed
 	switch {
 	case len(st.Rows) > 1 && slices.ContainsFunc(s.Conflicts, func(c plan.Conflict) bool { return c.Inexact != nil }):
-		return nil // the count proves nothing, but lockConflicts has excluded phantoms
+		return nil // The count proves nothing here, but lockConflicts has already ruled out phantoms.
 	case st.Conflict == sqlparse.Skip:
-	case st.Conflict == sqlparse.Replace && n.after >= len(st.Rows): // a replaced row counts twice, unless it is the same
+	case st.Conflict == sqlparse.Replace && n.after >= len(st.Rows):
+		// A replaced row counts twice, unless the new row is identical.
 		due = min(count, len(st.Rows)+n.before)
 	case st.Conflict == sqlparse.Replace, n.made+n.before < len(st.Rows), unchanged > 0 && count > due+unchanged:
-		return refuseUncounted(ctx, s) // its own rows conflict with each other, or with the same one
+		// The INSERT's rows conflict with each other, or several conflict with the same existing row.
+		return refuseUncounted(ctx, s)
 	case unchanged > 0 && count > due:
-		// An unchanged row may count too: with clientFoundRows, and where a column with another default gets NULL again.
+		// An unchanged row can be counted too. That happens with clientFoundRows, and when NULL is assigned again to a
+		// column whose default is not NULL.
 		if found || n.made == 0 && st.Selected == nil {
 			return nil
 		}
@@ -127,12 +140,16 @@ func checkUpsertCount(ctx context.Context, s *Step, n tally, count int) error {
 	return nil
 }
 
-// refuseUncounted refuses an upsert whose count cannot reveal a phantom, if there can be any.
+// refuseUncounted refuses an upsert whose count of affected rows cannot reveal a phantom. It returns nil if phantoms
+// are impossible anyway.
 func refuseUncounted(ctx context.Context, s *Step) error {
 	return s.refusePhantoms(ctx, "an INSERT that changes, replaces or skips rows, with RETURNING or with equal rows of its own,",
 		"leave RETURNING and the equal rows out, or use REPEATABLE READ")
 }
 
+// upsertReturning implements plan.UpsertReturning. It searches for the conflicting rows before the statement, and
+// learns from RETURNING which rows were inserted or changed. If the searches may miss a conflict, it switches to the
+// plan's Fallback, if there is one.
 func upsertReturning(ctx context.Context, s *Step) (session.Result, error) {
 	if err := refuseUncounted(ctx, s); err != nil {
 		return session.Result{}, err
@@ -175,14 +192,16 @@ func upsertReturning(ctx context.Context, s *Step) (session.Result, error) {
 	return withInsertID(ctx, s, r.outcome)
 }
 
-// upserted is what an upsert with RETURNING has done.
+// upserted holds the result of an upsert with RETURNING.
 type upserted struct {
 	outcome
+	// returned holds the rows that the statement returned, and after holds the after image.
 	returned, after image.Image
-	// updated counts the returned rows that the server says were there before.
+	// updated is the number of returned rows that existed before, according to the server.
 	updated int
 }
 
+// upsertReturningImages runs an upsert on a server that returns whole images.
 func upsertReturningImages(ctx context.Context, s *Step, b before) (r upserted, err error) {
 	r.outcome, r.returned, err = runReturningImages(ctx, s, &b)
 	if err != nil {
@@ -197,7 +216,7 @@ func upsertReturningImages(ctx context.Context, s *Step, b before) (r upserted, 
 	return r, err
 }
 
-// countUpdated counts the returned rows whose RowOrigin says that they were there before.
+// countUpdated counts the returned rows that existed before the statement, according to their last RowOrigin column.
 func countUpdated(rows [][]any) (n int) {
 	for _, row := range rows {
 		if dialect.Text(row[len(row)-1]) != "0" {
@@ -207,13 +226,15 @@ func countUpdated(rows [][]any) (n int) {
 	return n
 }
 
+// upsertReturningKeys runs an upsert that returns primary keys, and reads the after image by these keys.
 func upsertReturningKeys(ctx context.Context, s *Step, b before) (r upserted, err error) {
 	out, rows, err := runReturningKeys(ctx, s)
 	if err != nil {
 		return r, err
 	}
 	r = upserted{outcome: out, returned: rows[0], after: rows[0]}
-	if b.Statement.Conflict == sqlparse.Replace { // some of those found may still be there
+	if b.Statement.Conflict == sqlparse.Replace {
+		// Some rows of the before image may not have been replaced, so read them too.
 		r.after.Rows = slices.Concat(r.after.Rows, b.rows.Rows)
 	}
 	r.after, err = readAfter(ctx, s, b.Table, r.after)

@@ -19,9 +19,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// guardUpsert runs the strategy of an upsert without locking reads of missing rows. In InnoDB these lock a gap, and two
-// transactions that then insert there deadlock. So it locks only the rows that seem to exist, and has the statement fail
-// if it meets another. The statement then runs again, after a full search.
+// guardUpsert runs an upsert strategy while avoiding locking reads of rows that do not exist. In InnoDB those reads
+// lock a gap, and two transactions that then insert into the same gap deadlock.
+//
+// It locks only the conflicting rows that seem to exist, called the foreseen rows. It then adds a guard to the
+// statement: an assignment in ON DUPLICATE KEY UPDATE that raises an error on any other row. If the guard fails the
+// statement, guardUpsert runs all searches with locks, and runs the statement again.
 func guardUpsert(ctx context.Context, s *Step, run strategy) (session.Result, error) {
 	if !s.guardable() {
 		return run(ctx, s)
@@ -33,7 +36,9 @@ func guardUpsert(ctx context.Context, s *Step, run strategy) (session.Result, er
 		if err != nil {
 			return session.Result{}, err
 		}
-		if len(old.rows.Rows) <= locked { // there is another reason, such as equal rows of its own
+		if len(old.rows.Rows) <= locked {
+			// The search found no new rows, so the guard failed for another reason, such as duplicates among the
+			// INSERT's own rows. Run without the guard.
 			return run(ctx, s)
 		}
 		text := s.Request.SQL
@@ -51,22 +56,26 @@ func guardUpsert(ctx context.Context, s *Step, run strategy) (session.Result, er
 		if err := s.Rerun(ctx, retry.UnforeseenRow, err, nil); err != nil {
 			return session.Result{}, err
 		}
-		if s.Statement.Conflict == sqlparse.Skip { // it has shared locks on the skipped rows, and raising them could deadlock
+		if s.Statement.Conflict == sqlparse.Skip {
+			// The INSERT holds shared locks on the rows that it skipped, and upgrading them could deadlock.
 			lock = s.dialect.(dialect.UpsertGuard).ForShare()
 		}
 	}
 }
 
-// withExistingIDs returns the text for a further attempt, in which rows that meet a locked row have its AUTO_INCREMENT
-// key. Otherwise InnoDB would first insert them at the end of the primary key again. MySQL has left the failed attempt
-// a gap lock there, so two such statements would deadlock.
+// withExistingIDs returns the SQL for a repeated run of the upsert. Each row that conflicts with a locked row is given
+// that row's AUTO_INCREMENT key. If that rewrite is not safe, the SQL is returned unchanged.
+//
+// Without the key, InnoDB would again first insert the row at the end of the primary key index. In MySQL the failed run
+// has left a gap lock there, so two concurrent upserts would deadlock.
 func withExistingIDs(s *Step, old conflicts) string {
 	column, replaceable := s.ReplaceableID()
 	ids, unambiguous := old.idsByRow(column)
 	if !replaceable || !unambiguous {
 		return s.Request.SQL
 	}
-	st, err := s.dialect.Parse(s.Request.SQL, s.Session.QuoteMode()) // the text may have computed values by now
+	// Parse again, because evaluate may have put computed values into the text.
+	st, err := s.dialect.Parse(s.Request.SQL, s.Session.QuoteMode())
 	if err != nil {
 		return s.Request.SQL
 	}
@@ -77,8 +86,9 @@ func withExistingIDs(s *Step, old conflicts) string {
 	return text
 }
 
-// idsByRow returns an integer key of the row that each of the statement's own rows meets. It reports false unless they
-// match one to one, since the order of indexes and rows then decides what is updated.
+// idsByRow maps the position of each conflicting INSERT row to the integer key in column of the existing row that it
+// conflicts with. It returns false unless the mapping is one to one. In other cases, the order of the indexes and rows
+// decides which row is updated.
 func (c conflicts) idsByRow(column string) (map[int]int64, bool) {
 	ids := map[int]int64{}
 	for row, met := range c.met {
@@ -94,17 +104,20 @@ func (c conflicts) idsByRow(column string) (map[int]int64, bool) {
 	return ids, len(ids) > 0 && len(ids) == len(c.rows.Rows)
 }
 
+// guardable reports whether the dialect, the statement and the table all allow a guard.
 func (s *Step) guardable() bool {
 	guard, ok := s.dialect.(dialect.UpsertGuard)
 	return ok && s.Guardable() && guard.CanGuard(s.Targets[0].Table)
 }
 
-// likelyConflicts returns the searches that will probably find a row. It is only a hint.
+// likelyConflicts returns the searches that will probably find a row, judging by a read without locks. The result is
+// only a hint, and correctness does not depend on it.
 func likelyConflicts(ctx context.Context, s *Step) (likely []plan.Conflict) {
-	if s.Session.Isolation() == sql.LevelReadCommitted { // which locks no gaps
+	if s.Session.Isolation() == sql.LevelReadCommitted { // READ COMMITTED locks no gaps, so all searches are safe.
 		return s.Conflicts
 	}
-	own := latestRows(s.Journal, s.Targets[0].Table.FullName()) // another connection does not see them
+	// The side connection that ReadUnlocked uses cannot see this transaction's own writes.
+	own := latestRows(s.Journal, s.Targets[0].Table.FullName())
 	for chunk := range slices.Chunk(s.Conflicts, SearchesPerQuery) {
 		committed, _ := s.Session.ReadUnlocked(ctx, conflictQuery(s, chunk, "1", ""))
 		for i, search := range chunk {
@@ -114,14 +127,15 @@ func likelyConflicts(ctx context.Context, s *Step) (likely []plan.Conflict) {
 			}
 		}
 	}
-	if s.Statement.Conflict == sqlparse.Replace { // it meets rows in every index
+	if s.Statement.Conflict == sqlparse.Replace {
+		// REPLACE deletes the conflicting rows of every index, so all searches matter.
 		return likely
 	}
 	return preferPrimary(likely)
 }
 
-// preferPrimary drops the other searches of rows that have one in the primary key. In other indexes, MariaDB also locks
-// the gap before a row that it finds.
+// preferPrimary keeps only the primary key search for each INSERT row that has one. In secondary indexes, MariaDB also
+// locks the gap before a row that it finds.
 func preferPrimary(searches []plan.Conflict) []plan.Conflict {
 	byKey := map[int]bool{}
 	for _, c := range searches {
@@ -130,7 +144,7 @@ func preferPrimary(searches []plan.Conflict) []plan.Conflict {
 	return slices.DeleteFunc(slices.Clone(searches), func(c plan.Conflict) bool { return byKey[c.Row] && !c.Primary })
 }
 
-// latestRows returns a bounded number of the rows that the transaction has written to a table.
+// latestRows returns up to 200 of the rows that the transaction has most recently written to a table.
 func latestRows(j *journal.Journal, table string) (rows []image.Row) {
 	const most = 200
 	changes := j.Changes()
@@ -142,10 +156,12 @@ func latestRows(j *journal.Journal, table string) (rows []image.Row) {
 	return rows
 }
 
-// needsGuard reports whether the statement could meet rows beside the foreseen ones.
+// needsGuard reports whether the statement runs under guardUpsert, and could conflict with rows other than the foreseen
+// rows.
 func (s *Step) needsGuard() bool { return s.foreseen != nil && len(s.foreseen.hits) < len(s.Conflicts) }
 
-// sendGuarded sends an upsert that either meets only the foreseen rows, or ends with retry.UnforeseenRow and has changed nothing.
+// sendGuarded sends an upsert with its guard. If the statement conflicts with a row that was not foreseen, it changes
+// nothing, and sendGuarded returns retry.UnforeseenRow.
 func sendGuarded(ctx context.Context, s *Step, cmd session.Command) (outcome, error) {
 	st := s.Statement
 	table := s.Targets[0].Table
@@ -167,7 +183,9 @@ func sendGuarded(ctx context.Context, s *Step, cmd session.Command) (outcome, er
 		cmd.Rebuilt = true
 	}
 	out, err := s.sendAsIs(ctx, cmd)
-	// The server may also reject the guard itself, as for lack of a privilege. Any error of the application's comes again.
+	// The server may also reject the guard itself, for example because a privilege is missing. So treat every error
+	// that the guard could cause as an unforeseen row. An error in the application's own statement will occur again in
+	// the next run.
 	if class := s.dialect.Classify(err); class.Is(dialect.StatementOnly) && class.Is(dialect.NotCommitted) &&
 		!class.Is(dialect.Constraint) && !class.Is(dialect.Deadlock) {
 		err = retry.UnforeseenRow
@@ -175,8 +193,12 @@ func sendGuarded(ctx context.Context, s *Step, cmd session.Command) (outcome, er
 	return out, err
 }
 
-// sendSkipping needs no guard in the text. The inserted rows are known if they are returned, or are none, or are all
-// that had no conflict.
+// sendSkipping sends an INSERT that skips conflicting rows, such as INSERT IGNORE. It needs no guard in its text,
+// because it cannot change existing rows.
+//
+// AT only has to know which rows were inserted. That is clear if the statement returns them, inserts none, or inserts
+// every row without a foreseen conflict. Otherwise sendSkipping tries findSkipped, and as a last resort rolls the
+// statement back.
 func sendSkipping(ctx context.Context, s *Step, cmd session.Command) (outcome, error) {
 	expected := len(s.Statement.Rows) - len(s.foreseen.found)
 	if expected <= 1 || s.Strategy == plan.UpsertReturning {
@@ -190,7 +212,8 @@ func sendSkipping(ctx context.Context, s *Step, cmd session.Command) (outcome, e
 	if err != nil || out.count == 0 || out.count == expected {
 		return out, err
 	}
-	// A rewind leaves gap locks where the new rows were, on which the next attempts of two such statements deadlock.
+	// Avoid a rollback if possible. It leaves gap locks where the new rows were, and the next runs of two concurrent
+	// statements would deadlock on them.
 	if explained, err := findSkipped(ctx, s, len(s.Statement.Rows)-out.count); explained || err != nil {
 		return out, err
 	}
@@ -200,11 +223,12 @@ func sendSkipping(ctx context.Context, s *Step, cmd session.Command) (outcome, e
 	return outcome{}, retry.UnforeseenRow
 }
 
-// findSkipped follows an INSERT that has skipped more rows than foreseen. It adds the rows that they have met to the foreseen
-// ones, and reports whether these explain all skipped rows.
+// findSkipped is called after an INSERT has skipped more rows than foreseen. It looks for the existing rows that caused
+// the skips. If they explain all skipped rows, it stores them in s.foreseen and returns true.
 //
-// Another connection tells the two kinds of row apart: it sees those that the statement has met and locked, but not those
-// that it has inserted. That fails if the transaction has freed a value, because the committed row then still has it.
+// It uses a second connection to distinguish existing rows from new rows. That connection sees the committed rows that
+// the statement conflicted with and locked, but not the rows that the statement inserted. This does not work if the
+// transaction has freed a unique value by an earlier UPDATE or DELETE, because the committed row still has that value.
 func findSkipped(ctx context.Context, s *Step, skipped int) (bool, error) {
 	table := s.Targets[0].Table
 	mayHaveFreed := func(c rollback.Change) bool {
@@ -238,16 +262,17 @@ func findSkipped(ctx context.Context, s *Step, skipped int) (bool, error) {
 	return true, nil
 }
 
-// findUpserted is findConflicts after the statement. If that was guarded, one search for each of its rows is enough, and
-// the others might lock gaps.
+// findUpserted searches for the rows of an upsert after it has run. For a guarded statement it tries only one search
+// per INSERT row at first. That is normally enough, and the other searches might lock gaps.
 func findUpserted(ctx context.Context, s *Step) (conflicts, error) {
 	if !s.needsGuard() {
 		return findConflicts(ctx, s, s.Conflicts)
 	}
 	old := s.foreseen
 	all := slices.DeleteFunc(slices.Clone(s.Conflicts), func(c plan.Conflict) bool { return old.found[c.Row] })
-	// The duplicate check of an INSERT IGNORE has share-locked the deleted index entries with its values and beside them.
-	// Two statements that upgraded these locks would deadlock, and the new rows are locked anyway.
+	// Use shared locks after an INSERT IGNORE. Its duplicate check already holds shared locks on deleted index entries
+	// with the same values, and on their neighbors. Two statements that both upgraded these locks would deadlock. The
+	// new rows are locked exclusively anyway.
 	lock := s.dialect.(dialect.UpsertGuard).ForShare()
 	if s.Statement.Conflict != sqlparse.Skip {
 		all = append(all, old.hits...)
@@ -259,5 +284,6 @@ func findUpserted(ctx context.Context, s *Step) (conflicts, error) {
 	if err != nil || len(now.found) == len(first) || len(first) == len(all) {
 		return now, err
 	}
-	return searchConflicts(ctx, s, all, lock) // the server has stored a value in another form
+	// A row was not found, because the server stored a value in a different form. Try all indexes.
+	return searchConflicts(ctx, s, all, lock)
 }

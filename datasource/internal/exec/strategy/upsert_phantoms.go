@@ -14,19 +14,24 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// phantomCheck proves that an unguarded upsert has not taken another session's row for a new one, which a rollback would
-// delete. Without gap locks such a row can appear after the search, and MySQL's count can hide it: a replaced row that
-// stays the same counts once, and an unchanged and a changed one count as two new ones.
+// phantomCheck verifies that an unguarded upsert has not met a phantom. A phantom is a row that another session inserts
+// between AT's search and the statement, which is possible at isolation levels without gap locks. AT would mistake it
+// for a row that the statement inserted, and a rollback would delete it.
 //
-// In either case the session has updated or deleted more rows than the images explain. Triggers and temporary tables have
-// the same effect, so a second connection then decides. Without an answer from it, the statement fails.
+// MySQL's count of affected rows does not always reveal a phantom. A row that is replaced by an identical row counts as
+// 1, like a new row. One unchanged row (0) and one updated row (2) count the same as two new rows.
+//
+// In both cases the session's write counters show more updated or deleted rows than the images explain. Triggers and
+// temporary tables can raise these counters too, so a second connection then checks whether any of the supposedly new
+// rows is already committed. If that check is not possible, the statement fails.
 type phantomCheck struct {
 	needed bool
-	// start is what the session had written before the statement, or nil if the server does not say.
+	// start holds the session's write counters before the statement. It is nil if the server does not report them.
 	start *dialect.Writes
 }
 
-// startPhantomCheck must come between the search that has found old and the statement.
+// startPhantomCheck decides whether the upsert needs a phantomCheck, and if so reads the write counters. Call it after
+// the search that found old, and before the statement.
 func startPhantomCheck(ctx context.Context, s *Step, old conflicts) (phantomCheck, error) {
 	allLocked := len(old.hits) == len(s.Conflicts)
 	if !s.caps.ScanLocks || s.LocksOnly || s.Targets[0].Statement.Conflict == sqlparse.Skip || allLocked {
@@ -39,7 +44,7 @@ func startPhantomCheck(ctx context.Context, s *Step, old conflicts) (phantomChec
 	return phantomCheck{needed: true, start: start}, err
 }
 
-// sessionWrites returns nil if the server refuses to say.
+// sessionWrites returns the session's write counters, or nil if the server rejects the query for them.
 func sessionWrites(ctx context.Context, s *Step) (*dialect.Writes, error) {
 	written, err := s.dialect.(dialect.WriteCounter).Written(ctx, s.Session)
 	if s.dialect.Classify(err).Is(dialect.StatementOnly) {
@@ -48,7 +53,8 @@ func sessionWrites(ctx context.Context, s *Step) (*dialect.Writes, error) {
 	return &written, err
 }
 
-// finish follows the check of the statement's count, and the recording of its images.
+// finish returns an error if the upsert may have met a phantom. Call it after the images have been recorded and the
+// count of affected rows has been checked.
 func (c phantomCheck) finish(ctx context.Context, s *Step, before, after image.Image) error {
 	if !c.needed {
 		return nil
@@ -68,7 +74,7 @@ func (c phantomCheck) finish(ctx context.Context, s *Step, before, after image.I
 	}
 	if c.start != nil && end != nil {
 		written := end.Plus(-1, *c.start)
-		counts := written.Inserted >= len(d.made.Rows) // a server that imitates MySQL may count nothing
+		counts := written.Inserted >= len(d.made.Rows) // A server that only imitates MySQL may leave its counters at zero.
 		if counts && written.Rows-written.Inserted <= explained {
 			return nil
 		}
@@ -76,7 +82,8 @@ func (c phantomCheck) finish(ctx context.Context, s *Step, before, after image.I
 	return checkUncommitted(ctx, s, d.made)
 }
 
-// checkUncommitted fails unless another connection shows that none of the rows is committed.
+// checkUncommitted verifies on another connection that none of the supposedly new rows in made is committed. It also
+// fails if that connection cannot run the query.
 func checkUncommitted(ctx context.Context, s *Step, made image.Image) error {
 	table := s.Targets[0].Table
 	keys, err := rowread.Keys(table, made)
@@ -84,11 +91,12 @@ func checkUncommitted(ctx context.Context, s *Step, made image.Image) error {
 		return err
 	}
 	foreign, err := committedRows(ctx, s, keys)
-	if err != nil { // it is not wrapped, since it would pass for an error of the transaction's own connection
+	if err != nil { // Do not wrap err, because callers would mistake it for an error of the transaction's own connection.
 		return fmt.Errorf("%w: %w", rm.ErrLockConflict, journal.RowsMoved(table, "another session may have inserted some of its rows, "+
 			"and a second connection could not tell (%v); try the transaction again, or use REPEATABLE READ", err))
 	}
-	for _, e := range s.Journal.Changes() { // other sessions still see what this transaction has deleted
+	for _, e := range s.Journal.Changes() {
+		// Other sessions still see rows that this transaction has deleted, and these are not phantoms.
 		if err == nil && len(foreign.Rows) > 0 && e.Before.Table == table.FullName() {
 			foreign, err = without(table, foreign, e.Before)
 		}
@@ -99,7 +107,8 @@ func checkUncommitted(ctx context.Context, s *Step, made image.Image) error {
 	return err
 }
 
-// committedRows returns the rows with these keys that another connection sees, with their key columns only.
+// committedRows looks up primary keys on a side connection, outside the transaction, and returns the key columns of the
+// rows that it finds.
 func committedRows(ctx context.Context, s *Step, keys [][]any) (found image.Image, err error) {
 	d := s.dialect
 	table := s.Targets[0].Table
@@ -119,15 +128,17 @@ func committedRows(ctx context.Context, s *Step, keys [][]any) (found image.Imag
 	return found, err
 }
 
-// phantomLevel names the isolation level if others can insert rows that a locking read has not found.
+// phantomLevel returns the name of the isolation level if it allows phantoms: rows that other transactions insert after
+// a locking read has not found them. It returns "" if phantoms cannot affect the statement.
 func (s *Step) phantomLevel(ctx context.Context) (string, error) {
-	if s.foreseen != nil { // the statement would not touch them
+	if s.foreseen != nil { // A guarded upsert cannot change a phantom.
 		return "", nil
 	}
 	return s.Session.PhantomLevel(ctx)
 }
 
-// refusePhantoms refuses what is safe only without them.
+// refusePhantoms refuses the statement if the isolation level allows phantoms. Its string arguments go into the error
+// message: a description of the statement, and a workaround.
 func (s *Step) refusePhantoms(ctx context.Context, what, remedy string) error {
 	level, err := s.phantomLevel(ctx)
 	if err != nil || level == "" {

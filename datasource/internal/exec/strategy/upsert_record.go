@@ -11,15 +11,18 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// tally counts the rows of an upsert's images: all before and after it, and those that it changed and made.
+// tally holds the row counts of an upsert: the sizes of its before and after images, and the numbers of rows that it
+// updated (changed) and inserted (made).
 type tally struct{ before, after, changed, made int }
 
-// difference sorts the rows of two images by what has become of them.
+// difference classifies the rows of a before image and an after image by how they changed.
 type difference struct {
-	// was and is are the same rows, whose values differ.
+	// gone holds the deleted rows, made the inserted rows, and same the unchanged rows. was and is hold the old and the
+	// new values of the updated rows, in the same order.
 	gone, made, was, is, same image.Image
 }
 
+// compare matches the rows of two images by primary key, and returns their difference.
 func compare(table *schema.Table, before, after image.Image) (d difference, err error) {
 	var kept image.Image
 	kept, d.made, err = image.Split(table, after, before)
@@ -38,8 +41,8 @@ func compare(table *schema.Table, before, after image.Image) (d difference, err 
 	return d, err
 }
 
-// recordUpsert records an upsert as deletions, updates and insertions. Rows among assigned are locked even if they have
-// stayed as they were.
+// recordUpsert records an upsert as separate deletes, updates and inserts. Unchanged rows are recorded too if they are
+// in assigned, so that they get global locks.
 func recordUpsert(ctx context.Context, s *Step, before, after, assigned image.Image) (n tally, err error) {
 	table := s.Targets[0].Table
 	st := s.Targets[0].Statement
@@ -61,7 +64,9 @@ func recordUpsert(ctx context.Context, s *Step, before, after, assigned image.Im
 	case sqlparse.Replace:
 		err = sortReplaced(ctx, s, table, before, &d)
 	default:
-		// Rows that seem gone have their keys spelled otherwise, which no UPDATE gives back. They count as replaced.
+		// A row that seems to be gone now has its key in a different spelling, such as 'A' for 'a'. An UPDATE would not
+		// restore the old spelling, so the row is recorded as deleted and inserted. For the tally it is one updated
+		// row.
 		n.changed = len(d.is.Rows) + len(d.gone.Rows)
 		n.made = n.made - len(d.gone.Rows)
 		if len(d.gone.Rows) > 0 && len(table.References) > 0 && s.caps.ReturnsImages {
@@ -69,14 +74,16 @@ func recordUpsert(ctx context.Context, s *Step, before, after, assigned image.Im
 				plan.ErrPrimaryKeyChanged, table.Name)
 		}
 		if !slices.ContainsFunc(st.SetTo, func(v sqlparse.Value) bool { return v.Kind != sqlparse.ValueSame }) {
-			assigned = none // "id = id" is an idiom for skipping
+			assigned = none // ON DUPLICATE KEY UPDATE id = id is an idiom for skipping conflicting rows.
 		}
 	}
 	if err == nil {
 		d.same, _, err = image.Split(table, d.same, assigned)
 	}
 	changes := [][2]image.Image{{d.same, d.same}, {d.gone, none}, {d.was, d.is}, {none, d.made}}
-	if cascadesToItself(table) { // a rollback, which begins at the end, must delete no row that a changed one refers to
+	if cascadesToItself(table) {
+		// Record the inserts before the updates. A rollback runs in reverse order, and must not delete a new row while
+		// an updated row still refers to it.
 		slices.Reverse(changes[2:])
 	}
 	for i := 0; i < len(changes) && err == nil; i++ {
@@ -85,7 +92,8 @@ func recordUpsert(ctx context.Context, s *Step, before, after, assigned image.Im
 	return n, err
 }
 
-// withMissed adds the conflicting rows that after lacks, as they have lost the values by which they were found.
+// withMissed returns after plus the conflicting rows that it lacks, read by primary key. The searches miss these rows
+// if the statement changed the unique values by which they were found.
 func withMissed(ctx context.Context, s *Step, table *schema.Table, before, after image.Image) (image.Image, error) {
 	missed, err := without(table, before, after)
 	if err != nil {
@@ -99,7 +107,9 @@ func withMissed(ctx context.Context, s *Step, table *schema.Table, before, after
 	return after, err
 }
 
-// sortReplaced records replaced rows as deleted and inserted, unless rows may refer to them and an UPDATE can undo it.
+// sortReplaced decides how to record the rows that a REPLACE has overwritten under the same primary key, and adjusts d.
+// They normally count as deleted and inserted. They remain updates if foreign keys refer to the table and an UPDATE can
+// undo the change.
 func sortReplaced(ctx context.Context, s *Step, table *schema.Table, before image.Image, d *difference) error {
 	swaps := maySwap(table, d.was, d.is)
 	if s.caps.ReplaceKeepsReferences && (swaps || len(d.gone.Rows) > 0) {
@@ -123,8 +133,8 @@ func sortReplaced(ctx context.Context, s *Step, table *schema.Table, before imag
 	return nil
 }
 
-// inheritsReferences reports whether rows that referred to a deleted row refer to the new values of a replaced one. An
-// UPDATE of that one would change them too.
+// inheritsReferences reports whether rows that referred to a deleted row now refer to the new values of a replaced row.
+// If a rollback restored the replaced row with an UPDATE, the foreign key would change these referring rows too.
 func inheritsReferences(ctx context.Context, s *Step, table *schema.Table, d difference) (bool, error) {
 	if len(d.gone.Rows) == 0 {
 		return false, nil
@@ -136,7 +146,8 @@ func inheritsReferences(ctx context.Context, s *Step, table *schema.Table, d dif
 	return len(keys) > 0, err
 }
 
-// maySwap reports whether several rows got other unique values: those of each other, perhaps, which no UPDATE could give back.
+// maySwap reports whether more than one row got a new value in a unique column. The rows may then have swapped their
+// values, which UPDATEs could not undo without violating the index.
 func maySwap(table *schema.Table, was, is image.Image) bool {
 	moved := 0
 	for i, row := range was.Rows {
@@ -150,7 +161,7 @@ func maySwap(table *schema.Table, was, is image.Image) bool {
 	return moved > 1
 }
 
-// cascadesToItself reports whether rows of a table refer to others of it by their primary key, and are deleted or changed when those are deleted.
+// cascadesToItself reports whether the table has a foreign key to its own primary key with an ON DELETE action.
 func cascadesToItself(table *schema.Table) bool {
 	return slices.ContainsFunc(table.References, func(k schema.Reference) bool {
 		return k.OnDelete != schema.NoAction && k.Table == table.Name && (k.Schema == "" || k.Schema == table.Schema) &&

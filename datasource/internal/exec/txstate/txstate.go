@@ -1,72 +1,80 @@
-// Package txstate has the state of a local transaction, and all of its transitions.
+// Package txstate holds the state of a local (database) transaction in AT mode, and defines all of its transitions.
+//
+// The executor in package exec keeps one [State] per transaction. It uses the state to decide whether the transaction
+// can commit, and how a failed statement can be retried. The package does no I/O.
 package txstate
 
 import "github.com/qiao-tx/qiao/internal/inflight"
 
-// Scope says how work is protected. The zero value stands for work that goes to the driver as it is.
+// Scope describes how AT protects database work: as part of a global transaction, or only by respecting global locks.
+// The zero value means no protection, so statements go to the driver unchanged.
 type Scope struct {
-	// XID is the global transaction whose rollback undoes the work.
+	// XID identifies the global transaction whose rollback undoes the work.
 	XID string
-	// Caller is the function or handler whose receipt covers the work. It may be nil.
+	// Caller is the initiator's function or the request handler on whose behalf the work runs. Its receipt, which lists
+	// the work that the commit expects, covers this work. Caller may be nil.
 	Caller *inflight.Scope
-	// LocksOnly marks work outside of global transactions that respects their locks. It takes images too, but makes no
-	// branch: before it commits, it asks whether its rows are free. No branch can register them in between, because it
-	// would have to change them first.
+	// LocksOnly marks work that runs outside of global transactions but respects their locks. It takes images too, but
+	// registers no branch. Instead, it asks the coordinator before it commits whether its rows are free. No branch can
+	// register these rows between that check and the commit, because the branch would first have to change them, and
+	// they are locked in the database.
 	LocksOnly bool
-	// Timeout limits the waits for global locks of protected work. It may be nil.
+	// Timeout limits how long protected work waits for global locks. It may be nil.
 	Timeout *inflight.CallerTimeout
 }
 
 // Protected reports whether statements must go through the executor.
 func (s Scope) Protected() bool { return s != Scope{} }
 
-// Kind says who has begun a transaction.
+// Kind distinguishes the application's own transactions from the transactions that AT begins for autocommit calls.
 type Kind uint8
 
 const (
-	// Explicit is a transaction of the application.
+	// Explicit is a transaction that the application has begun.
 	Explicit Kind = iota
-	// AutocommitCall is one of AT around a call, which may have several statements.
+	// AutocommitCall is a transaction that AT begins around one call, which may contain several statements.
 	AutocommitCall
-	// AutocommitStatement is one of AT around a single statement.
+	// AutocommitStatement is a transaction that AT begins around a single statement.
 	AutocommitStatement
-	// AutocommitQuery is that for a query which needs no transaction in the database.
+	// AutocommitQuery is a single query that needs no transaction in the database. AT sends no BEGIN for it.
 	AutocommitQuery
 )
 
-// progress is what the application has seen of a transaction.
+// progress records whether the application depends on the database's current transaction.
 type progress uint8
 
 const (
-	// fresh: nothing, so it can be rolled back and begun again unnoticed.
+	// fresh means that the application has seen no result yet. AT can roll the transaction back and begin it again
+	// without being noticed.
 	fresh progress = iota
-	// used: it has answered a statement, or depends on one before it.
+	// used means that the transaction has returned a statement's result, or depends on a statement before it, such as
+	// SET TRANSACTION.
 	used
 )
 
-// health is what a transaction can still do.
+// health records whether a transaction has failed, and how it can recover.
 type health uint8
 
 const (
 	healthy health = iota
-	// aborted: it can roll back, or go on from a savepoint.
+	// aborted means that the transaction can roll back, or continue after a rollback to a savepoint.
 	aborted
-	// doomed: it can only roll back.
+	// doomed means that the transaction can only roll back completely.
 	doomed
 )
 
-// State is that of one transaction. Progress and health are independent: a fresh transaction recovers from any failure
-// by a restart.
+// State is the state of one local transaction. Its progress and its health are independent: a fresh transaction can
+// recover from any failure by a restart.
 type State struct {
 	scope    Scope
 	kind     Kind
 	progress progress
 	health   health
-	// cause is the first error that has taken it out of health.
+	// cause is the first error that made the transaction fail. It is nil while the transaction is healthy.
 	cause error
 }
 
-// View is a State for those who must not change it.
+// View is the read-only interface of a State.
 type View interface {
 	Scope() Scope
 	Implicit() bool
@@ -85,10 +93,10 @@ func (s *State) Scope() Scope { return s.scope }
 // Implicit reports whether AT has begun the transaction for an autocommit call.
 func (s *State) Implicit() bool { return s.kind != Explicit }
 
-// Single reports whether that call is one statement.
+// Single reports whether the transaction covers exactly one autocommit statement or query.
 func (s *State) Single() bool { return s.kind == AutocommitStatement || s.Bare() }
 
-// Bare reports whether the database has no transaction for it.
+// Bare reports whether the work runs without a transaction in the database. See AutocommitQuery.
 func (s *State) Bare() bool { return s.kind == AutocommitQuery }
 
 // Restartable reports whether the transaction can be rolled back and begun again without the application noticing.
@@ -97,25 +105,28 @@ func (s *State) Restartable() bool { return s.progress == fresh }
 // Failed reports whether the transaction cannot commit.
 func (s *State) Failed() bool { return s.health != healthy }
 
-// Recoverable reports whether a rollback to a savepoint ends a failure.
+// Recoverable reports whether the transaction has failed in a way that a rollback to a savepoint repairs.
 func (s *State) Recoverable() bool { return s.health == aborted }
 
-// Cause returns why the transaction has failed, or nil.
+// Cause returns the error that made the transaction fail, or nil if it is healthy.
 func (s *State) Cause() error { return s.cause }
 
-// Join moves the transaction into a scope.
+// Join replaces the transaction's scope, for example when it joins a global transaction after BEGIN.
 func (s *State) Join(scope Scope) { s.scope = scope }
 
-// Use records that the application depends on the database's transaction.
+// Use records that the application depends on the database's current transaction, which is then no longer restartable.
 func (s *State) Use() { s.progress = used }
 
-// StartOver records that all statements so far will run again, and that the application has seen none of their answers.
+// StartOver makes the transaction restartable again. The caller guarantees that all statements so far will run again,
+// and that the application has seen none of their results.
 func (s *State) StartOver() { s.progress = fresh }
 
-// Abort records a failure from which a savepoint can recover. An earlier failure stays.
+// Abort records a failure that a rollback to a savepoint can repair. It does nothing if cause is nil or the transaction
+// has already failed.
 func (s *State) Abort(cause error) { s.fail(aborted, cause) }
 
-// Doom records a failure from which only a restart can recover. An earlier failure stays.
+// Doom records a failure that only a restart can repair. It does nothing if cause is nil or the transaction has already
+// failed.
 func (s *State) Doom(cause error) { s.fail(doomed, cause) }
 
 func (s *State) fail(to health, cause error) {
@@ -125,13 +136,14 @@ func (s *State) fail(to health, cause error) {
 	}
 }
 
-// Recover records that the work which has failed is rolled back.
+// Recover makes the transaction healthy again. Call it after the failed work has been rolled back.
 func (s *State) Recover() {
 	s.health = healthy
 	s.cause = nil
 }
 
-// Reset replaces any earlier failure by err, the result of an operation on the whole transaction, and returns it.
+// Reset records the result of an operation on the whole transaction, such as a restart, and discards any earlier
+// failure. The transaction becomes healthy if err is nil, and doomed otherwise. Reset returns err.
 func (s *State) Reset(err error) error {
 	s.Recover()
 	s.Doom(err)

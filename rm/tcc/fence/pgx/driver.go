@@ -10,7 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// callback is the argument by which Do reaches the transaction.
+// callback is a function that Do passes as the only argument of an Exec call. conn.ExecContext recognizes the type, and
+// calls the function with the pgx.Tx instead of running a statement.
 type callback func(pgx.Tx)
 
 var errFenceOnly = errors.New("fencepgx.OpenDB serves the fence only: use the pgx.Tx of fencepgx.Do")
@@ -21,7 +22,8 @@ func (c connector) Connect(context.Context) (driver.Conn, error) { return c.Open
 func (c connector) Open(string) (driver.Conn, error)             { return &conn{pool: c.pool}, nil }
 func (c connector) Driver() driver.Driver                        { return c }
 
-// conn sends statements to its transaction, or without one to the pool.
+// conn is a minimal database/sql connection on top of a pgx pool, which supports only the features that package fence
+// uses. It runs statements in its open transaction, or directly on the pool if there is none.
 type conn struct {
 	pool Pool
 	tx   pgx.Tx
@@ -31,7 +33,8 @@ func (*conn) Prepare(string) (driver.Stmt, error) { return nil, errFenceOnly }
 func (*conn) Begin() (driver.Tx, error)           { return nil, errFenceOnly }
 func (*conn) Close() error                        { return nil }
 
-// CheckNamedValue leaves the fence's arguments to database/sql, so that pgx can send them in any exec mode.
+// CheckNamedValue passes a callback through unchanged. It leaves all other arguments to the default conversion of
+// database/sql, which produces values that pgx can send in any exec mode.
 func (*conn) CheckNamedValue(v *driver.NamedValue) error {
 	if _, ok := v.Value.(callback); ok {
 		return nil
@@ -54,7 +57,8 @@ func (c *conn) BeginTx(ctx context.Context, options driver.TxOptions) (driver.Tx
 	}), nil
 }
 
-// boundTx ends with the context of BeginTx, as database/sql means it.
+// boundTx is a driver.Tx that commits or rolls back with the context that was passed to BeginTx, as database/sql
+// specifies.
 type boundTx func(end func(pgx.Tx, context.Context) error) error
 
 func (t boundTx) Commit() error   { return t(pgx.Tx.Commit) }

@@ -28,13 +28,15 @@ type Pool interface {
 	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
 }
 
-// OpenDB returns a handle for package fence whose transactions are those of the pool. It has no connections of its own,
-// and closing it leaves the pool open.
+// OpenDB returns a *sql.DB for use with package fence, which runs its transactions on pool. The DB opens no connections
+// itself, and closing it leaves the pool open.
 func OpenDB(pool Pool) *sql.DB { return sql.OpenDB(connector{pool}) }
 
-// Do calls fn with the pgx.Tx behind a transaction of OpenDB. fn must not end it, keep it, or use tx.
+// Do calls fn with the pgx.Tx that underlies tx, which must be a transaction of a DB from OpenDB. fn must not commit or
+// roll back the pgx.Tx, keep it after returning, or use tx.
 func Do(tx *sql.Tx, fn func(pgx.Tx) error) (err error) {
-	// As a statement, fn holds the lock that keeps database/sql from rolling back concurrently when the context ends.
+	// Run fn inside tx.Exec, so that it holds the transaction's lock in database/sql. That lock prevents a concurrent
+	// rollback when the context ends.
 	if _, failed := tx.Exec("", callback(func(tx pgx.Tx) { err = fn(tx) })); failed != nil {
 		return fmt.Errorf("fencepgx needs an open transaction of a fence on fencepgx.OpenDB: %w", failed)
 	}

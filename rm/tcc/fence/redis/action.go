@@ -15,20 +15,22 @@ import (
 // Action is a tcc.Action whose phases are Lua scripts; see [Script].
 type Action[T any] struct {
 	Name string
-	// Keys returns the scripts' KEYS. The first one locates the branch's record, so it must depend on nothing but arg,
-	// and stay the same across a deploy. In a cluster all need one hash slot. Required.
+	// Keys returns the scripts' KEYS, and is required. The first key determines where the branch's record is stored, so
+	// it must depend only on arg and must not change in a deployment. In Redis Cluster, all keys must be in the same
+	// hash slot.
 	Keys func(arg T) []string
-	// Args returns their ARGV. It may be nil.
+	// Args returns the scripts' ARGV. It may be nil.
 	Args func(arg T) []any
-	// Try and Cancel are required. Confirm may be empty.
+	// Try, Confirm and Cancel are the Lua source of the three phases. Try and Cancel are required. Confirm may be
+	// empty.
 	Try, Confirm, Cancel string
-	// TryTimeout, Timeout and Retry are those of a tcc.Action.
+	// TryTimeout, Timeout and Retry have the same meaning as in tcc.Action.
 	TryTimeout, Timeout time.Duration
 	Retry               tcc.Retry
 }
 
-// Register is tcc.Register for a, fenced by f. It has Redis compile the scripts first, so that a syntax error does not
-// wait for the first rollback.
+// Register registers the action a, protected by the fence f, as tcc.Register does. It first loads the scripts into
+// Redis, so that a syntax error is reported at startup and not at the first rollback.
 func Register[T any](ctx context.Context, c rm.Coordinator, f *Fence, a Action[T]) (*tcc.Handle[T], error) {
 	if a.Keys == nil || a.Try == "" || a.Cancel == "" {
 		return nil, fmt.Errorf("register TCC action %q: Keys, Try and Cancel are all required", a.Name)
@@ -39,7 +41,7 @@ func Register[T any](ctx context.Context, c rm.Coordinator, f *Fence, a Action[T
 			return nil, fmt.Errorf("register TCC action %q: load the script %s: %w", a.Name, phase, explain(err))
 		}
 	}
-	// Fenced stays false: it tells Java peers and operators to use the SQL table.
+	// Fenced stays false, because true would direct Java participants and operators to the SQL fence table.
 	return tcc.Register(ctx, c, tcc.Action[T]{
 		Name: a.Name, TryTimeout: a.TryTimeout, Timeout: a.Timeout, Retry: a.Retry,
 		Try: func(ctx context.Context, arg T) error {
@@ -64,7 +66,8 @@ func (a Action[T]) run(ctx context.Context, p phase, s *Script, arg T) error {
 	return p(ctx, branch, s, a.Keys(arg), args...)
 }
 
-// checkKeys refuses a try whose cancel would look for the record elsewhere, and so take it for an empty rollback.
+// checkKeys returns an error if arg would produce different keys after a round trip through JSON. The cancel would then
+// look for the record in the wrong place, conclude that the try never ran, and undo nothing.
 func (a Action[T]) checkKeys(arg T) error {
 	var stored T
 	text, err := json.Marshal(arg)

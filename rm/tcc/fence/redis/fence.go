@@ -49,7 +49,7 @@ type Script struct{ fenced *redis.Script }
 
 // NewScript returns the script with this source.
 func NewScript(source string) *Script {
-	// The source begins on the first line, so that errors have its own line numbers.
+	// The user's source starts on the first line, so that the line numbers in error messages match it.
 	return &Script{redis.NewScript("local function work(redis, KEYS, ARGV) " + source + "\nend\n" + fenceLua)}
 }
 
@@ -57,20 +57,21 @@ var noWork = NewScript("")
 
 // Config has the settings of a Fence. All processes of an action need the same Prefix.
 type Config struct {
-	// Prefix begins the keys of records. Default "qiao:fence:".
+	// Prefix is the prefix of the records' keys. Default "qiao:fence:".
 	Prefix string
-	// Keep is how long the record of an ended branch stays. It must outlast retries and late tries. Default two days.
-	// The record of an open branch never expires.
+	// Keep is how long the record of a finished branch is kept. It must be longer than retries and late tries can be
+	// delayed. Default two days. The record of an unfinished branch never expires.
 	Keep time.Duration
 }
 
-// Fence keeps the records of one Redis. It is safe for concurrent use.
+// Fence stores a record for each branch in one Redis deployment, and runs scripts atomically with the change of that
+// record. It is safe for concurrent use.
 type Fence struct {
 	client redis.Cmdable
 	cfg    Config
 }
 
-// New returns a fence on a client of a single server, of sentinels or of a cluster.
+// New returns a fence that uses client, which may be connected to a single server, to Sentinel or to a cluster.
 func New(client redis.Cmdable, cfg Config) (*Fence, error) {
 	cfg = Config{Prefix: cmp.Or(cfg.Prefix, "qiao:fence:"), Keep: cmp.Or(cfg.Keep, 48*time.Hour)}
 	switch {
@@ -82,8 +83,9 @@ func New(client redis.Cmdable, cfg Config) (*Fence, error) {
 	return &Fence{client, cfg}, nil
 }
 
-// Try runs s and records the branch as tried. All phases of a branch need the same first key. fence.ErrSuspended means
-// that s was not run this time. After any error the global transaction must roll back.
+// Try runs s and records the branch as tried. All phases of a branch must use the same first key. If the branch already
+// has a record, Try returns fence.ErrSuspended without running s. After any error, the global transaction must roll
+// back.
 func (f *Fence) Try(ctx context.Context, b rm.Branch, s *Script, keys []string, args ...any) error {
 	found, err := f.advance(ctx, f.recordKey(b, keys), absent, tried, s, keys, args)
 	if err == nil && found != absent {
@@ -92,8 +94,8 @@ func (f *Fence) Try(ctx context.Context, b rm.Branch, s *Script, keys []string, 
 	return describe("try", b, err)
 }
 
-// Confirm runs s and records the branch as committed, unless that has happened before. Its errors are those of
-// fence.Fence.Confirm.
+// Confirm runs s and records the branch as committed. It does nothing if the branch is already confirmed. It returns
+// the same errors as fence.Fence.Confirm.
 func (f *Fence) Confirm(ctx context.Context, b rm.Branch, s *Script, keys []string, args ...any) error {
 	found, err := f.advance(ctx, f.recordKey(b, keys), tried, committed, s, keys, args)
 	switch found {
@@ -105,10 +107,12 @@ func (f *Fence) Confirm(ctx context.Context, b rm.Branch, s *Script, keys []stri
 	return describe("confirm", b, err)
 }
 
-// Cancel runs s and records the branch as rolled back, unless that has happened before. Without a try it only leaves a
-// record that keeps a late one out. Its errors are those of fence.Fence.Cancel.
+// Cancel runs s and records the branch as rolled back. It does nothing if the branch is already canceled. If the try
+// has not run, Cancel does not run s, but writes a record that blocks a late try. It returns the same errors as
+// fence.Fence.Cancel.
 func (f *Fence) Cancel(ctx context.Context, b rm.Branch, s *Script, keys []string, args ...any) error {
-	// The empty rollback names only the record, since the try may have failed because Redis does not accept its keys.
+	// First handle the case that no try has run. This call passes only the record's key, because the try may have
+	// failed precisely because Redis rejects the action's keys.
 	record := f.recordKey(b, keys)
 	found, err := f.advance(ctx, record, absent, suspended, noWork, nil, nil)
 	if found == tried {
@@ -120,7 +124,8 @@ func (f *Fence) Cancel(ctx context.Context, b rm.Branch, s *Script, keys []strin
 	return describe("cancel", b, err)
 }
 
-// advance runs s and sets the record's status, if that is from. It returns the status that it found.
+// advance atomically runs s and changes the record's status to "to", provided that the current status is "from". It
+// returns the status that the record had before the call.
 func (f *Fence) advance(ctx context.Context, record, from, to string, s *Script, keys []string, args []any) (string, error) {
 	ttl := f.cfg.Keep.Milliseconds()
 	if to == tried {
@@ -150,7 +155,9 @@ func (f *Fence) advance(ctx context.Context, record, from, to string, s *Script,
 		record, reply[1], committed, rolledBack))
 }
 
-// recordKey has the hash tag of the first key, or that whole key as its tag.
+// recordKey returns the key of the branch's record, which is in the same hash slot as keys[0]. It reuses the hash tag
+// of keys[0], or uses that whole key as the tag if it has none. For example, "stock:{42}" gives
+// "qiao:fence:{42}:<xid>:<branch>".
 func (f *Fence) recordKey(b rm.Branch, keys []string) string {
 	tag := ""
 	if len(keys) > 0 {
@@ -163,7 +170,8 @@ func (f *Fence) recordKey(b rm.Branch, keys []string) string {
 	return fmt.Sprintf("%s{%s}:%s:%d", f.cfg.Prefix, tag, b.XID, b.ID)
 }
 
-// explain adds the remedy for a proxy that accepts only literal commands and keys in scripts, which an undo cannot have.
+// explain adds advice to the error of a Redis proxy that accepts only literal commands and keys in scripts. The fence's
+// script cannot follow that rule, because it has to undo arbitrary writes.
 func explain(err error) error {
 	if strings.Contains(err.Error(), "bad lua script for redis cluster") {
 		return fmt.Errorf("%w; on Alibaba Cloud, set the instance's parameter script_check_enable to 0", err)

@@ -1,4 +1,4 @@
-// Package demotest has the tests that the framework samples all pass.
+// Package demotest contains the tests that every framework sample must pass. A sample's own test calls [Run].
 package demotest
 
 import (
@@ -19,7 +19,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// Open returns a coordinator's client and three new databases.
+// Open starts a coordinator, and returns an Env with three new databases. The database function creates an empty
+// database and returns its DSN. The Env is closed when the test ends.
 func Open(t *testing.T, driver string, database func(testing.TB) string) *demo.Env {
 	dsn := map[string]string{"orders": database(t), "stock": database(t), "accounts": database(t)}
 	env, err := demo.Open(t.Context(), servertest.Start(t), driver, func(name string) string { return dsn[name] })
@@ -28,7 +29,8 @@ func Open(t *testing.T, driver string, database func(testing.TB) string) *demo.E
 	return env
 }
 
-// Run tests a sample: its program on SQLite, and its services on MariaDB.
+// Run tests a sample. It checks the output of the sample's program on SQLite, and then tests concurrent and failing
+// orders against the sample's services on MariaDB.
 func Run(t *testing.T, start demo.Start) {
 	t.Run("program", func(t *testing.T) {
 		var out strings.Builder
@@ -51,12 +53,13 @@ ann orders 500 lamps: status 422, {Sold:2 InStock:98 Money:980}
 	}
 }
 
+// shop is a running sample, with the URL that accepts its orders.
 type shop struct {
 	*demo.Env
 	url string
 }
 
-// order places an order, which must get one of the wanted statuses.
+// order places an order, checks that the HTTP status is in want, and returns the status.
 func (s shop) order(t *testing.T, customer string, lamps int, want ...int) int {
 	status, body, err := demo.Order(t.Context(), s.url, customer, lamps)
 	assert.NoError(t, err)
@@ -64,6 +67,7 @@ func (s shop) order(t *testing.T, customer string, lamps int, want ...int) int {
 	return status
 }
 
+// hasSold waits until all three databases agree that exactly n lamps were sold.
 func (s shop) hasSold(t *testing.T, n int) {
 	assert.EventuallyWithT(t, func(c *assert.CollectT) {
 		books, err := s.Books(t.Context())
@@ -90,7 +94,8 @@ func concurrentOrders(t *testing.T, s shop) {
 	s.hasSold(t, int(sold.Load()))
 }
 
-// The frameworks' default time-outs would cut the wait for the row short.
+// lockedRow checks that an order waits for a locked row, and then fails with a conflict. The frameworks' default
+// timeouts would end that wait too early, so each sample has to raise them.
 func lockedRow(t *testing.T, s shop) {
 	require.NoError(t, s.Client.TM().Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
 		_, err := s.Stock.ExecContext(ctx, "UPDATE stock SET quantity = 99 WHERE item = 'lamp'")
@@ -105,7 +110,7 @@ func lockedRow(t *testing.T, s shop) {
 	s.hasSold(t, 1)
 }
 
-// A series of refusals opens no circuit breaker.
+// refusals checks that a series of refused orders does not open a circuit breaker.
 func refusals(t *testing.T, s shop) {
 	s.order(t, "ann", -1, http.StatusBadRequest)
 	for range 30 {
@@ -115,7 +120,8 @@ func refusals(t *testing.T, s shop) {
 	s.hasSold(t, 1)
 }
 
-// The order is written last, so its failure rolls back both the RPC and the HTTP call.
+// lastStepFails makes the INSERT of the order fail. That is the last step, so its failure must roll back the work of
+// both the RPC and the HTTP call.
 func lastStepFails(t *testing.T, s shop) {
 	_, err := s.Orders.ExecContext(t.Context(), "ALTER TABLE orders ADD CHECK (quantity > 1)")
 	require.NoError(t, err)

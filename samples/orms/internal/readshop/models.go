@@ -42,7 +42,7 @@ type Product struct {
 	SalesRank  int `gorm:"index"`
 	Price      int
 	Stock      int
-	SavedBy    int // the number of the last request that saved the whole row
+	SavedBy    int // SavedBy is the number of the last request that saved the whole row.
 }
 
 // Order is a user's purchase.
@@ -70,7 +70,8 @@ type Setting struct {
 	SavedBy int
 }
 
-// Preorder has no index on UserID, so a locking query for one user's rows also locks those of other users on InnoDB.
+// Preorder is a user's advance order. The table has no index on UserID, so on InnoDB a locking query for one user's
+// rows also locks the rows of other users.
 type Preorder struct {
 	gorm.Model
 	UserID  uint

@@ -39,8 +39,8 @@ type Config struct {
 	Mode        datasource.Mode
 }
 
-// Serve runs a replica until the process exits. POST /order?call=URL&call=URL calls those URLs in one global transaction.
-// Each of them is an endpoint of a replica or the payment provider.
+// Serve runs a replica until the process exits. A request such as POST /order?call=URL&call=URL calls the given URLs in
+// one global transaction. Each URL is either an endpoint of a replica or the payment provider.
 func Serve(ctx context.Context, cfg Config) error {
 	pool, manager, err := cfg.connect(ctx)
 	if err != nil {
@@ -100,7 +100,8 @@ func openGORM(driver string, pool *sql.DB) (*gorm.DB, error) {
 	return gorm.Open(mysql.New(mysql.Config{Conn: pool}), cfg)
 }
 
-// handler replies with the checkout even after an error, so that the reads of failed orders can be checked too.
+// handler decodes the checkout, calls handle, and replies with the updated checkout. It also does so after an error, so
+// that the reads of failed orders can be checked too.
 func handler(handle func(*http.Request, *checkout) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var c checkout

@@ -26,8 +26,10 @@ type checkout struct {
 	Error string
 }
 
+// step is one piece of an endpoint's work. It stores the rows that it reads in the checkout.
 type step func(db *gorm.DB, c *checkout) error
 
+// endpoints maps the name in each endpoint's URL to its work.
 var endpoints = map[string]step{
 	"browse":       sequence(loadUser, loadCart, loadHistory, loadTax),
 	"buy":          transaction(takeStock, createOrder),

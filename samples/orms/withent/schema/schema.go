@@ -12,7 +12,7 @@ import (
 // Customer has orders, friends and a spouse.
 type Customer struct{ ent.Schema }
 
-// Fields of a customer.
+// Fields returns the fields of a customer.
 func (Customer) Fields() []ent.Field {
 	return []ent.Field{
 		field.String("name").NotEmpty().MaxLen(100),
@@ -23,7 +23,7 @@ func (Customer) Fields() []ent.Field {
 	}
 }
 
-// Edges of a customer.
+// Edges returns the associations of a customer.
 func (Customer) Edges() []ent.Edge {
 	return []ent.Edge{
 		edge.To("orders", Order.Type),
@@ -35,7 +35,7 @@ func (Customer) Edges() []ent.Edge {
 // Order belongs to a customer.
 type Order struct{ ent.Schema }
 
-// Fields of an order.
+// Fields returns the fields of an order.
 func (Order) Fields() []ent.Field {
 	return []ent.Field{
 		field.String("product").MaxLen(50),
@@ -44,7 +44,7 @@ func (Order) Fields() []ent.Field {
 	}
 }
 
-// Edges of an order.
+// Edges returns the associations of an order.
 func (Order) Edges() []ent.Edge {
 	return []ent.Edge{edge.From("customer", Customer.Type).Ref("orders").Unique()}
 }

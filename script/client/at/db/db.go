@@ -3,8 +3,8 @@ package db
 
 import "embed"
 
-// Scripts are mysql.sql (MariaDB too), postgresql.sql and sqlite.sql. Each creates
-// what is missing.
+// Scripts holds mysql.sql (also for MariaDB), postgresql.sql and sqlite.sql. Each script creates the tables if they are
+// missing.
 //
 //go:embed *.sql
 var Scripts embed.FS

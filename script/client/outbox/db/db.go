@@ -3,8 +3,9 @@ package db
 
 import "embed"
 
-// Scripts are mysql.sql (MariaDB too), postgresql.sql and sqlite.sql. Each creates what is missing. Those
-// with the prefixes delayed_ and inbox_ are for the optional tables.
+// Scripts holds mysql.sql (also for MariaDB), postgresql.sql and sqlite.sql. Each script creates the tables if they are
+// missing. The scripts with the prefixes delayed_ and inbox_ create the optional tables for delayed messages and for
+// the inbox.
 //
 //go:embed *.sql
 var Scripts embed.FS

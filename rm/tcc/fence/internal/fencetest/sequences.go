@@ -1,4 +1,5 @@
-// Package fencetest has the cases that every fence must pass.
+// Package fencetest holds the test cases that every fence implementation must pass, so that the SQL and Redis fences
+// behave alike. A test gets the cases from [Sequences], and runs each with [Sequence.Play].
 package fencetest
 
 import (
@@ -10,9 +11,11 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/fence"
 )
 
-// Sequence is a series of calls for one branch, with the amount and the status of the record after them.
+// Sequence is a series of calls for one branch, with their expected results: the error of each call, and the final
+// amount and status of the fence record.
 type Sequence struct {
-	// Calls has t, c and x for a try, confirm and cancel that add 1, 10 and 100. One in capitals adds, and then fails.
+	// Calls has one letter for each call: t is a try that adds 1 to the amount, c a confirm that adds 10, and x a
+	// cancel that adds 100. A capital letter is a call that adds its amount and then fails.
 	Calls          string
 	Errors         []error
 	Amount, Status int
