@@ -1,11 +1,12 @@
 package io.github.qiaotx.spring;
 
 /**
- * Says that a transaction rolls back instead of committing, and why. Usually a call was repeated, failed after it had
- * written, or has hidden an exception behind status 200. Nothing needs repair, and the transaction may be run again.
+ * Thrown when a transaction is rolled back although the application asked to commit it. The message gives the reason.
+ * Usually a call was repeated, failed after it had written, or hid an exception behind status 200. No data needs
+ * repair, and the transaction may be run again.
  *
- * <p>A method with {@code @GlobalTransactional} throws it. From {@code GlobalTransaction.commit} it is the cause of
- * Seata's exception.
+ * <p>A method with {@code @GlobalTransactional} throws this exception directly. {@code GlobalTransaction.commit} throws
+ * Seata's exception, with this exception as the cause.
  */
 public final class CommitRefusedException extends RuntimeException {
     private static final long serialVersionUID = 1L;

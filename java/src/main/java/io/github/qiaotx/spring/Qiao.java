@@ -18,9 +18,9 @@ public final class Qiao {
      * }
      * }</pre>
      *
-     * <p>An exception that such a call hides behind status 200 is neither reported nor refused. If the service writes
-     * and then answers with an error, that write may commit, unless a Spring controller has thrown after it. Exceptions
-     * of the calls reach the application as usual. This applies to the calls that the current thread makes.
+     * <p>If a called service hides an exception behind status 200, that is neither reported nor refused. If the service
+     * writes and then replies with an error, the write may commit, unless a Spring controller has thrown after it.
+     * Exceptions from the calls reach the application as usual. Only calls made by the current thread are affected.
      */
     public static <T> T acceptErrors(Supplier<T> calls) {
         try (Binding unused = AcceptedErrors.bind()) {

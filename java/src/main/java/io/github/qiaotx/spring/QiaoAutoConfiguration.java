@@ -16,7 +16,10 @@ import org.springframework.context.annotation.Conditional;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.core.env.Environment;
 
-/** Attaches the starter to Seata's client, or says why it cannot. Start reading here. */
+/**
+ * Attaches the starter to Seata's client, or logs why it cannot. This class is the starter's entry point, so start
+ * reading here. java/DESIGN.md gives an overview and explains the terms.
+ */
 @AutoConfiguration
 @ConditionalOnProperty(name = "seata.enabled", matchIfMissing = true)
 public class QiaoAutoConfiguration {
@@ -25,7 +28,10 @@ public class QiaoAutoConfiguration {
         return QiaoProperties.of(environment);
     }
 
-    /** It runs when all beans exist. Seata's client has connected by then, and has registered the data sources. */
+    /**
+     * Creates the startup check, which runs when all beans exist. By then Seata's client has connected and has
+     * registered the data sources.
+     */
     @Bean
     SmartInitializingSingleton qiaoStartupCheck(QiaoProperties properties, ApplicationContext context) {
         return new StartupCheck(properties, context);
@@ -34,7 +40,10 @@ public class QiaoAutoConfiguration {
     @Configuration(proxyBeanMethods = false)
     @Conditional(SupportedSeata.class)
     static class Transactions {
-        /** It runs before Seata's client connects, and before the application's beans can begin transactions. */
+        /**
+         * Installs the starter in Seata's client. The post-processor runs before the client connects, and before the
+         * application's beans can begin transactions.
+         */
         @Bean
         static BeanFactoryPostProcessor qiaoSeataSetup(Environment environment) {
             return beans -> {

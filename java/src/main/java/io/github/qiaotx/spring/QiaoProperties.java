@@ -5,15 +5,19 @@ import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.core.env.Environment;
 
 /**
- * The properties below {@code qiao}. META-INF/spring-configuration-metadata.json describes them for editors.
+ * The configuration properties with the prefix {@code qiao}. META-INF/spring-configuration-metadata.json describes them
+ * for IDEs.
  *
- * <p>Each is bound by its own name. Binding the prefix to an object fails if an environment variable is named QIAO.
+ * <p>Each property is bound separately, by its full name, because binding the whole prefix to an object fails if an
+ * environment variable is named QIAO.
  */
 public final class QiaoProperties {
-    /** The default of the Go SDK's LockWait. Callers that waited longer would make those of Go fail. */
+    /** The same default as the Go SDK's LockWait. If Java callers waited longer, they would make Go callers fail. */
     private static final Duration DEFAULT_LOCK_WAIT = Duration.ofSeconds(3);
 
-    /** A wait is one request, and Seata's client gives a request 15 seconds by default. */
+    /**
+     * The upper limit. A wait is a single request, and Seata's client times a request out after 15 seconds by default.
+     */
     private static final Duration MAX_LOCK_WAIT = Duration.ofSeconds(10);
 
     private final Binder binder;
@@ -26,22 +30,28 @@ public final class QiaoProperties {
         return new QiaoProperties(Binder.get(environment));
     }
 
-    /** Returns false if the service is to run as it would without the starter. */
+    /** Returns whether the starter is enabled. If it is not, the service runs as it would without the starter. */
     public boolean enabled() {
         return get("qiao.enabled", Boolean.class, true);
     }
 
-    /** Returns whether the transactions that this service begins roll back if they have work without a receipt. */
+    /**
+     * Returns whether the transactions that this service begins are checked. A checked transaction rolls back if it
+     * contains work that no receipt accounts for, such as the first attempt of a repeated call.
+     */
     public boolean checked() {
         return get("qiao.checked", Boolean.class, false);
     }
 
-    /** Returns whether those transactions roll back if a called service has hidden an exception behind status 200. */
+    /**
+     * Returns whether a transaction that this service begins rolls back if a called service has hidden an exception
+     * behind status 200.
+     */
     public boolean refuseHiddenErrors() {
         return get("qiao.refuse-hidden-errors", Boolean.class, false);
     }
 
-    /** Returns the SpEL expression for a transaction's business key, such as {@code #orderId}, or an empty text. */
+    /** Returns the SpEL expression for a transaction's business key, such as {@code #orderId}, or an empty string. */
     public String businessKey() {
         return get("qiao.business-key", String.class, "");
     }

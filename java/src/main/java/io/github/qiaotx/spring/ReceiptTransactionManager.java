@@ -31,13 +31,20 @@ import org.apache.seata.core.protocol.transaction.GlobalRollbackRequest;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/** Opens the initiator's scope at the begin of a transaction, and sends its receipt with the commit. */
+/**
+ * Wraps Seata's transaction manager to add receipts. When this service begins a transaction, the wrapper opens the
+ * initiator's {@link Scope}. At the commit it sends the scope's {@link Receipt}, which lists the work that the
+ * initiator knows of. The coordinator compares that list with the registered branches.
+ */
 final class ReceiptTransactionManager implements TransactionManager {
     private static final Logger LOG = LoggerFactory.getLogger(ReceiptTransactionManager.class);
     private static final List<GlobalStatus> COMMITS = Arrays.asList(
             GlobalStatus.Committed, GlobalStatus.Committing, GlobalStatus.AsyncCommitting, GlobalStatus.CommitRetrying);
 
-    /** The true statuses Rollbacking, RollbackRetrying and Rollbacked, which Seata would take for a time-out. */
+    /**
+     * The codes of the statuses Rollbacking, RollbackRetrying and Rollbacked. The coordinator sends the true status in
+     * the head map. From the reply's body alone, Seata would take these statuses for a timeout.
+     */
     private static final List<String> ROLLBACKS = Arrays.asList("4", "5", "11");
 
     private static final String ORPHAN_EXPLANATION =
@@ -45,7 +52,10 @@ final class ReceiptTransactionManager implements TransactionManager {
     private static final String HIDDEN_ERROR_REMEDY =
             "; check the reply and throw an exception, or make the call inside Qiao.acceptErrors";
 
-    /** How long after its time-out a transaction that nobody ends is forgotten. It cannot commit by then. */
+    /**
+     * How long after its timeout a transaction is forgotten if the application never ends it. It can no longer commit
+     * by then.
+     */
     private static final long GRACE_MILLIS = TimeUnit.MINUTES.toMillis(10);
 
     private final TransactionManager seata;
@@ -57,7 +67,10 @@ final class ReceiptTransactionManager implements TransactionManager {
         final Scope scope;
         final Future<?> expiry;
 
-        /** Seata repeats a commit that throws, and the coordinator gives its reason only until it has rolled back. */
+        /**
+         * The refusal of the commit, or null. It is cached because Seata retries a commit that throws, and the
+         * coordinator repeats its reason only until the rollback has finished.
+         */
         volatile CommitRefusedException refusal;
 
         Transaction(Scope scope, Future<?> expiry) {
@@ -78,7 +91,7 @@ final class ReceiptTransactionManager implements TransactionManager {
 
     @Override
     public String begin(String application, String group, String name, int timeout) throws TransactionException {
-        if (name != null && name.startsWith(Constants.SAGA_TRANS_NAME_PREFIX)) { // its steps may be repeated
+        if (name != null && name.startsWith(Constants.SAGA_TRANS_NAME_PREFIX)) { // a saga may repeat its steps
             return seata.begin(application, group, name, timeout);
         }
         boolean wasInUse = Coordinator.prepareClient();
@@ -137,6 +150,10 @@ final class ReceiptTransactionManager implements TransactionManager {
         }
     }
 
+    /**
+     * Commits the scope's transaction, or throws {@link CommitRefusedException} if a check fails. A check can fail in
+     * this process before the commit request is sent, or at the coordinator.
+     */
     private GlobalStatus commitOrRefuse(Scope scope) throws TransactionException {
         String xid = scope.xid();
         Receipt receipt = scope.receipt();
@@ -166,7 +183,10 @@ final class ReceiptTransactionManager implements TransactionManager {
         }
     }
 
-    /** Asks for a rollback. It returns false if an earlier commit request, whose answer was lost, has succeeded. */
+    /**
+     * Requests a rollback, and returns whether the transaction rolls back. It returns false if an earlier commit
+     * request has succeeded, although its reply was lost.
+     */
     private boolean rollsBack(String xid, String cause) throws TransactionException {
         try (Exchange unused = Exchange.open(GlobalRollbackRequest.class, "qiao-cause", cause)) {
             return !COMMITS.contains(seata.rollback(xid));
@@ -183,12 +203,12 @@ final class ReceiptTransactionManager implements TransactionManager {
         };
     }
 
-    /** Returns the value of a flag that only checked transactions send. */
+    /** Returns the value of a head map flag that only checked transactions send. An empty value is not sent. */
     private String flag() {
         return checked ? "1" : "";
     }
 
-    /** Reports the reasons to doubt a transaction that has committed. */
+    /** Reports any signs that a committed transaction may not have been atomic. */
     private void reportHazards(String xid, Map<String, String> verdict, Optional<HiddenError> hidden) {
         if (checked && !verdict.containsKey("qiao-compared")) {
             Hazard.UNCHECKED_COMMIT.report(xid, "an older node has committed it, and given no verdict");

@@ -15,8 +15,8 @@ import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.util.ClassUtils;
 
 /**
- * Logs which features are on, and warns of each one that is off. It stops the application if the properties ask for a
- * guarantee that the starter cannot give.
+ * Logs at startup which features are on, and warns about each feature that is off. It stops the application if the
+ * properties ask for a guarantee that the starter cannot give.
  */
 final class StartupCheck implements SmartInitializingSingleton {
     private static final Logger LOG = LoggerFactory.getLogger(StartupCheck.class);
@@ -52,7 +52,7 @@ final class StartupCheck implements SmartInitializingSingleton {
         logFeatures();
     }
 
-    /** Returns the name of a property that asks for a guarantee. */
+    /** Returns the name of an enabled property that asks for a guarantee, such as {@code qiao.checked}. */
     private Optional<String> guarantee() {
         if (properties.checked()) {
             return Optional.of("qiao.checked");
@@ -94,7 +94,10 @@ final class StartupCheck implements SmartInitializingSingleton {
         }
     }
 
-    /** A lazy data source that does not exist yet has no proxy either, and does not count. */
+    /**
+     * Returns whether a data source bean has been created. A lazy data source that does not exist yet has no Seata
+     * proxy either, so it does not count.
+     */
     private boolean hasDataSource() {
         return context instanceof ConfigurableApplicationContext
                 && Arrays.stream(context.getBeanNamesForType(DataSource.class, false, false))

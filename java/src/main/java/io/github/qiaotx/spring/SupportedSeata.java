@@ -48,7 +48,10 @@ public final class SupportedSeata implements Condition {
             this.newestBoot = newestBoot;
         }
 
-        /** Returns why this jar cannot work with these versions. It asks for a mismatch only if Seata is untested. */
+        /**
+         * Returns the reason why this jar cannot work with the given versions, if there is one. It calls
+         * {@code mismatch} only if Seata is newer than the tested releases.
+         */
         Optional<String> problem(String seata, String boot, Supplier<Optional<String>> mismatch) {
             if (rank(seata) < rank(oldestSeata)) {
                 return Optional.of("it needs Seata " + oldestSeata + " or later, and the application has " + seata);
@@ -64,7 +67,7 @@ public final class SupportedSeata implements Condition {
                             + "); upgrade the starter, or use Seata " + newestSeata);
         }
 
-        /** Returns the name and version of a library that is newer than this jar is tested with. */
+        /** Returns the name and version of Seata or Spring Boot, if that library is newer than the tested releases. */
         Optional<String> untested(String seata, String boot) {
             if (rank(seata) > rank(newestSeata)) {
                 return Optional.of("Seata " + seata);
@@ -80,12 +83,15 @@ public final class SupportedSeata implements Condition {
                 && !problem().isPresent();
     }
 
-    /** Returns why the starter cannot work with the application's libraries. */
+    /** Returns the reason why the starter cannot work with the application's libraries, if there is one. */
     static Optional<String> problem() {
         return PROBLEM.obtain();
     }
 
-    /** Returns a library that is newer than the starter is tested with. It requires that there is no problem. */
+    /**
+     * Returns the name and version of a library that is newer than the tested releases. Call it only if
+     * {@link #problem} is empty.
+     */
     static Optional<String> untested() {
         return THIS.untested(Version.getCurrent(), SpringBootVersion.getVersion());
     }
@@ -103,7 +109,10 @@ public final class SupportedSeata implements Condition {
         return Optional.of(missing + "; add " + THIS.seataPackage + ":seata-spring-boot-starter");
     }
 
-    /** Orders versions by their first two numbers. One that cannot be read counts as newer than all others. */
+    /**
+     * Converts the first two numbers of a version to an integer for comparisons: 2.6.0 becomes 206. A version that
+     * cannot be parsed counts as newer than all others.
+     */
     private static int rank(String version) {
         Matcher numbers = VERSION.matcher(String.valueOf(version));
         if (!numbers.matches()) {

@@ -31,8 +31,9 @@ import org.springframework.util.ClassUtils;
 import org.springframework.util.StringUtils;
 
 /**
- * Surrounds Seata's advice of {@code @GlobalTransactional}. It finds the business key before the begin, and unwraps a
- * refusal after the commit. It joins Seata's proxies, and makes none.
+ * Intercepts methods with {@code @GlobalTransactional}, outside of Seata's own advice. Before the transaction begins,
+ * it evaluates the business key. After a refused commit, it unwraps the {@link CommitRefusedException} from Seata's
+ * exception. It adds itself to the proxies that Seata has created, and creates no proxies itself.
  */
 final class TransactionalMethods implements BeanPostProcessor, MethodInterceptor {
     private static final Logger LOG = LoggerFactory.getLogger(TransactionalMethods.class);
@@ -53,7 +54,10 @@ final class TransactionalMethods implements BeanPostProcessor, MethodInterceptor
         }
     }
 
-    /** Matches both packages of the annotation, because Apache Seata honours that of {@code io.seata} too. */
+    /**
+     * Returns a pointcut that matches the annotation in both of Seata's packages, because Apache Seata also honours the
+     * annotation from {@code io.seata}.
+     */
     private static Pointcut annotatedMethods() {
         ClassLoader loader = TransactionalMethods.class.getClassLoader();
         ComposablePointcut annotated = new ComposablePointcut((ClassFilter) type -> false);
@@ -106,7 +110,8 @@ final class TransactionalMethods implements BeanPostProcessor, MethodInterceptor
             EvaluationContext context =
                     new MethodBasedEvaluationContext(target, method, invocation.getArguments(), NAMES);
             return expression.getValue(context, String.class);
-        } catch (RuntimeException e) { // a key only helps operators, so it fails no transaction
+        } catch (RuntimeException e) {
+            // The key only helps operators, so a broken expression must not fail the transaction.
             if (!warned.getAndSet(true)) {
                 LOG.warn("qiao.business-key fails for {}, whose transaction has no key", method, e);
             }

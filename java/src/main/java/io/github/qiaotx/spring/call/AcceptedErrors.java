@@ -2,7 +2,7 @@ package io.github.qiaotx.spring.call;
 
 import io.github.qiaotx.spring.support.Binding;
 
-/** Tells whether the current thread is inside {@code Qiao.acceptErrors}. It works even if Seata is missing. */
+/** Tracks whether the current thread is inside {@code Qiao.acceptErrors}. It works even if Seata is missing. */
 public final class AcceptedErrors {
     private static final ThreadLocal<Boolean> ACTIVE = new ThreadLocal<>();
 

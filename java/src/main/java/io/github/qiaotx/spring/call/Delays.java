@@ -12,28 +12,32 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /**
- * Keeps the lock queue from causing a double write by making a request late.
+ * Prevents the double write that could follow when a wait in the lock queue makes a request late.
  *
  * <p>A request is <em>delayed</em> if it, or a service that it has called, has waited in the queue. It may get its rows
  * in time, write, and then miss its caller's deadline, so that the caller repeats it. In an unchecked transaction both
- * attempts would commit, so the transaction is rolled back just before the deadline. A request that has begun the
- * transaction itself is refused at its commit instead.
+ * attempts would commit, so this class rolls the transaction back just before the deadline. If the request has begun
+ * the transaction itself, its commit is refused instead.
  */
 public final class Delays {
     private static final Logger LOG = LoggerFactory.getLogger(Delays.class);
     public static final String CAUSE = "a call has queued for rows, and could then not reply before its time-out";
 
-    /** A shorter wait is lost in the noise of a request's duration. */
+    /** Shorter waits are ignored, because they are within the normal variation of a request's duration. */
     private static final long MIN_MILLIS = 20;
 
     private Delays() {}
 
-    /** Returns the caller for whom the current thread works in a transaction. */
+    /** Returns the caller of the current thread's scope. Without a scope, the result has an unknown timeout. */
     public static Caller callerOf(String xid) {
         return Scopes.current(xid).map(Scope::caller).orElseGet(() -> Caller.of(Caller.UNKNOWN));
     }
 
-    /** Records that the current thread's work in a transaction has been waiting since a value of {@link System#nanoTime}. */
+    /**
+     * Records a wait of the current thread's scope that has just ended.
+     *
+     * @param start the value of {@link System#nanoTime} when the wait began
+     */
     public static void recordSince(String xid, long start) {
         long millis = TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - start);
         if (millis >= MIN_MILLIS) {

@@ -18,7 +18,10 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.springframework.util.ClassUtils;
 
-/** A call in a transaction that this service handles, over any transport. */
+/**
+ * An incoming call that is part of a global transaction. It holds the logic that the Dubbo and servlet filters share:
+ * opening the handler's scope, and producing the receipt for the reply.
+ */
 public final class Incoming {
     private static final Logger LOG = LoggerFactory.getLogger(Incoming.class);
     private static final AtomicBoolean WARNED = new AtomicBoolean();
@@ -26,7 +29,7 @@ public final class Incoming {
 
     private final Scope scope;
 
-    /** Says that a call of a checked transaction has lost its XID, and must not be handled. */
+    /** Thrown when a call of a checked transaction has lost its XID. The call must not be handled. */
     public static final class LostXidException extends Exception {
         private static final long serialVersionUID = 1L;
 
@@ -39,7 +42,7 @@ public final class Incoming {
         this.scope = scope;
     }
 
-    /** Decodes the value of {@link Call#HEADER}, which may be null, or several that a proxy has joined. */
+    /** Parses the value of {@link Call#HEADER}. It may be null, or hold several values that a proxy has joined. */
     public static List<Call> calls(String header) {
         List<Call> calls = new ArrayList<>();
         if (header != null) {
@@ -51,9 +54,9 @@ public final class Incoming {
     }
 
     /**
-     * Opens the scope of a handler, which the transport must {@link #end}.
+     * Opens the scope of a handler. The transport must close it with {@link #end} or {@link #endAfterReply}.
      *
-     * @param timeout the caller's time-out in milliseconds if the transport has told it, or else {@link Caller#UNKNOWN}
+     * @param timeout the caller's timeout in milliseconds if the transport knows it, or else {@link Caller#UNKNOWN}
      */
     public static Incoming begin(String name, String xid, List<Call> calls, long timeout) {
         Optional<Call> call = calls.stream().filter(c -> c.xid().equals(xid)).findFirst();
@@ -75,7 +78,11 @@ public final class Incoming {
         return new Incoming(scope);
     }
 
-    /** Checks a request without an XID. One that a confirm or a cancel has sent is in no transaction. */
+    /**
+     * Checks whether a request without an XID has lost it on the way. If the request has a {@code Qiao-Call}, the loss
+     * is reported, and a call of a checked transaction is refused. Requests sent by a TCC confirm or cancel are exempt,
+     * because they belong to no transaction.
+     */
     public static void checkNoneLost(String name, List<Call> calls, String branchType) throws LostXidException {
         for (Call call : calls) {
             if (SETTLES.equals(call.parameter("type")) || (branchType != null && branchType.startsWith(SETTLES))) {
@@ -90,7 +97,7 @@ public final class Incoming {
         }
     }
 
-    /** Declares that the current thread runs the handler, until the result is closed. */
+    /** Binds the handler's scope and caller to the current thread, until the result is closed. */
     public Binding bind() {
         Binding scopeBinding = Scopes.bind(scope);
         Binding callerBinding = scope.caller().bind();
@@ -101,20 +108,20 @@ public final class Incoming {
         };
     }
 
-    /** Returns the receipt for a reply that begins while the scope is open, if the caller takes one. */
+    /** Returns the receipt for a reply that begins while the scope is open, if the caller uses receipts. */
     public Optional<String> provisionalReceipt(boolean returned) {
         return reply(() -> scope.provisionalReceipt(returned));
     }
 
     /**
-     * Returns the receipt for a reply after an exception, if the caller takes one. It accounts for no work, and tells the
-     * caller of the exception, which the reply's status may hide.
+     * Returns the receipt for a reply after an exception, if the caller uses receipts. The receipt accounts for no
+     * work. It names the exception, because the reply's status may hide the failure.
      */
     public Optional<String> receiptOfFailure(Class<?> exception) {
         return reply(() -> scope.receiptOfFailure(ClassUtils.getShortName(exception)));
     }
 
-    /** Closes the scope, and returns the receipt for a reply that has not begun, if the caller takes one. */
+    /** Closes the scope before the reply has begun, and returns the final receipt if the caller uses receipts. */
     public Optional<String> end() {
         Scopes.close(scope);
         return reply(scope::receipt);
@@ -125,7 +132,10 @@ public final class Incoming {
         return scope.takesReceipts() ? Optional.of(receipt.get().encodeReply()) : Optional.empty();
     }
 
-    /** Closes the scope of a reply that has begun, and tells the coordinator what is void of its receipt. */
+    /**
+     * Closes the scope after the reply has begun. The provisional receipt has already been sent, so this method sends
+     * the coordinator revocations for the parts that are no longer valid.
+     */
     public void endAfterReply(boolean failed) {
         Scopes.close(scope);
         scope.caller().answered();

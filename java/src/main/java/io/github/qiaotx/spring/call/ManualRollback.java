@@ -3,9 +3,12 @@ package io.github.qiaotx.spring.call;
 import io.github.qiaotx.spring.seata.Hazard;
 
 /**
- * Notices calls that follow a rollback by hand. Seata unbinds the XID then, so their work commits alone. A rollback
- * shows as manual when the same thread ends the transaction again, as {@code @GlobalTransactional} does, or returns from
- * its handler. Such a call may be deliberate, so it is never refused.
+ * Detects calls that an application makes after it has rolled a transaction back manually. Seata unbinds the XID at the
+ * rollback, so the work of a later call commits outside of the transaction.
+ *
+ * <p>A rollback is recognized as manual when the same thread ends the transaction a second time, as
+ * {@code @GlobalTransactional} does, or returns from its handler. The call may be deliberate, so it is reported but
+ * never refused.
  */
 public final class ManualRollback {
     private static final ThreadLocal<ManualRollback> LAST = new ThreadLocal<>();
@@ -20,12 +23,15 @@ public final class ManualRollback {
         this.call = call;
     }
 
-    /** Notes that the current thread has rolled a transaction back. */
+    /** Records that the current thread has rolled a transaction back. */
     public static void rolledBack(String xid) {
         LAST.set(new ManualRollback(xid, null));
     }
 
-    /** Reports a call that the current thread has made since it rolled back the transaction that it leaves. */
+    /**
+     * Reports a hazard if the current thread has rolled this transaction back and has made a call since. Call it when
+     * the thread ends the transaction or returns from its handler.
+     */
     public static void leaving(String xid) {
         if (!happened(xid)) {
             return;

@@ -9,12 +9,13 @@ import io.github.qiaotx.spring.seata.Coordinator;
 import java.util.Optional;
 import org.apache.seata.core.context.RootContext;
 
-/** What every transport does for a call that this service makes. */
+/** The logic for outgoing calls that all transports share. */
 public final class Outgoing {
     private Outgoing() {}
 
     /**
-     * Begins a call, unless it is in no transaction. The request must then get the call's XID and header.
+     * Begins a call in the current global transaction. The transport must then add the call's XID and header to the
+     * request. The result is empty if the call is not part of a transaction, or if the starter is not in use.
      *
      * @param name identifies the called method in reports
      * @param requestXid the XID that the request already has, or null
@@ -24,7 +25,8 @@ public final class Outgoing {
         if (!Coordinator.prepareClient()) {
             return Optional.empty();
         }
-        // The work of a try or of a saga's step has a compensation. If it joined as well, it would be undone twice.
+        // The work of a TCC try or a saga step is undone by its compensation. If the called service also joined the
+        // transaction, that work would be undone twice.
         boolean compensated = RootContext.inTccBranch() || RootContext.inSagaBranch();
         String xid = requestXid != null || compensated ? requestXid : RootContext.getXID();
         if (xid == null) {
@@ -42,7 +44,7 @@ public final class Outgoing {
         return Optional.of(call);
     }
 
-    /** Returns whether the current thread serves a call in a transaction, and has suspended that. */
+    /** Returns whether the current thread serves a call of this transaction, but has suspended the transaction. */
     public static boolean isSuspended(String xid) {
         return Scopes.bound(xid).isPresent() && !xid.equals(RootContext.getXID()) && !ManualRollback.happened(xid);
     }

@@ -3,8 +3,8 @@ package io.github.qiaotx.spring.call;
 import org.apache.seata.core.context.RootContext;
 
 /**
- * The XID that Seata binds to the current thread. The package {@code servlet} uses this class instead of Seata's, so
- * that its compiled classes work with both of Seata's packages.
+ * Gives access to the XID that Seata binds to the current thread. The package {@code servlet} uses this class instead
+ * of Seata's, so that its compiled classes work with both of Seata's packages.
  */
 public final class ThreadXid {
     public static final String HEADER = "TX_XID";

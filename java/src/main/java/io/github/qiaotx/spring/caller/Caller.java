@@ -7,24 +7,25 @@ import java.util.concurrent.TimeUnit;
 import java.util.function.LongSupplier;
 
 /**
- * How long the caller of a request waits for the reply, and so how long the request may queue for rows.
+ * Tracks how long the caller of a request waits for the reply, and derives how long the request may queue for rows.
  *
  * <p>A caller that times out often repeats its request, as Dubbo does after one second. If the first attempt then gets
- * its rows, both attempts write. So a wait for rows has to end early enough for the handler to reply in time.
+ * its rows, both attempts write. So a wait for rows has to end early enough for the handler to reply in time. For
+ * example, with a timeout of 1,000 ms, waits end after 500 ms, and a reply is too late after 900 ms.
  *
- * <p>All times are milliseconds, counted from the request's arrival.
+ * <p>All times are in milliseconds, counted from the request's arrival.
  */
 public final class Caller {
-    /** The time-out of a caller that never gives up, and any other limit that does not apply. */
+    /** The timeout of a caller that never gives up. It also stands for any other limit that does not apply. */
     public static final long NEVER = TimeUnit.DAYS.toMillis(1);
 
-    /** The time-out of a caller that has not said when it gives up. */
+    /** The timeout of a caller that has not said when it gives up. */
     public static final long UNKNOWN = -1;
 
-    /** The rest of the handler gets half of the time-out, but no more than this. */
+    /** Half of the timeout is reserved for the handler's work after a wait, but no more than this. */
     private static final long MAX_TIME_FOR_WORK = 1000;
 
-    /** The request and the reply are assumed to travel for a tenth of the time-out, but no longer than this. */
+    /** The request and the reply are assumed to travel for a tenth of the timeout, but no longer than this. */
     private static final long MAX_TIME_IN_TRANSIT = 100;
 
     /** How long Seata's client polls for a lock by default, before it fails the statement. */
@@ -35,13 +36,13 @@ public final class Caller {
     private final LongSupplier clock;
     private final long timeout;
 
-    /** When waits for rows end. */
+    /** The time at which waits for rows must end. */
     private final long queueLimit;
 
-    /** When a reply is too late for this caller, or for one further up. */
+    /** The time at which a reply is too late, for the direct caller or for any caller upstream of it. */
     private final long replyLimit;
 
-    /** How long the request, and the services that it has called, have queued. */
+    /** The total time that the request, and the services that it has called, have spent in the lock queue. */
     private long delay;
 
     private Future<?> lateAction;
@@ -63,9 +64,9 @@ public final class Caller {
     }
 
     /**
-     * Describes the caller of a request that has just arrived.
+     * Creates the caller of a request that has just arrived.
      *
-     * @param timeout when the caller gives up, {@link #NEVER} or {@link #UNKNOWN}
+     * @param timeout the time after which the caller gives up, {@link #NEVER} or {@link #UNKNOWN}
      * @param upstreamQueueLimit the caller's own {@link #timeToQueue}, or {@link #NEVER}
      * @param upstreamReplyLimit the caller's own {@link #timeToReply}, or {@link #NEVER}
      * @param checked whether the request has joined a checked transaction, which rolls back if a call writes twice
@@ -76,18 +77,18 @@ public final class Caller {
         return new Caller(timeout, upstreamQueueLimit, upstreamReplyLimit, checked, clock);
     }
 
-    /** Describes the caller of a request that has joined no transaction. */
+    /** Creates the caller of a request that is not part of a global transaction. */
     public static Caller of(long timeout) {
         return of(timeout, NEVER, NEVER, false);
     }
 
-    /** Returns the caller of the request that the current thread handles, or else one that never gives up. */
+    /** Returns the caller of the current thread's request. Outside of a request, it returns a caller without limits. */
     public static Caller current() {
         Caller bound = BOUND.get();
         return bound != null ? bound : of(NEVER);
     }
 
-    /** Declares that the current thread handles this caller's request. */
+    /** Binds this caller to the current thread, until the result is closed. */
     public Binding bind() {
         return Binding.of(BOUND, this);
     }
@@ -97,7 +98,7 @@ public final class Caller {
         return timeUntil(queueLimit);
     }
 
-    /** Returns whether the request could not queue from the start, as for an unknown time-out. */
+    /** Returns whether the request had no time to queue even when it arrived, for example with an unknown timeout. */
     public boolean forbidsQueueing() {
         return queueLimit == 0;
     }
@@ -126,14 +127,18 @@ public final class Caller {
     }
 
     /**
-     * Returns whether a reply would be too late now, and the queue is to blame: without it, the request would have been
-     * in time or would have failed. A long job whose caller ignores the time-out is late for another reason.
+     * Returns whether a reply would now be too late because of the lock queue. The queue is the cause if the request
+     * would have been in time, or would have failed, without it. This excludes a long job whose caller ignores the
+     * timeout, because that job would be late anyway.
      */
     public synchronized boolean isLateBecauseOfDelay() {
         return delay > 0 && timeToReply() == 0 && (delay > SEATA_POLLING || clock.getAsLong() - delay < timeout);
     }
 
-    /** Runs an action just before a reply is too late, unless the reply has begun by then. Only the first action counts. */
+    /**
+     * Schedules an action for the moment just before a reply is too late. The action is cancelled if the reply begins
+     * earlier. Only the first action is scheduled, and later calls have no effect.
+     */
     public synchronized void whenLate(Runnable action) {
         long time = timeToReply();
         if (lateAction == null && time < NEVER) {
@@ -141,7 +146,7 @@ public final class Caller {
         }
     }
 
-    /** Records that the reply has begun, so that the caller's time-out is no longer a concern. */
+    /** Records that the reply has begun, so that the caller's timeout no longer applies. */
     public synchronized void answered() {
         answered = true;
         if (lateAction != null) {

@@ -12,9 +12,9 @@ import org.apache.dubbo.rpc.support.RpcUtils;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.StringUtils;
 
-/** Reads and writes attachments. Their keys may have any letter case, since Triple's headers do not keep it. */
+/** Reads and writes Dubbo attachments. Keys are case-insensitive, because Triple's headers do not preserve case. */
 final class Attachments {
-    /** The calling application, which Dubbo replaces when it forwards the other attachments. */
+    /** The key of the calling application's name. Dubbo replaces this value when it forwards the other attachments. */
     static final String SENDER = "remote.application";
 
     private static final boolean DUBBO_3 = ClassUtils.hasMethod(RpcContext.class, "getServerAttachment");
@@ -29,7 +29,10 @@ final class Attachments {
                 : RpcContext.getContext().getObjectAttachments();
     }
 
-    /** Returns the calling application that a request will arrive with. Dubbo 2.7 adds it only after the filters. */
+    /**
+     * Returns the name of the calling application that the provider will see in a request. Dubbo 2.7 adds the name to
+     * the request only after the filters have run.
+     */
     static String sender(Map<String, Object> request) {
         return Objects.toString(get(DUBBO_3 ? request : forwarded(), SENDER), "");
     }
@@ -51,13 +54,16 @@ final class Attachments {
         attachments.keySet().removeIf(key::equalsIgnoreCase);
     }
 
-    /** Names the called method alike on both sides, and in Go. */
+    /**
+     * Returns the called method as {@code interface/method} in lower case. Consumers, providers and the Go SDK all
+     * compute the same name.
+     */
     static String target(Invoker<?> invoker, Invocation invocation) {
         String target = invoker.getUrl().getServiceInterface() + "/" + RpcUtils.getMethodName(invocation);
         return target.toLowerCase(Locale.ROOT);
     }
 
-    /** Percent-encodes exactly the bytes that Go does in a path segment, because both sides compare the results. */
+    /** Percent-encodes exactly the same bytes as Go does in a path segment, because both sides compare the results. */
     static String escape(String text) {
         StringBuilder escaped = new StringBuilder();
         for (byte b : text.getBytes(UTF_8)) {

@@ -21,7 +21,10 @@ import org.apache.dubbo.rpc.support.RpcUtils;
 import org.apache.seata.core.context.RootContext;
 import org.apache.seata.core.model.BranchType;
 
-/** Asks for the receipt of each attempt of a call. It runs inside of the cluster's retries, and of Seata's filter. */
+/**
+ * Adds {@code Qiao-Call} to each attempt of an outgoing Dubbo call, and reads the receipt from the reply. The filter
+ * runs inside the cluster's retry loop, and inside Seata's filter.
+ */
 @Activate(group = CommonConstants.CONSUMER, order = 1000, onClass = SeataPackage.PROBE)
 public final class ConsumerFilter implements Filter {
     @Override
@@ -38,8 +41,8 @@ public final class ConsumerFilter implements Filter {
         OutgoingCall call = begun.get();
         String sender = Attachments.sender(attachments);
         String address = ";via=" + Attachments.escape(sender) + ";to=" + Attachments.escape(target);
-        // Dubbo sends its time-out with a one-way call too, although nobody waits for that or repeats it.
-        // A Java provider can recognize such a call by its frame, but a Go provider needs this parameter.
+        // Dubbo also sends its timeout with a one-way call, although the caller neither waits for that call nor repeats
+        // it. A Java provider can recognize a one-way call by its frame, but a Go provider needs this parameter.
         String timeout = RpcUtils.isOneway(invoker.getUrl(), invocation) ? ";timeout=" + Caller.NEVER : "";
         Attachments.remove(attachments, Call.HEADER);
         invocation.setAttachment(Call.HEADER, call.header() + typeOf(attachments) + timeout + address);
@@ -53,7 +56,10 @@ public final class ConsumerFilter implements Filter {
         }
     }
 
-    /** Dubbo forwards the XID that a provider has received, even while that has suspended the transaction. */
+    /**
+     * Returns the XID to send with the call, or null. Dubbo forwards the XID that a provider has received, even while
+     * the provider has suspended the transaction. In that case this method removes the XID from the attachments.
+     */
     private static String xidToSend(Map<String, Object> attachments) {
         if (RootContext.inGlobalTransaction()) {
             return RootContext.getXID();
@@ -72,7 +78,10 @@ public final class ConsumerFilter implements Filter {
         return type == null || type.equals(BranchType.AT.name()) ? "" : ";type=" + Attachments.escape(type);
     }
 
-    /** A provider in the same process runs on the caller's thread, and Seata's filter unbinds the XID as it returns. */
+    /**
+     * Makes the call, and binds the XID again if the call has unbound it. That happens with a provider in the same
+     * process, which runs on the caller's thread. Seata's provider filter unbinds the XID when it returns.
+     */
     private static Result invokeKeepingXid(Invoker<?> invoker, Invocation invocation) {
         String xid = RootContext.getXID();
         BranchType type = RootContext.getBranchType();
@@ -94,7 +103,7 @@ public final class ConsumerFilter implements Filter {
             return;
         }
         String receipt = Attachments.get(reply.getObjectAttachments(), Receipt.HEADER);
-        if (receipt != null) { // Dubbo would pass it on in the reply of this service
+        if (receipt != null) { // otherwise Dubbo would forward it in this service's own reply
             Attachments.remove(reply.getObjectAttachments(), Receipt.HEADER);
         }
         List<String> receipts = receipt == null ? Collections.emptyList() : Collections.singletonList(receipt);

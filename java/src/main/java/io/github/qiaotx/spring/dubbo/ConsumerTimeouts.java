@@ -9,18 +9,19 @@ import org.apache.dubbo.remoting.exchange.Request;
 import org.apache.dubbo.rpc.Invocation;
 import org.springframework.util.ReflectionUtils;
 
-/** Finds out when the consumer of a call gives up. */
+/** Finds the consumer's timeout for an incoming Dubbo call. */
 final class ConsumerTimeouts {
     private static final Pattern POSITIVE = Pattern.compile("[1-9][0-9]{0,17}");
 
     private ConsumerTimeouts() {}
 
-    /** Returns the time-out in milliseconds, {@link Caller#NEVER} or {@link Caller#UNKNOWN}. Dubbo 2.7 sends none. */
+    /** Returns the timeout in milliseconds, {@link Caller#NEVER} or {@link Caller#UNKNOWN}. Dubbo 2.7 sends none. */
     static long of(Invocation invocation) {
         if (isOneWay(invocation) || isStream(invocation)) {
             return Caller.NEVER;
         }
-        // Triple of Dubbo 3.3 parses the header grpc-timeout into an attribute. The others have an attachment.
+        // Triple in Dubbo 3.3 parses the header grpc-timeout into an attribute. Other protocols and versions use an
+        // attachment.
         for (Object value : Arrays.asList(
                 invocation.get(CommonConstants.TIMEOUT_KEY),
                 invocation.getObjectAttachment(CommonConstants.TIMEOUT_KEY))) {
@@ -31,7 +32,10 @@ final class ConsumerTimeouts {
         return Caller.UNKNOWN;
     }
 
-    /** A one-way call has a time-out too, but nobody waits for it or repeats it. Only the request's frame says so. */
+    /**
+     * Returns whether the call is one-way, which only the request's frame shows. A one-way call also carries a timeout,
+     * but its caller neither waits for it nor repeats it.
+     */
     private static boolean isOneWay(Invocation invocation) {
         Field field = ReflectionUtils.findField(invocation.getClass(), "request", Request.class);
         if (field == null) {

@@ -19,7 +19,10 @@ import org.apache.dubbo.rpc.Invoker;
 import org.apache.dubbo.rpc.Result;
 import org.apache.seata.core.context.RootContext;
 
-/** Gives each run of a provider a scope, and its reply the receipt. It runs after Seata's filter has bound the XID. */
+/**
+ * Opens a scope for each incoming Dubbo call in a transaction, and attaches the receipt to the reply. The filter runs
+ * after Seata's filter has bound the XID.
+ */
 @Activate(group = CommonConstants.PROVIDER, order = 1000, onClass = SeataPackage.PROBE)
 public final class ProviderFilter implements Filter {
     @Override
@@ -32,7 +35,7 @@ public final class ProviderFilter implements Filter {
         List<Call> calls = Incoming.calls(Attachments.get(attachments, Call.HEADER)).stream()
                 .filter(call -> !isForwarded(call, target, Attachments.get(attachments, Attachments.SENDER)))
                 .collect(Collectors.toList());
-        // Dubbo would forward it with every call of the provider.
+        // Remove the header, or Dubbo would forward it with every call that the provider makes.
         Attachments.remove(Attachments.forwarded(), Call.HEADER);
         String xid = Attachments.get(attachments, RootContext.KEY_XID);
         // A call within the process runs on its caller's thread, and never times out.
@@ -43,13 +46,17 @@ public final class ProviderFilter implements Filter {
         }
         try {
             Incoming.checkNoneLost(target, calls, Attachments.get(attachments, RootContext.KEY_BRANCH_TYPE));
-        } catch (Incoming.LostXidException e) { // as a result, which no cluster retries
+        } catch (Incoming.LostXidException e) {
+            // Return the exception as a result, because Dubbo's clusters do not retry results.
             return AsyncRpcResult.newDefaultAsyncResult(new IllegalStateException(e.getMessage()), invocation);
         }
         return local ? invoker.invoke(invocation) : serveWithoutXid(timeout, invoker, invocation);
     }
 
-    /** The provider may begin a transaction itself. A retry after a time-out would then commit a second one. */
+    /**
+     * Serves a call without an XID, but still tracks the caller's timeout. The provider may begin a transaction itself,
+     * and a retry after a timeout would then commit a second transaction.
+     */
     private static Result serveWithoutXid(long timeout, Invoker<?> invoker, Invocation invocation) {
         Caller caller = Caller.of(timeout);
         try (Binding unused = caller.bind()) {
@@ -59,11 +66,13 @@ public final class ProviderFilter implements Filter {
         }
     }
 
-    /** Returns whether a service without the starter has passed on a call that was meant for itself. */
+    /** Returns whether the header was meant for another service, which lacks the starter and has forwarded it. */
     static boolean isForwarded(Call call, String target, String sender) {
         String to = call.parameter("to");
         String via = call.parameter("via");
-        if (to == null) { // only callers over HTTP and gRPC name no target, and they have no sender
+        // Only HTTP and gRPC callers omit the target, and they send no application name. So if the request has a name,
+        // a Dubbo service has forwarded the header.
+        if (to == null) {
             return sender != null;
         }
         return !to.equals(Attachments.escape(target))

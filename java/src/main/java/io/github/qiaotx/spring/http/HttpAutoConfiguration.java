@@ -38,7 +38,10 @@ public class HttpAutoConfiguration {
     @Import(ServletApiSelector.class)
     static class Servlet {}
 
-    /** Spring 5 has the older servlet API. The second artifact has a generated copy of the package for it. */
+    /**
+     * Selects the configuration for the application's servlet API. Spring 5 uses the older {@code javax} API, for which
+     * the {@code io-seata} jar has a generated copy of the servlet package.
+     */
     static final class ServletApiSelector implements ImportSelector {
         @Override
         public String[] selectImports(AnnotationMetadata metadata) {

@@ -11,20 +11,20 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Optional;
 
-/** What all HTTP clients do for a call. */
+/** The logic for outgoing calls that all HTTP clients share. */
 final class HttpCalls {
     private static final List<String> SAFE_METHODS = Arrays.asList("GET", "HEAD", "OPTIONS", "TRACE");
     private static final int FIRST_ERROR = 400;
 
     private HttpCalls() {}
 
-    /** Begins a call. Its name lacks the URL's credentials and query, because it appears in reports. */
+    /** Begins a call. The call's name appears in reports, so it omits the URL's credentials and query. */
     static Optional<OutgoingCall> begin(String method, String url, String requestXid) {
         String name = method + " " + url.replaceFirst("^[^/]*//([^/?]*@)?([^?#]*).*", "$2");
         return Outgoing.begin(name, requestXid, !SAFE_METHODS.contains(method));
     }
 
-    /** Records the outcome of a call by the head of its reply. The receipts may be null. */
+    /** Records the outcome of a call from the status and receipt headers of its reply. The receipts may be null. */
     static void settle(OutgoingCall call, int status, Collection<String> receipts) {
         Collection<String> values = receipts == null ? Collections.emptyList() : receipts;
         if (status >= FIRST_ERROR) {
@@ -34,7 +34,10 @@ final class HttpCalls {
         }
     }
 
-    /** Returns a reply's body, which withdraws the receipt if it breaks: the application sees a failure then. */
+    /**
+     * Wraps a reply's body, so that a read error withdraws the receipt. The application sees a failed call in that
+     * case, so the call's work must not count.
+     */
     static InputStream watch(OutgoingCall call, InputStream body) {
         return new FilterInputStream(body) {
             @Override

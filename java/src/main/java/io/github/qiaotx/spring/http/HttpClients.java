@@ -14,7 +14,7 @@ final class HttpClients implements BeanPostProcessor {
         return withReceipts(bean);
     }
 
-    /** Changes a client or a builder in place where that is possible. Any other object is returned unchanged. */
+    /** Adds the interceptor to a client or a builder, in place if possible. Any other object is returned unchanged. */
     static Object withReceipts(Object client) {
         if (client instanceof RestTemplate) {
             ReceiptInterceptor.addTo(((RestTemplate) client).getInterceptors());

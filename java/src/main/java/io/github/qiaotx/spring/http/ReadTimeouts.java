@@ -7,17 +7,18 @@ import org.springframework.http.HttpRequest;
 import org.springframework.util.ReflectionUtils;
 
 /**
- * Finds the read time-out of a request of {@code RestTemplate} or {@code RestClient}. Spring has no getter for it. Only
- * the two request factories of the JDK are read: other HTTP libraries keep time-outs in many places.
+ * Finds the read timeout of a request of {@code RestTemplate} or {@code RestClient}. It uses reflection, because Spring
+ * has no getter for the timeout. It supports only the two request factories that use the JDK's clients, because other
+ * HTTP libraries keep their timeouts in many places.
  */
 final class ReadTimeouts {
     private ReadTimeouts() {}
 
-    /** Returns the time-out in milliseconds, {@link Caller#NEVER} or {@link Caller#UNKNOWN}. */
+    /** Returns the timeout in milliseconds, {@link Caller#NEVER} or {@link Caller#UNKNOWN}. */
     static long of(HttpRequest request) {
         try {
             Object factory = read(request, "requestFactory");
-            switch (factory.getClass().getName()) { // a subclass may set the time-out elsewhere
+            switch (factory.getClass().getName()) { // a subclass may set the timeout elsewhere
                 case "org.springframework.http.client.SimpleClientHttpRequestFactory":
                     int millis = (int) read(factory, "readTimeout");
                     return orNever(millis >= 0 ? millis : Integer.getInteger("sun.net.client.defaultReadTimeout", 0));
@@ -32,7 +33,7 @@ final class ReadTimeouts {
         }
     }
 
-    /** Converts the time-out of an HTTP client, for which 0 means none. */
+    /** Converts an HTTP client's timeout, in which 0 means no timeout, to a timeout for {@link Caller}. */
     static long orNever(long millis) {
         return millis > 0 ? Math.min(millis, Caller.NEVER) : Caller.NEVER;
     }

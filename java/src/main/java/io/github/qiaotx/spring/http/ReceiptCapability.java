@@ -19,7 +19,10 @@ import java.util.Optional;
 import java.util.TreeMap;
 import org.apache.seata.core.context.RootContext;
 
-/** Sends the XID with each attempt of a Feign call, and takes its receipt. Feign needs the class to be public. */
+/**
+ * Sends the XID with each attempt of a Feign call, and reads the receipt from the reply. Feign requires this class to
+ * be public.
+ */
 public final class ReceiptCapability implements Capability {
     @Override
     public Client enrich(Client client) {
@@ -69,7 +72,10 @@ public final class ReceiptCapability implements Capability {
                 .build();
     }
 
-    /** Closing it closes the client's own body, which may do more than close the stream. */
+    /**
+     * A response body whose read errors withdraw the receipt. Closing it closes the original body, which may do more
+     * than close the stream.
+     */
     private static final class Watched implements Response.Body {
         private final Response.Body body;
         private final InputStream stream;

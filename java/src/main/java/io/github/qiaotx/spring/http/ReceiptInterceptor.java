@@ -21,11 +21,15 @@ import org.springframework.http.client.support.HttpRequestWrapper;
 import org.springframework.util.ReflectionUtils;
 
 /**
- * Sends the XID with the calls of {@code RestTemplate} and {@code RestClient}, and takes their receipts. It comes first,
- * since the interceptors behind one that retries do not see the last reply.
+ * Sends the XID with the calls of {@code RestTemplate} and {@code RestClient}, and reads the receipts from the replies.
+ * It must be the first interceptor, because an interceptor that comes after a retrying interceptor does not see the
+ * last reply.
  */
 final class ReceiptInterceptor implements ClientHttpRequestInterceptor, Ordered {
-    /** Spring 5 returns an enum from getStatusCode, and Spring 7 has no getRawStatusCode. */
+    /**
+     * The status is read by reflection, because Spring 5 returns an enum from getStatusCode, and Spring 7 has no
+     * getRawStatusCode.
+     */
     private static final Method RAW_STATUS = ReflectionUtils.findMethod(ClientHttpResponse.class, "getRawStatusCode");
 
     private static final Method STATUS = ReflectionUtils.findMethod(ClientHttpResponse.class, "getStatusCode");
@@ -65,7 +69,10 @@ final class ReceiptInterceptor implements ClientHttpRequestInterceptor, Ordered 
         }
     }
 
-    /** Spring 7 has changed the signature of {@code HttpHeaders.get}, and getValuesAsList drops spaces. */
+    /**
+     * Returns the reply's receipt headers. It iterates over all headers, because Spring 7 has changed the signature of
+     * {@code HttpHeaders.get}, and getValuesAsList drops spaces.
+     */
     private static List<String> receipts(ClientHttpResponse response) {
         List<String> receipts = new ArrayList<>();
         response.getHeaders().forEach((name, values) -> {
@@ -97,7 +104,10 @@ final class ReceiptInterceptor implements ClientHttpRequestInterceptor, Ordered 
                         : Proxies.call(response, method, arguments));
     }
 
-    /** Spring Cloud Alibaba's interceptor adds the XID again, and a proxy may join the two into an invalid one. */
+    /**
+     * A request that ignores attempts to add a second XID header. Spring Cloud Alibaba's interceptor adds the XID
+     * again, and a proxy may join the two values into an invalid XID.
+     */
     private static final class OneXid extends HttpRequestWrapper {
         private final HttpHeaders headers = new HttpHeaders() {
             @Override

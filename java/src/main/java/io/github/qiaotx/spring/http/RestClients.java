@@ -2,7 +2,7 @@ package io.github.qiaotx.spring.http;
 
 import org.springframework.web.client.RestClient;
 
-/** The part of {@link HttpClients} that needs Spring 6.1, and is not loaded before that. */
+/** The part of {@link HttpClients} that needs Spring 6.1. With an older Spring, this class is never loaded. */
 final class RestClients {
     private RestClients() {}
 
@@ -11,7 +11,8 @@ final class RestClients {
             ((RestClient.Builder) client).requestInterceptors(ReceiptInterceptor::addTo);
             return client;
         }
-        // A copy of an application's own implementation, or of a mock, would lose its behaviour.
+        // Only Spring's own implementation is copied. A copy of a custom implementation or of a mock would lose its
+        // behaviour.
         if (client.getClass().getName().equals("org.springframework.web.client.DefaultRestClient")) {
             return ((RestClient) client)
                     .mutate()

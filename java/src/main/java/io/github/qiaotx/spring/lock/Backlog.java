@@ -11,9 +11,12 @@ import java.util.concurrent.locks.Lock;
 import java.util.concurrent.locks.ReentrantLock;
 
 /**
- * Lines up the statements of one pool that wait for the same rows, so that only the first few are in the coordinator's
- * queue. If a whole burst queued there, the last of it would run out of time, and so would every other service's
- * statement behind it. The rest of the line waits here without connections, for as long as the line moves.
+ * A local queue in front of the coordinator's lock queue. Statements of one pool that wait for the same rows form a
+ * <em>line</em>, and only the first few of each line are in the coordinator's queue. The other statements wait here,
+ * without connections, for as long as the line keeps moving.
+ *
+ * <p>If a whole burst of statements queued at the coordinator, the last of them would time out, and so would the
+ * statements of other services behind them.
  */
 final class Backlog {
     private final Lock lock = new ReentrantLock();
@@ -25,7 +28,7 @@ final class Backlog {
         private final List<Place> line;
         private final Condition moved = lock.newCondition();
 
-        /** When the statement has joined the line, or one ahead of it has last got the rows. */
+        /** The time at which the statement joined the line, or at which a statement ahead of it last got the rows. */
         private long lastProgress = System.nanoTime();
 
         private Place(Set<String> rows, List<Place> line) {
@@ -33,7 +36,7 @@ final class Backlog {
             this.line = line;
         }
 
-        /** Returns how many statements are ahead of this one. */
+        /** Returns the number of statements ahead of this statement. */
         int position() {
             lock.lock();
             try {
@@ -44,12 +47,12 @@ final class Backlog {
         }
 
         /**
-         * Waits until the statement is among the first of its line.
+         * Waits until the statement is near enough to the front of its line to enter the coordinator's queue.
          *
          * @param front how many statements may be in the coordinator's queue
          * @param maxStall how long the line may stand still, in milliseconds
-         * @param limit how long the wait here may last in all, in milliseconds
-         * @return how long the statement may then wait at the coordinator, or 0 if its time is up
+         * @param limit how long this method may wait in total, in milliseconds
+         * @return how many milliseconds the statement may then wait at the coordinator, or 0 if its time is up
          */
         long awaitFront(int front, long maxStall, long limit) {
             long end = System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(limit);
@@ -74,7 +77,7 @@ final class Backlog {
             }
         }
 
-        /** Leaves the line. It counts as moving only if the rows were granted. */
+        /** Leaves the line. That counts as progress for the other statements only if the rows were granted. */
         void leave(boolean granted) {
             lock.lock();
             try {

@@ -20,17 +20,20 @@ import org.apache.seata.sqlparser.struct.Null;
 import org.springframework.util.ClassUtils;
 
 /**
- * A connection from the pool that can be given back while its first statement waits for rows.
+ * A pooled connection that can be returned to the pool while its first statement waits for rows.
  *
- * <p>Until something is executed, a connection has only settings and prepared statements. This class records the calls
- * that have made those, and repeats them on the next connection. Any call that it cannot repeat <em>pins</em> the
- * connection, which then stays with the application until that closes it.
+ * <p>Until something is executed, a connection's only state is its settings and prepared statements. This class records
+ * the JDBC calls that created that state, and replays them on the next connection. Any call that cannot be replayed
+ * <em>pins</em> the connection, which then stays checked out until the application closes it.
  */
 final class Checkout {
-    /** A long batch pins the connection instead of filling the memory. */
+    /** The maximum number of recorded calls. A longer batch pins the connection instead of filling the memory. */
     private static final int MAX_STEPS = 1000;
 
-    /** Refers to the connection or to an object made from it, and follows that to the next connection. */
+    /**
+     * A reference to the connection, or to an object created from it. After a replay, it refers to the corresponding
+     * object of the new connection.
+     */
     static final class Handle {
         private Object target;
 
@@ -45,7 +48,7 @@ final class Checkout {
         final Method method;
         final Object[] arguments;
 
-        /** The object that the call has made, or null. */
+        /** The object that the call created, or null. */
         final Handle result;
 
         Step(Handle receiver, Method method, Object[] arguments, Handle result) {
@@ -56,7 +59,7 @@ final class Checkout {
         }
     }
 
-    /** Puts back a setting of the connection. Not every pool does that for the next user. */
+    /** Restores a setting before the connection is returned, because not every pool does that for the next user. */
     private interface Reset {
         void apply(Connection connection) throws SQLException;
     }
@@ -66,10 +69,10 @@ final class Checkout {
     private final Deque<Reset> resets = new ArrayDeque<>();
     private final IdentityHashMap<Object, Handle> handleByProxy = new IdentityHashMap<>();
 
-    /** The calls so far, or null once the connection is pinned. */
+    /** The recorded calls, or null once the connection is pinned. */
     private List<Step> steps = new ArrayList<>();
 
-    /** Why there is no connection any more, or null. */
+    /** The exception that has left this checkout without a connection, or null. */
     private Throwable failure;
 
     Checkout(Connection first, Action<Connection> pool) {
@@ -90,7 +93,7 @@ final class Checkout {
         return steps == null;
     }
 
-    /** Calls a JDBC method. A statement is returned as its {@link Handle}. */
+    /** Calls a JDBC method, and records it for replay. A new statement is returned as its {@link Handle}. */
     Object call(Handle receiver, Method method, Object[] arguments) throws Throwable {
         if (failure != null
                 && !method.getName().equals("close")
@@ -112,7 +115,7 @@ final class Checkout {
             return result;
         }
         Class<?> type = method.getReturnType();
-        if (type == Savepoint.class || type == DatabaseMetaData.class) { // Seata takes both for a SELECT FOR UPDATE
+        if (type == Savepoint.class || type == DatabaseMetaData.class) { // Seata uses both for a SELECT FOR UPDATE
             Handle made = new Handle(result);
             record(receiver, method, arguments, made);
             Object proxy = Proxies.create(type, (unused, m, a) -> call(made, m, a));
@@ -121,12 +124,14 @@ final class Checkout {
         }
         if (type == void.class) {
             record(receiver, method, arguments, null);
-        } else if (!isImmutable(result)) { // such as an Array or an unwrapped object, which belongs to this connection
+        } else if (!isImmutable(result)) {
+            // The result, for example an Array or an unwrapped object, belongs to this connection.
             steps = null;
         }
         return result;
     }
 
+    /** Saves the current value of a setting that is about to change. An unknown method pins the connection. */
     private void prepareReset(String method) throws SQLException {
         switch (method) {
             case "setAutoCommit":
@@ -144,7 +149,7 @@ final class Checkout {
         }
     }
 
-    @SuppressWarnings("JavaUtilDate") // JDBC's own types extend it
+    @SuppressWarnings("JavaUtilDate") // JDBC's date and time types extend java.util.Date
     private void record(Handle receiver, Method method, Object[] arguments, Handle result) {
         if (isPinned()) {
             return;
@@ -175,7 +180,7 @@ final class Checkout {
                 || ClassUtils.isPrimitiveWrapper(value.getClass());
     }
 
-    /** Drivers accept only their own savepoints. */
+    /** Replaces a savepoint proxy by the driver's savepoint, because drivers accept only their own savepoints. */
     private Object[] withoutProxies(Object[] arguments) {
         if (arguments == null || arguments.length != 1 || !(arguments[0] instanceof Savepoint)) {
             return arguments;
@@ -185,8 +190,8 @@ final class Checkout {
     }
 
     /**
-     * Returns the connection to the pool, runs an action, and takes another connection. It requires that the connection
-     * is not pinned. After a failure, every further call throws the same exception.
+     * Returns the connection to the pool, runs an action, and takes another connection. The connection must not be
+     * pinned. After a failure, every further call except {@code close} and {@code isClosed} throws the same exception.
      */
     <T> T withoutConnection(Action<T> action) throws Throwable {
         try {

@@ -29,8 +29,8 @@ import java.util.stream.Collectors;
  *   <li>Five statements may keep their connections while they wait. Further statements return their connections to
  *       the pool first.
  *   <li>A statement whose local transaction has already read or written cannot return its connection. Up to nine
- *       statements may then wait with a connection. The tenth connection is kept for the row's holder, which needs it to
- *       continue or to roll back. New global transactions wait at the gate, in the order of their arrival.
+ *       statements may then wait with a connection. The tenth connection is kept for the row's holder, which needs it
+ *       to continue or to roll back. New global transactions wait at the gate, in the order of their arrival.
  *   <li>If a new transaction has waited at the gate for a second, the pool is <em>rationed</em>: all but five waits
  *       for rows are cancelled. Rationing ends when a statement gets its rows, or when no statement waits any more.
  * </ul>
@@ -41,7 +41,7 @@ final class ConnectionGate {
 
     private static final int REMEMBERED_ROWS = 10_000;
 
-    /** A statement that keeps its connection while it waits. A lookup of keys has no rows. */
+    /** A statement that keeps its connection while it waits. For a lookup of primary keys, the rows are empty. */
     private static final class Wait {
         final String xid;
         final Set<String> rows;
@@ -74,21 +74,24 @@ final class ConnectionGate {
         this(poolSize, () -> MAX_DELAY_MILLIS);
     }
 
-    /** Tests supply the delay, so that they decide when rationing begins. */
+    /** Creates a gate with a custom delay, which lets tests decide when rationing begins. */
     ConnectionGate(IntSupplier poolSize, LongSupplier maxDelay) {
         this.poolSize = poolSize;
         this.maxDelay = maxDelay;
     }
 
     /**
-     * Returns a connection for a global transaction. {@link #leave} follows its close.
+     * Waits at the gate, and returns a pooled connection for a global transaction. Call {@link #leave} after closing
+     * the connection.
      *
-     * @param patienceMillis how long the caller can be held back at most. After that the pool alone decides.
+     * @param patienceMillis the longest time that the gate may hold the caller back. After that, only the pool can make
+     *     the caller wait.
      */
     Connection enter(String xid, long patienceMillis, Action<Connection> checkout) throws Throwable {
         long now = System.nanoTime();
         long rationTime = now + TimeUnit.MILLISECONDS.toNanos(maxDelay.getAsLong());
-        // Rationing frees connections within moments. Callers that all rushed in instead would take the last one.
+        // Rationing frees connections quickly, so keep waiting after it begins. If all callers entered at that moment,
+        // they would take the last connection.
         long deadline = now + TimeUnit.MILLISECONDS.toNanos(Math.min(patienceMillis, 2 * maxDelay.getAsLong()));
         change(() -> arrivals.add(Thread.currentThread()));
         try {
@@ -105,7 +108,10 @@ final class ConnectionGate {
         }
     }
 
-    /** Counts the new connection of a statement that has waited without one. It has had its turn already. */
+    /**
+     * Registers the new connection of a statement that has waited without a connection. The statement has already
+     * passed the gate, so it does not wait again.
+     */
     void reenter(String xid, Connection connection) {
         change(() -> xidByConnection.put(connection, xid));
     }
@@ -114,7 +120,7 @@ final class ConnectionGate {
         change(() -> xidByConnection.remove(connection));
     }
 
-    /** Notes the holder of rows, who passes the gate while others wait for them. */
+    /** Records which transaction got the rows. That transaction may pass the gate while others wait for its rows. */
     void granted(String xid, Set<String> rows) {
         change(() -> rows.forEach(row -> xidByRow.put(row, xid)));
     }
@@ -124,7 +130,8 @@ final class ConnectionGate {
      *
      * @param cancel makes {@code reserve} return early, and must not block
      * @param canGiveBack whether the statement could wait without its connection
-     * @return nothing, at once, if the statement is to do that
+     * @return the result of the wait. It is empty, without any waiting, if the statement must first return its
+     *     connection.
      */
     Optional<WaitResult> awaitRows(
             String xid, Set<String> rows, BooleanSupplier reserve, Runnable cancel, boolean canGiveBack) {
@@ -139,14 +146,18 @@ final class ConnectionGate {
                 return Optional.of(wait.cutShort ? WaitResult.CUT_SHORT : WaitResult.REFUSED);
             }
             change(() -> rationed = false);
-            // The cancellation may have ended the grant too. That is harmless, since the registration decides.
+            // A concurrent cancellation may have released the grant. That is harmless, because only the branch's
+            // registration takes the locks.
             return Optional.of(WaitResult.GRANTED);
         } finally {
             change(() -> finish(wait));
         }
     }
 
-    /** Runs a lookup, which needs a second connection. It returns nothing, at once, if none could come free. */
+    /**
+     * Runs a lookup of primary keys, which needs a second connection. It returns an empty result immediately if no
+     * connection could become free.
+     */
     <T> Optional<T> awaitLookup(String xid, Supplier<T> lookup) {
         Wait wait = new Wait(xid, Collections.emptySet(), () -> {});
         if (!locked(() -> start(wait))) {
@@ -169,11 +180,12 @@ final class ConnectionGate {
         if (rowWaits().size() < half()) {
             return true;
         }
-        // A transaction that is the only one to want its rows is not the cause of the shortage.
+        // Rationing spares a statement whose rows no other statement wants, because it has not caused the shortage.
         wait.cutShort = rationed && waits.stream().anyMatch(other -> !Collections.disjoint(other.rows, wait.rows));
         return !canGiveBack && !wait.cutShort;
     }
 
+    /** Adds a wait and returns true, unless waiters and the holders of their rows would then fill the pool. */
     private boolean start(Wait wait) {
         waits.add(wait);
         // A holder may keep its connection until it has rolled back, as with JPA's open-in-view.
@@ -199,11 +211,11 @@ final class ConnectionGate {
             }
             awaitOpening(xid, deadline);
         } catch (InterruptedException e) {
-            Thread.currentThread().interrupt(); // the pool reacts to it
+            Thread.currentThread().interrupt(); // the pool handles the interrupt
         }
     }
 
-    /** Returns false if the caller may not enter by the deadline. */
+    /** Waits until the caller may enter. It returns false if the deadline passes first. */
     private boolean awaitOpening(String xid, long deadline) throws InterruptedException {
         while (!mayEnter(xid)) {
             if (changed.awaitNanos(deadline - System.nanoTime()) <= 0) {
@@ -213,7 +225,7 @@ final class ConnectionGate {
         return true;
     }
 
-    /** Cuts the newest waits short, so that half of the pool is left for others. */
+    /** Cancels the newest waits for rows, so that half of the pool is left for other transactions. */
     private void ration() {
         List<Wait> rowWaits = rowWaits();
         rationed = !rowWaits.isEmpty();
@@ -236,7 +248,7 @@ final class ConnectionGate {
     private boolean mayEnter(String xid) {
         return waits.isEmpty()
                 || xidByConnection.size() + arrivals.indexOf(Thread.currentThread()) < size() - 1
-                || xidByConnection.containsValue(xid) // it would keep that connection meanwhile
+                || xidByConnection.containsValue(xid) // it would hold its other connection while it waited
                 || isAwaited(xid)
                 || Thread.currentThread().isInterrupted();
     }
@@ -249,6 +261,7 @@ final class ConnectionGate {
         return waits.stream().anyMatch(wait -> wait.xid.equals(xid));
     }
 
+    /** Returns whether a statement is waiting for a row that was last granted to this transaction. */
     private boolean isAwaited(String xid) {
         return waits.stream().flatMap(wait -> wait.rows.stream()).anyMatch(row -> xid.equals(xidByRow.get(row)));
     }
@@ -257,13 +270,16 @@ final class ConnectionGate {
         return size() / 2;
     }
 
-    /** Some pools take a negative size for no limit. */
+    /** Returns the size of the pool, or the largest int if it has no limit. Some pools use a negative size for that. */
     int size() {
         int size = poolSize.getAsInt();
         return size > 0 ? size : Integer.MAX_VALUE;
     }
 
-    /** A connection may be closed unseen, through {@code unwrap} or by its pool. */
+    /**
+     * Returns whether a connection is closed. It can be closed without the gate's knowledge, through {@code unwrap} or
+     * by its pool.
+     */
     private static boolean isClosed(Connection connection) {
         try {
             return connection.isClosed();
@@ -279,7 +295,7 @@ final class ConnectionGate {
         });
     }
 
-    /** Runs an action under the lock, and wakes those at the gate. */
+    /** Runs an action under the lock, and then wakes the threads that wait at the gate. */
     private boolean locked(BooleanSupplier action) {
         lock.lock();
         try {

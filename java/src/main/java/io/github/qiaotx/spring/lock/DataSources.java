@@ -18,10 +18,11 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /**
- * Gives the lock queue to every AT data source of the process.
+ * Adds the lock queue to every AT data source of the process.
  *
- * <p>Many of Seata's proxies are no beans: dynamic-datasource and applications create them with {@code new}. But each
- * registers with Seata's resource manager in its constructor, so they are taken from there.
+ * <p>Many of Seata's {@code DataSourceProxy} objects are not beans, because dynamic-datasource and applications create
+ * them with {@code new}. But each proxy registers with Seata's resource manager in its constructor, so this class finds
+ * them there.
  */
 public final class DataSources {
     private static final Logger LOG = LoggerFactory.getLogger(DataSources.class);
@@ -42,7 +43,10 @@ public final class DataSources {
         started = false;
     }
 
-    /** Returns the names of the data sources that have the queue. Any that is created later logs a line of its own. */
+    /**
+     * Ends the startup phase, and returns the names of the data sources that have the queue. A data source that is
+     * created later is logged separately.
+     */
     public static synchronized List<String> finishStartup() {
         addNew();
         started = true;
@@ -53,7 +57,7 @@ public final class DataSources {
         return new ArrayList<>(QUEUED_NAMES);
     }
 
-    /** Looks for the proxies that have registered since the last call. */
+    /** Adds the queue to the proxies that have registered since the last call. */
     static synchronized void addNew() {
         if (queue == null) {
             return;
@@ -87,7 +91,10 @@ public final class DataSources {
         }
     }
 
-    /** Recognizes the routers of Spring and of dynamic-datasource, whose base classes have the same name. */
+    /**
+     * Returns whether a data source routes to several databases. It recognizes the routing data sources of Spring and
+     * of dynamic-datasource, whose base classes have the same name.
+     */
     private static boolean isRouter(DataSource source) {
         for (Class<?> type = source.getClass(); type != null; type = type.getSuperclass()) {
             if (type.getSimpleName().equals("AbstractRoutingDataSource")) {
@@ -97,7 +104,10 @@ public final class DataSources {
         return false;
     }
 
-    /** Warns if nothing of an application with a database takes part in global transactions, in any mode. */
+    /**
+     * Warns if no resource of any mode is registered with Seata. Call it only if the application has a database, whose
+     * writes would then survive a rollback.
+     */
     public static void warnIfNoneJoins() {
         if (DefaultResourceManager.get().getManagedResources().isEmpty()) {
             LOG.warn(

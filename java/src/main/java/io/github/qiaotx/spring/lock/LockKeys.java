@@ -8,7 +8,10 @@ import java.util.Set;
 import org.apache.seata.rm.datasource.exec.BaseTransactionalExecutor;
 import org.apache.seata.rm.datasource.sql.struct.TableRecords;
 
-/** Has Seata spell the keys of rows, which its releases do differently. It offers that to its executors only. */
+/**
+ * Builds lock keys with Seata's own code, because their format differs between Seata's releases. Only Seata's executors
+ * have access to that code, so this class extends an executor.
+ */
 final class LockKeys extends BaseTransactionalExecutor<Void, Statement> {
     private LockKeys() {
         super(null, null, Collections.emptyList());
@@ -19,7 +22,10 @@ final class LockKeys extends BaseTransactionalExecutor<Void, Statement> {
         return split(new LockKeys().buildLockKey(records));
     }
 
-    /** Splits a lock key such as {@code a:1,2;b:3} into {@code a:1}, {@code a:2} and {@code b:3}. It may be null. */
+    /**
+     * Splits a lock key such as {@code a:1,2;b:3} into {@code a:1}, {@code a:2} and {@code b:3}. The argument may be
+     * null.
+     */
     static Set<String> split(String lockKey) {
         Set<String> rows = new HashSet<>();
         for (String part : Objects.toString(lockKey, "").split(";", -1)) {

@@ -19,18 +19,22 @@ import org.slf4j.LoggerFactory;
 import org.springframework.core.NestedExceptionUtils;
 
 /**
- * Sends Reserve and Release of {@code protocol/EXTENSIONS.md}. A row is a lock key of its own, such as {@code stock:1}.
+ * The client of the coordinator's lock queue. It sends the requests Reserve and Release, which
+ * {@code protocol/EXTENSIONS.md} specifies. Each row is identified by a separate lock key, such as {@code stock:1}.
  */
 final class LockQueue {
-    /** The key of the head map that names the holder. */
+    /** The head map key whose value is the {@link Holder}'s name. */
     static final String HOLDER = "qiao-reserve";
 
-    /** The member of Seata's application data which says that the caller holds locks in the database. */
+    /** The JSON member in Seata's application data that indicates that the caller holds locks in the database. */
     static final String EXPLICIT_TRANSACTION = "\"autoCommit\":false";
 
     private static final Logger LOG = LoggerFactory.getLogger(LockQueue.class);
 
-    /** A local transaction. Its name is also the idempotency key of its branch, so it is never used again. */
+    /**
+     * Identifies the local transaction that holds a reservation. Its name is also the idempotency key of its branch, so
+     * a name is never reused.
+     */
     static final class Holder {
         final String xid;
         final String resource;
@@ -73,9 +77,9 @@ final class LockQueue {
     }
 
     /**
-     * Asks for rows, and returns whether they are granted within the given time.
+     * Reserves rows, and returns whether they were granted within the given time.
      *
-     * @param holdsLocks whether the holder has locks in the database, which the rollback of another may need
+     * @param holdsLocks whether the holder has locks in the database, which another transaction's rollback may need
      */
     boolean reserve(Holder holder, Set<String> rows, long waitMillis, boolean holdsLocks) {
         GlobalLockQueryRequest request = request(holder);
@@ -84,7 +88,7 @@ final class LockQueue {
         return send(request, HOLDER, holder.name, "qiao-wait", String.valueOf(waitMillis));
     }
 
-    /** Calls {@link #reserve} for rows that are known to be taken, and counts the wait for the meters. */
+    /** Calls {@link #reserve} for rows that are known to be taken, and records the wait in the metrics. */
     boolean await(Holder holder, Set<String> rows, long waitMillis, boolean holdsLocks) {
         long start = System.nanoTime();
         Statistics.WAITING.increment();
@@ -101,7 +105,7 @@ final class LockQueue {
         }
     }
 
-    /** Seata's exception does not mention the queue, so a line of the log has to. */
+    /** Logs a failed wait, with a rate limit. The exception that Seata may then throw does not mention the queue. */
     private void warnOfRefusal(Holder holder, Set<String> rows, long millis) {
         long now = System.nanoTime();
         long next = nextWarning.get();
@@ -115,7 +119,7 @@ final class LockQueue {
         }
     }
 
-    /** Ends the holder's turn for all its rows, without waiting for the answer. */
+    /** Releases all rows that the holder has reserved, without waiting for the response. */
     void release(Holder holder) {
         Background.THREADS.execute(() -> send(request(holder), "qiao-release", "holder", HOLDER, holder.name));
     }

@@ -18,7 +18,10 @@ import org.apache.seata.sqlparser.SQLType;
 import org.apache.seata.sqlparser.WhereRecognizer;
 import org.apache.seata.sqlparser.util.ColumnUtils;
 
-/** A SELECT FOR UPDATE of one table, as Seata's parser prints it. */
+/**
+ * A parsed SELECT FOR UPDATE of one table. Its parts are kept as the text that Seata's parser prints. {@link RowFinder}
+ * uses them to find the rows that the statement will lock.
+ */
 final class LockingStatement {
     private static final int FLAGS = Pattern.CASE_INSENSITIVE;
     private static final Pattern MAY_LOCK = Pattern.compile("\\bFOR\\s+UPDATE\\b", FLAGS);
@@ -31,7 +34,9 @@ final class LockingStatement {
     private static final Pattern EQUALITY = Pattern.compile("(?:\\w+\\.)?([`\"]?\\w+[`\"]?) = (\\?|0|[1-9]\\d*)");
     private static final Pattern SIDE_EFFECT = Pattern.compile("@|\\b(?!NOW\\()\\w+[`\"]?\\(|\\bFOR\\s", FLAGS);
 
-    /** A number, or {@code ?} for the parameter at a position of the condition. */
+    /**
+     * The right side of an equality: a literal number, or {@code ?} with its position among the condition's parameters.
+     */
     static final class Operand {
         private final String text;
         private final int position;
@@ -54,10 +59,10 @@ final class LockingStatement {
     private final String alias;
     private final String where;
 
-    /** ORDER BY and LIMIT. */
+    /** The ORDER BY and LIMIT clauses. */
     private final String tail;
 
-    /** The statement's index of each parameter of the condition and the tail. */
+    /** For each parameter of the condition and the tail, its JDBC index in the whole statement. */
     private final List<Integer> parameters;
 
     private final List<Map<String, Operand>> alternatives;
@@ -76,12 +81,14 @@ final class LockingStatement {
         ownWait = OWN_WAIT.matcher(withoutStrings(sql)).find();
     }
 
-    /** Is false for most statements that lock nothing, and far cheaper than {@link #parse}. */
+    /**
+     * Returns whether the SQL contains FOR UPDATE. This excludes most statements far more cheaply than {@link #parse}.
+     */
     static boolean mayLock(String sql) {
         return MAY_LOCK.matcher(sql).find();
     }
 
-    /** Returns the statement, unless it is no locking query of one table that Seata's parser can read. */
+    /** Parses a locking query of one table. The result is empty for other SQL, and if Seata's parser fails. */
     static Optional<LockingStatement> parse(String sql, String dbType) {
         try {
             List<SQLRecognizer> parts = SQLVisitorFactory.get(sql, dbType);
@@ -91,7 +98,7 @@ final class LockingStatement {
             return Optional.of(new LockingStatement((WhereRecognizer) parts.get(0), sql, dbType))
                     .filter(statement -> TABLE.matcher(statement.table).matches());
         } catch (RuntimeException | StackOverflowError unreadable) {
-            // Examples are the join that Seata makes for an update with joins, and a large batch on a small stack.
+            // Examples are the join that Seata generates for an update with joins, and a large batch on a small stack.
             return Optional.empty();
         }
     }
@@ -100,7 +107,7 @@ final class LockingStatement {
         return table;
     }
 
-    /** Returns whether the statement says itself how long it waits for a lock, as with NOWAIT. It does not queue then. */
+    /** Returns whether the statement specifies how long it waits for a lock, as with NOWAIT. It then does not queue. */
     boolean hasOwnWait() {
         return ownWait;
     }
@@ -110,24 +117,27 @@ final class LockingStatement {
     }
 
     /**
-     * Returns the equalities of each alternative of the condition, by column in lower case. For example, {@code id = 1
-     * AND n > 0 OR id = 2} has the alternatives {@code {id: 1}} and {@code {id: 2}}. Seata joins a batch like that.
+     * Splits the condition at OR, and returns the equalities of each alternative by lower-case column name. For
+     * example, {@code id = 1 AND n > 0 OR id = 2} has the alternatives {@code {id: 1}} and {@code {id: 2}}. Seata joins
+     * the conditions of a batch with OR in this way.
      */
     List<Map<String, Operand>> alternatives() {
         return alternatives;
     }
 
-    /** Picks the values for the condition and the tail from those of all parameters. */
+    /** Returns the values of the parameters in the condition and the tail, given the values of all parameters. */
     List<Object> values(Map<Integer, Object> valueByIndex) {
         return parameters.stream().map(valueByIndex::get).collect(Collectors.toList());
     }
 
-    /** Returns whether a query with the same condition is known to change nothing. */
+    /**
+     * Returns whether the condition and the tail are known to have no side effects, so that a lookup may repeat them.
+     */
     boolean isRepeatable() {
         return !SIDE_EFFECT.matcher(withoutStrings(where + " " + tail)).find();
     }
 
-    /** Returns the query for columns of the same rows, without locks. */
+    /** Returns a query that reads the given columns of the same rows, without locking them. */
     String query(List<String> columns) {
         String condition = where.trim().isEmpty() ? "" : " WHERE " + where;
         return "SELECT " + String.join(", ", columns) + " FROM " + table + " " + alias + condition + " " + tail;
@@ -176,7 +186,11 @@ final class LockingStatement {
         return parts;
     }
 
-    /** Returns the equalities of a conjunction, whose first parameter is at a position of the whole condition. */
+    /**
+     * Returns the equalities among terms that are joined by AND.
+     *
+     * @param position the number of parameters that precede these terms in the whole condition
+     */
     private static Map<String, Operand> equalities(String conjunction, int position, String dbType) {
         boolean enclosed = withoutGroups(conjunction).matches("\\[\\?*]");
         String outermost = withoutGroups(enclosed ? conjunction.substring(1, conjunction.length() - 1) : conjunction);
@@ -200,7 +214,9 @@ final class LockingStatement {
         return STRING.matcher(sql).replaceAll("''");
     }
 
-    /** Leaves only the parameters of what is in parentheses. */
+    /**
+     * Replaces each parenthesized group by its parameters in brackets: {@code a IN (?, ?)} becomes {@code a IN [??]}.
+     */
     private static String withoutGroups(String condition) {
         StringBuilder rest = new StringBuilder();
         int depth = 0;

@@ -12,8 +12,9 @@ import org.apache.seata.core.protocol.transaction.GlobalLockQueryResponse;
 import org.apache.seata.core.rpc.hook.RpcHook;
 
 /**
- * Connects the lock queue to the requests that Seata's client sends by itself. Seata loads it as a service, and calls
- * it on the thread that sends a request.
+ * Connects the lock queue to the requests that Seata's client sends by itself. It adds the queue to data sources when
+ * they register, gives a branch's registration the name of its {@link Reservation}, and passes the response on to that
+ * reservation. Seata loads this hook through its service loader, and calls it on the thread that sends the request.
  */
 public final class QueueHook implements RpcHook {
     @Override

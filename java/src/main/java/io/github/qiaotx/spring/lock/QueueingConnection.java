@@ -21,10 +21,11 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /**
- * The connection between Seata's proxy and the pool. It reserves the rows of each {@code SELECT … FOR UPDATE} before the
- * database locks them, and releases them when the local transaction ends.
+ * A connection wrapper that sits between Seata's proxy and the pool. It reserves the rows of each
+ * {@code SELECT … FOR UPDATE} before the database locks them, and releases them when the local transaction ends.
  *
- * <p>That covers {@code UPDATE} and {@code DELETE} too, because Seata begins them with such a query for the before image.
+ * <p>That also covers {@code UPDATE} and {@code DELETE}, because Seata first reads their before image with a
+ * {@code SELECT … FOR UPDATE}.
  */
 final class QueueingConnection {
     private static final Logger LOG = LoggerFactory.getLogger(QueueingConnection.class);
@@ -37,10 +38,10 @@ final class QueueingConnection {
     private final Reservation reservation;
     private final Connection proxy = Proxies.create(Connection.class, this::onConnection);
 
-    /** Whether the local transaction has run anything but plain queries. */
+    /** Whether the local transaction may hold database locks, because it has run something other than plain queries. */
     private boolean holdsLocks;
 
-    /** The statement that has just run and its values, if it was a locking query; or else null. */
+    /** The previous statement if it was a locking query, or else null. {@link #previousValues} holds its parameters. */
     private LockingStatement previous;
 
     private List<Object> previousValues;
@@ -71,7 +72,7 @@ final class QueueingConnection {
         }
     }
 
-    /** Notices the end of the local transaction. It counts even if the call has failed. */
+    /** Detects the end of the local transaction. A commit, rollback or close ends it even if the call has failed. */
     private void afterCall(String method, Object[] arguments) {
         boolean rollback = method.equals("rollback") && arguments == null;
         boolean otherEnd = method.equals("commit")
@@ -107,7 +108,7 @@ final class QueueingConnection {
         @Override
         public Object invoke(Object self, Method method, Object[] arguments) throws Throwable {
             String name = method.getName();
-            if (name.equals("getConnection")) { // Seata reaches the connection this way
+            if (name.equals("getConnection")) { // Seata gets the connection from the statement
                 return proxy;
             }
             if (name.startsWith("execute")) {
@@ -140,7 +141,8 @@ final class QueueingConnection {
     }
 
     private void reserve(LockingStatement query, List<Object> values) throws Throwable {
-        // Seata follows the application's own locking query with one for the keys of the same rows.
+        // After the application's own locking query, Seata runs a second query for the keys of the same rows. That
+        // query needs no reservation.
         if (previous != null && previous.hasSameCondition(query) && previousValues.equals(values)) {
             previous = null;
             return;
@@ -162,9 +164,9 @@ final class QueueingConnection {
         long start = System.nanoTime();
         try {
             return finder.find(checkout.connection(), xid, query, values);
-        } catch (RuntimeException e) { // if something is wrong with the statement, the database says so
+        } catch (RuntimeException e) { // if the statement is invalid, the database will report that
             LOG.debug("A statement on table {} runs without queueing", query.table(), e);
-            reservation.giveUp(); // each further statement could lose as much time
+            reservation.giveUp(); // the lookup of each further statement could waste as much time
             return Collections.emptySet();
         } finally {
             Delays.recordSince(xid, start);

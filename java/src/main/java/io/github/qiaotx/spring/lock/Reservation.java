@@ -20,20 +20,24 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /**
- * The place of one connection's local transaction in the queue: the rows that it has asked for, and those
- * that it has been granted. Only the thread that uses the connection calls it.
+ * The state of one connection's local transaction in the lock queue: the rows that it has requested, and the rows that
+ * it has been granted. Only the thread that uses the connection may call its methods.
  *
- * <p>A wait that fails is no error, because the statement may not match the rows. The statement then runs, and Seata
- * polls for the locks as usual. But the polling, too, has to end before the caller gives up.
+ * <p>A failed wait is not an error, because the statement may not match the rows after all. The statement then runs,
+ * and Seata polls for the locks as usual. But that polling must also end before the caller gives up, so this class
+ * limits it.
  */
 final class Reservation {
     private static final Logger LOG = LoggerFactory.getLogger(Reservation.class);
     private static final AtomicBoolean WARNED = new AtomicBoolean();
 
-    /** The rest of a line waits in the backlog for up to this many times {@code qiao.lock-wait}. */
+    /** A statement may wait in the {@link Backlog} for up to this many times {@code qiao.lock-wait}. */
     private static final int BACKLOG_FACTOR = 10;
 
-    /** The reservations by which the current thread has asked for rows. Seata does not say which connection registers. */
+    /**
+     * The reservations in which the current thread has requested rows. {@link #of} searches them, because Seata's hook
+     * is not told which connection is registering a branch.
+     */
     private static final ThreadLocal<Set<Reservation>> OF_THREAD =
             ThreadLocal.withInitial(() -> Collections.newSetFromMap(new WeakHashMap<>()));
 
@@ -43,7 +47,7 @@ final class Reservation {
     private final Set<String> granted = new HashSet<>();
     private String xid;
 
-    /** The name under which the coordinator knows the reservation, or null if it has none. */
+    /** The identity under which the coordinator knows the reservation, or null if nothing is reserved. */
     private Holder holder;
 
     /** Whether a registration with the holder's name as its request key may have been stored. */
@@ -63,7 +67,7 @@ final class Reservation {
         this.resource = resource;
     }
 
-    /** Returns the current thread's reservation that has asked for one of the rows of a registration or a lock query. */
+    /** Returns the current thread's reservation that shares a row with a registration or a lock query. */
     static Optional<Reservation> of(BranchRegisterRequest request) {
         return OF_THREAD.get().stream()
                 .filter(reservation -> reservation.concerns(request))
@@ -98,8 +102,9 @@ final class Reservation {
     }
 
     /**
-     * Waits for rows, and returns whether they are granted. After a refusal the earlier rows are released too, so that
-     * the others of a deadlock go on, and the database or the registration picks the victim.
+     * Adds rows to the reservation, waits for them, and returns whether they were granted. After a refusal, the rows
+     * granted earlier are released too. The other transactions in a deadlock can then proceed, and the database or the
+     * branch's registration chooses the victim.
      *
      * @param holdsLocks whether the local transaction has locks in the database
      */
@@ -113,7 +118,7 @@ final class Reservation {
             OF_THREAD.get().add(this);
         }
         requested.addAll(rows);
-        // The first try does not wait, so that the pool is left alone while nobody contends.
+        // The first attempt does not wait, so that uncontended statements need no coordination with the pool.
         if (queue.reserve(holder, rows, 0, holdsLocks) || await(rows, holdsLocks, waiter)) {
             granted.addAll(rows);
             return true;
@@ -164,7 +169,10 @@ final class Reservation {
         gaveUp = true;
     }
 
-    /** Precedes a locking query. It ends Seata's repetitions, if they are out of time, with Seata's own exception. */
+    /**
+     * Throws Seata's lock timeout exception if Seata is repeating the statement and has run out of time. Call it before
+     * each locking query.
+     */
     void checkRepetition() throws LockWaitTimeoutException {
         boolean stop = repeating && isOutOfTime();
         repeating = false;
@@ -177,8 +185,9 @@ final class Reservation {
     }
 
     /**
-     * Returns the holder's name as the request key of a branch, so that the registration ends the reservation. The key
-     * is given out only once: the coordinator would answer a second branch with the id of the first, and lock nothing.
+     * Returns the holder's name for use as a branch's request key, so that the registration ends the reservation. The
+     * key is returned only once. If a second branch used it, the coordinator would respond with the id of the first
+     * branch, and lock nothing.
      */
     Optional<String> takeRequestKey() {
         if (holder == null || requestKeyTaken) {
@@ -188,12 +197,15 @@ final class Reservation {
         return Optional.of(holder.name);
     }
 
-    /** Records that the registration has met a lock conflict, and so has stored nothing. */
+    /** Makes the request key available again after a lock conflict, because the coordinator has stored nothing. */
     void returnRequestKey() {
         requestKeyTaken = false;
     }
 
-    /** Records that the registration has succeeded. It has ended the reservation if it had the holder's name. */
+    /**
+     * Records a successful registration. If its request key was the holder's name, the coordinator has already ended
+     * the reservation, so no Release is sent.
+     */
     void registered() {
         if (requestKeyTaken) {
             holder = null;
@@ -216,7 +228,10 @@ final class Reservation {
         granted.clear();
     }
 
-    /** Follows a rollback, which may be Seata's between two runs of one autocommit statement. */
+    /**
+     * Handles a local rollback. If Seata rolls back in order to repeat an autocommit statement, the rows are released,
+     * but the polling limit stays in force.
+     */
     void rolledBack() {
         if (repeating) {
             release();
@@ -225,7 +240,7 @@ final class Reservation {
         }
     }
 
-    /** Follows the end of the local transaction. */
+    /** Releases all rows and resets the state, at the end of the local transaction. */
     void end() {
         release();
         requested.clear();

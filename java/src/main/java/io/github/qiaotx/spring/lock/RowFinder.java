@@ -25,12 +25,17 @@ import org.apache.seata.sqlparser.struct.Null;
 import org.springframework.util.ConcurrentLruCache;
 import org.springframework.util.StringUtils;
 
-/** Works out the rows that a statement of one data source is about to lock. */
+/** Determines the rows that a statement is about to lock. Each data source has one instance. */
 final class RowFinder {
-    /** A statement with more rows would stand in too many lines to ever have its turn. */
+    /**
+     * The most rows that a statement may queue for. With more rows, it would wait in too many lines to ever get them
+     * all.
+     */
     private static final int MAX_ROWS = 1000;
 
-    /** Longer texts come from batches, which differ in size and would fill the cache. */
+    /**
+     * The length of the longest SQL that is cached. Longer SQL comes from batches, which vary and would fill the cache.
+     */
     private static final int MAX_CACHED_LENGTH = 4096;
 
     private static final int LOOKUP_SECONDS = 1;
@@ -67,7 +72,7 @@ final class RowFinder {
                 : Optional.empty();
     }
 
-    /** Returns the rows, or none if they are unknown. */
+    /** Returns the lock keys of the statement's rows. The set is empty if the rows are unknown or too many. */
     Set<String> find(Connection connection, String xid, LockingStatement statement, List<Object> values) {
         Table table = Table.of(connection, statement.table(), dbType, resource);
         Set<String> rows = named(table, statement, values);
@@ -81,7 +86,11 @@ final class RowFinder {
         return rows.size() <= MAX_ROWS ? rows : Collections.emptySet();
     }
 
-    /** Takes integer keys from the condition. The database may spell other types differently, as by a collation. */
+    /**
+     * Returns the lock keys that the condition gives directly, as in {@code id = 7}. The set is empty unless every
+     * alternative gives the whole primary key as integers. For other types, the stored value may differ from the value
+     * in the condition, for example under a case-insensitive collation.
+     */
     static Set<String> named(Table table, LockingStatement statement, List<Object> values) {
         Set<String> rows = new TreeSet<>();
         for (Map<String, Operand> equalities : statement.alternatives()) {
@@ -100,8 +109,8 @@ final class RowFinder {
     }
 
     /**
-     * Reads the keys on a side connection. On the statement's own, the query could begin the snapshot of REPEATABLE
-     * READ before the wait, and its failure would abort a transaction of PostgreSQL.
+     * Reads the rows' primary keys on a second connection from the pool. On the statement's own connection, the query
+     * could start the REPEATABLE READ snapshot before the wait, and its failure would abort a PostgreSQL transaction.
      */
     private Set<String> lookUp(Table table, LockingStatement statement, List<Object> values) throws SQLException {
         String sql = statement.query(table.escapedPrimaryKey(dbType));
@@ -117,7 +126,10 @@ final class RowFinder {
         }
     }
 
-    /** The pool may have no connection until the statement's own transaction ends, and takes no time-out per call. */
+    /**
+     * Runs a lookup on another thread, with a timeout. The pool may have no free connection until the statement's own
+     * transaction ends, and {@code getConnection} takes no timeout.
+     */
     private static Set<String> briefly(long limitMillis, Callable<Set<String>> lookup) {
         Future<Set<String>> rows = Background.THREADS.submit(lookup);
         try {

@@ -24,10 +24,11 @@ final class RowWaiter {
     }
 
     /**
-     * Waits for rows, and returns how the wait has ended.
+     * Waits for rows, and returns the outcome.
      *
      * @param backlogLimit how many milliseconds the statement may spend in the backlog
-     * @param reserve waits at the coordinator for up to the given milliseconds, and returns whether the rows are granted
+     * @param reserve waits at the coordinator for up to the given milliseconds, and returns whether the rows are
+     *     granted
      * @param cancel makes {@code reserve} return early. Any thread may call it.
      */
     WaitResult await(Set<String> rows, long backlogLimit, LongPredicate reserve, Runnable cancel) throws Throwable {
@@ -45,7 +46,10 @@ final class RowWaiter {
         }
     }
 
-    /** Returns nothing, at once, if the statement has to return its connection first. */
+    /**
+     * Waits for rows while the statement keeps its connection. It returns an empty result immediately if the statement
+     * must return its connection first.
+     */
     private Optional<WaitResult> awaitWithConnection(
             String xid, Set<String> rows, Place place, LongPredicate reserve, Runnable cancel) {
         boolean canGiveBack = !checkout.isPinned();

@@ -11,7 +11,7 @@ import org.apache.seata.rm.datasource.sql.struct.TableMetaCacheFactory;
 import org.apache.seata.rm.datasource.sql.struct.TableRecords;
 import org.springframework.util.ReflectionUtils;
 
-/** Seata's description of a table. It is reached by reflection, because Seata 1.7 has moved its classes. */
+/** Wraps Seata's metadata of a table. It uses reflection, because Seata 1.7 moved the metadata classes. */
 final class Table {
     private static final Method GET_CACHE = method(TableMetaCacheFactory.class, "getTableMetaCache", String.class);
     private static final Method GET_TABLE =
@@ -35,7 +35,7 @@ final class Table {
         return new Table(invoke(GET_TABLE, invoke(GET_CACHE, null, dbType), connection, name, resource));
     }
 
-    /** Returns the name as lock keys have it. */
+    /** Returns the table's name as it appears in lock keys. */
     String name() {
         return (String) invoke(NAME, meta);
     }

@@ -22,23 +22,26 @@ import org.springframework.beans.PropertyAccessorFactory;
 import org.springframework.util.ReflectionUtils;
 
 /**
- * Replaces the pool inside one of Seata's proxies by a wrapper whose connections queue. The application keeps its
- * reference to Seata's proxy, wherever that is.
+ * Replaces the pool inside a Seata {@code DataSourceProxy} by a wrapper that returns {@link QueueingConnection}s. The
+ * proxy is changed in place, so all of the application's references to it stay valid.
  */
 final class TargetPools {
     private static final Field TARGET = Objects.requireNonNull(
             ReflectionUtils.findField(DataSourceProxy.class, "targetDataSource", DataSource.class),
             "DataSourceProxy has no field targetDataSource");
 
-    /** Marks a wrapper. A second proxy of Seata's gets it if that is created from the first. */
+    /**
+     * Marks a wrapped pool, so that it is not wrapped twice. A Seata proxy that is created from another proxy receives
+     * the wrapped pool.
+     */
     public interface Queued {}
 
     private TargetPools() {}
 
-    /** Adds the queue to a proxy, or returns why that is not possible. */
+    /** Adds the lock queue to a Seata proxy. It returns the reason if that is not possible. */
     static Optional<String> addQueue(DataSourceProxy seata, LockQueue queue) {
         DataSource pool = seata.getTargetDataSource();
-        if (pool instanceof Queued || pool instanceof SeataProxy) { // the proxy inside has the queue
+        if (pool instanceof Queued || pool instanceof SeataProxy) { // the inner proxy already has the queue
             return Optional.empty();
         }
         if ("sqlserver".equals(seata.getDbType())) {
@@ -61,9 +64,12 @@ final class TargetPools {
         }
     }
 
-    /** Finds the property of Hikari; of Druid and Tomcat; of DBCP; or of c3p0 and UCP. It may change at run time. */
+    /**
+     * Returns a supplier of the pool's maximum size, which may change at run time. The property names belong, in this
+     * order, to Hikari; Druid and Tomcat; DBCP; and c3p0 and UCP.
+     */
     private static Optional<IntSupplier> sizeOf(DataSource source) throws SQLException {
-        // Other wrappers are not opened, because they may route each checkout to another database.
+        // Only P6Spy is unwrapped, because other wrappers may route each connection request to a different database.
         boolean p6spy = source.getClass().getName().equals("com.p6spy.engine.spy.P6DataSource");
         BeanWrapper pool =
                 PropertyAccessorFactory.forBeanPropertyAccess(p6spy ? source.unwrap(DataSource.class) : source);
@@ -73,7 +79,10 @@ final class TargetPools {
                 .map(name -> () -> (int) pool.getPropertyValue(name));
     }
 
-    /** Keeps the pool's class if it can, because applications cast the result of {@code getTargetDataSource}. */
+    /**
+     * Wraps the pool in a proxy. The proxy extends the pool's class if possible, because applications cast the result
+     * of {@code getTargetDataSource}.
+     */
     private static Object wrap(DataSource pool, MethodInterceptor advice) {
         ProxyFactory factory = new ProxyFactory(pool);
         factory.addInterface(Queued.class);
@@ -86,12 +95,12 @@ final class TargetPools {
         Backlog backlog = new Backlog();
         return call -> {
             if (!call.getMethod().getName().equals("getConnection")
-                    || call.getArguments().length == 1 // a variant of Druid's, which Seata does not call
+                    || call.getArguments().length == 1 // an overload in Druid that Seata does not call
                     || RootContext.getBranchType() != BranchType.AT
                     || !queue.available()) {
                 return call.proceed();
             }
-            // Advice may proceed only once on the same invocation.
+            // Clone the invocation, because advice may proceed only once on each invocation.
             Action<Connection> pool = () ->
                     (Connection) ((ProxyMethodInvocation) call).invocableClone().proceed();
             String xid = RootContext.getXID();

@@ -1,13 +1,13 @@
 package io.github.qiaotx.spring.lock;
 
-/** How a wait for rows has ended. */
+/** The outcome of a wait for rows. */
 enum WaitResult {
     GRANTED,
 
-    /** The time is up, the wait would be a deadlock, or it was not possible. */
+    /** The wait timed out, would have caused a deadlock, or could not be started. */
     REFUSED,
 
-    /** The statement has to give way at once, so Seata must not poll for the rows either. */
+    /** The wait was cancelled to free its connection immediately, so Seata must not poll for the rows either. */
     CUT_SHORT;
 
     static WaitResult of(boolean granted) {

@@ -6,13 +6,17 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.regex.Pattern;
 
-/** The value of the header {@code Qiao-Call}, as protocol/EXTENSIONS.md specifies it. */
+/**
+ * The parsed value of the header {@code Qiao-Call}, which a caller sends with each request in a global transaction. It
+ * consists of the XID and parameters, for example {@code 10.0.0.1:8091:42;path=2.1.;checked=1}. protocol/EXTENSIONS.md
+ * specifies the format.
+ */
 public final class Call {
     public static final String HEADER = "Qiao-Call";
 
     static final int MAX_PATH = 48;
 
-    /** The path of no call. */
+    /** A path that belongs to no real call. It stands in for a missing trail. */
     private static final String NOWHERE = "0.";
 
     private static final Pattern XID = Pattern.compile("[!-~]{1,200}:[0-9]{1,19}");
@@ -28,12 +32,12 @@ public final class Call {
         this.parameters = parameters;
     }
 
-    /** Returns the call of a transaction whose initiator takes no receipts. */
+    /** Returns a call without parameters, for a transaction whose initiator does not use receipts. */
     public static Call of(String xid) {
         return new Call(xid, Collections.emptyMap());
     }
 
-    /** Decodes a header. It is empty unless the text begins with an XID. */
+    /** Parses a header value. The result is empty if the text does not begin with an XID. */
     public static Optional<Call> parse(String text) {
         String[] parts = text.trim().split(";", -1);
         Map<String, String> parameters = new HashMap<>();
@@ -59,32 +63,40 @@ public final class Call {
         return MILLIS.matcher(value).matches() ? Long.parseLong(value) : defaultValue;
     }
 
-    /** Returns the call's place in the tree of calls. It is empty for the initiator, and if that takes no receipts. */
+    /**
+     * Returns the call's position in the tree of calls. For example, {@code 2.} is the initiator's second call, and
+     * {@code 2.1.} is a call made while serving it. The path is empty in the initiator itself, and if the initiator
+     * does not use receipts.
+     */
     public String path() {
         return pathIn("path");
     }
 
-    /** Returns whether the transaction refuses hazards. */
+    /** Returns whether the transaction is checked, which means that a hazard prevents its commit. */
     public boolean checked() {
         return "1".equals(parameters.get("checked"));
     }
 
-    /** Returns whether the transaction repeats one that was rolled back. */
+    /** Returns whether the transaction is a retry of an earlier transaction that was rolled back. */
     boolean retry() {
         return "1".equals(parameters.get("retry"));
     }
 
-    /** Returns the number by which a receipt names the transaction. */
+    /** Returns the number at the end of the XID, which identifies the transaction in a receipt. */
     String transaction() {
         return xid.substring(xid.lastIndexOf(':') + 1);
     }
 
-    /** Returns the end of the request key for a branch that no receipt can list. Go blames it like one of Seata's. */
+    /**
+     * Returns the suffix of the request key for a branch that no receipt can list. The suffix contains the
+     * <em>trail</em>, a random path that a Go handler generates if its caller does not use receipts. When a call from
+     * Go fails, this branch is judged like a branch of Seata's plain client (see "Failed calls" in tm/DESIGN.md).
+     */
     String trailMark() {
         return "~t~" + (pathIn("trail").isEmpty() ? NOWHERE : pathIn("trail"));
     }
 
-    /** Returns the header of a call that is made while this one is served. */
+    /** Returns the header for an outgoing call with the given path, made while serving this call. */
     String child(String path) {
         StringBuilder text = new StringBuilder(xid);
         if (!path.isEmpty()) {

@@ -10,20 +10,22 @@ public final class HiddenError {
     private final String call;
 
     /**
+     * Creates a hidden error, and truncates both names.
+     *
      * @param exception the simple name of the exception's class
-     * @param call the name of the call that has failed. It is empty in the service that has thrown.
+     * @param call the name of the failed call. It is empty in the service that threw the exception.
      */
     HiddenError(String exception, String call) {
         this.exception = Texts.truncate(exception, MAX_NAME);
         this.call = Texts.truncate(call, MAX_NAME);
     }
 
-    /** Returns the arguments of the note {@code threw}. */
+    /** Returns the arguments of the note {@code threw}, which reports this error after a receipt. */
     String encode() {
         return (Texts.escape(exception) + " " + Texts.escape(call)).trim();
     }
 
-    /** Returns a clause for messages. */
+    /** Describes the error as a clause that can be embedded in a message. */
     @Override
     public String toString() {
         return "the call " + call + " has thrown " + exception + ", but its reply had a status of success";

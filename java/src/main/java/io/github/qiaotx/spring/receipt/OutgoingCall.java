@@ -5,7 +5,10 @@ import java.util.Collection;
 import java.util.Optional;
 import java.util.function.LongConsumer;
 
-/** A call from a scope to another service. Its work counts only while it is known to have succeeded. */
+/**
+ * Tracks a call from a scope to another service. The called service's work is included in the scope's receipt only
+ * while the call is known to have succeeded.
+ */
 public final class OutgoingCall {
     private final Call served;
     private final String name;
@@ -14,7 +17,7 @@ public final class OutgoingCall {
     private volatile boolean acceptsErrors;
     private volatile LongConsumer onDelay = millis -> {};
 
-    /** The call's part of its scope's receipt, or null until it has ended. */
+    /** The call's contribution to its scope's receipt, or null until the call has ended. */
     private volatile Receipt outcome;
 
     OutgoingCall(Call served, String name, String path, String header) {
@@ -28,7 +31,7 @@ public final class OutgoingCall {
         return served.xid();
     }
 
-    /** Returns the request's value of {@link Call#HEADER}. */
+    /** Returns the value of {@link Call#HEADER} to send with the request. */
     public String header() {
         return header;
     }
@@ -38,12 +41,15 @@ public final class OutgoingCall {
         acceptsErrors = true;
     }
 
-    /** Sets the action for a reply which says that the lock queue has delayed it. It gets the milliseconds. */
+    /** Sets the callback for a reply that reports a wait in the lock queue. It receives the wait in milliseconds. */
     public void onDelay(LongConsumer action) {
         onDelay = action;
     }
 
-    /** Records a successful reply, given its values of {@link Receipt#HEADER}. */
+    /**
+     * Records a successful reply, given its values of {@link Receipt#HEADER}. If the reply has no receipt, the call's
+     * path becomes unverified, which exempts the branches below it from the comparison at the commit.
+     */
     public void succeeded(Collection<String> values) {
         outcome = read(values).orElseGet(() -> {
             Receipt unverified = new Receipt(served.transaction());
@@ -52,17 +58,23 @@ public final class OutgoingCall {
         });
     }
 
-    /** Records a reply with an exception or an error status. Its work counts only if errors are accepted. */
+    /**
+     * Records a reply with an exception or an error status. The call's work is included in the receipt only if
+     * {@link #acceptErrors} was called.
+     */
     public void answeredWithError(Collection<String> values) {
         outcome = read(values).filter(receipt -> acceptsErrors).orElseGet(() -> new Receipt(served.transaction()));
     }
 
-    /** Records that the reply is lost, or that its body has broken off. */
+    /** Records that the reply was lost, or that reading its body failed. The receipt then omits the call's work. */
     public void failed() {
         outcome = new Receipt(served.transaction());
     }
 
-    /** Returns the last receipt of this transaction, with its notes. Commas separate both receipts and notes. */
+    /**
+     * Parses the header values, and returns the last receipt that belongs to this transaction, with its notes applied.
+     * Commas separate both receipts and notes.
+     */
     private Optional<Receipt> read(Collection<String> values) {
         Receipt receipt = null;
         for (String text : String.join(",", values).split(",", -1)) {

@@ -6,28 +6,42 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 
-/** The work that a scope knows of, as protocol/EXTENSIONS.md specifies it. All its numbers are unsigned. */
+/**
+ * Lists the work that a {@link Scope} knows of: its own branches, and the branches of its successful calls. Replies
+ * carry receipts back to the initiator, which sends the combined receipt with the commit. The coordinator then detects
+ * any branch that the receipt does not account for, called an <em>orphan</em>.
+ *
+ * <p>For example, {@code 42 ?3. zz:2} belongs to transaction 42. The call with path {@code 3.} succeeded without a
+ * receipt, and scope {@code zz} has two branches. protocol/EXTENSIONS.md specifies the format. All numbers are
+ * unsigned.
+ */
 public final class Receipt {
     public static final String HEADER = "Qiao-Receipt";
 
-    /** The bytes that a receipt may take in a reply, whose headers proxies limit. */
+    /** The size limit of a receipt in a reply, in bytes. It is small because proxies limit the size of headers. */
     static final int REPLY_ROOM = 1000;
 
-    /** The bytes that it may take in a commit request. */
+    /** The size limit of a receipt in a commit request, in bytes. */
     public static final int COMMIT_ROOM = 16000;
 
-    /** The word of the note about a {@link HiddenError}. Notes follow the receipt in a reply's header. */
+    /** The keyword of the note about a {@link HiddenError}. Notes follow the receipt in a reply's header. */
     static final String THREW = "threw";
 
-    /** The word of the note that says for how many milliseconds the lock queue has delayed the reply. */
+    /** The keyword of the note that reports by how many milliseconds the lock queue has delayed the reply. */
     static final String WAITED = "waited";
 
     private static final int RADIX = 36;
 
     private final String transaction;
+
+    /** The paths of calls whose work is unknown. The coordinator does not compare the branches below these paths. */
     private final List<String> unverified = new ArrayList<>();
+
     private final Map<Long, Long> branchesByScope = new LinkedHashMap<>();
+
+    /** The number of scopes that did not fit into the size limit. {@link #foldedSum} is the sum of their ids. */
     private long foldedCount;
+
     private long foldedSum;
     private HiddenError hiddenError;
     private long delay;
@@ -36,7 +50,7 @@ public final class Receipt {
         this.transaction = transaction;
     }
 
-    /** Decodes a text. It is empty if that is malformed, or of another transaction. */
+    /** Parses a receipt. The result is empty if the text is malformed or belongs to another transaction. */
     static Optional<Receipt> parse(String transaction, String text) {
         String[] words = text.trim().split(" +", -1);
         if (!words[0].equals(transaction) || text.length() > 2 * COMMIT_ROOM) {
@@ -68,7 +82,7 @@ public final class Receipt {
     }
 
     void addScope(long scope, long branches) {
-        branchesByScope.putIfAbsent(scope, branches); // a cache may have given one reply twice
+        branchesByScope.putIfAbsent(scope, branches); // a cache may have returned the same reply twice
     }
 
     void addUnverified(String path) {
@@ -83,14 +97,17 @@ public final class Receipt {
         addHiddenError(other.hiddenError);
     }
 
-    /** Keeps the first hidden error. The argument may be null. */
+    /** Records a hidden error, unless the receipt already has one. The argument may be null. */
     void addHiddenError(HiddenError error) {
         if (hiddenError == null) {
             hiddenError = error;
         }
     }
 
-    /** Returns the first hidden error of the calls that count, unless the application has accepted it. */
+    /**
+     * Returns the first hidden error of the calls included in this receipt. Errors that the application has accepted
+     * are ignored.
+     */
     public Optional<HiddenError> hiddenError() {
         return Optional.ofNullable(hiddenError);
     }
@@ -117,7 +134,10 @@ public final class Receipt {
         return text.toString();
     }
 
-    /** Encodes the receipt. Scopes beyond the room are folded, and paths left out, which can hide no mismatch. */
+    /**
+     * Encodes the receipt in about {@code room} bytes. Scopes that do not fit are folded into a count and a sum of
+     * their ids, and unverified paths that do not fit are omitted. Neither can hide a mismatch.
+     */
     public String encode(int room) {
         StringBuilder text = new StringBuilder(transaction);
         for (String path : unverified) {
@@ -127,7 +147,8 @@ public final class Receipt {
         }
         long count = foldedCount;
         long sum = foldedSum;
-        // A scope without a branch cannot be folded, since the coordinator has never seen it. So those come first.
+        // A scope without branches cannot be folded, because the coordinator has never seen it. Sort these scopes to
+        // the front, where there is still room.
         List<Map.Entry<Long, Long>> scopes = new ArrayList<>(branchesByScope.entrySet());
         scopes.sort(Map.Entry.comparingByValue(Long::compareUnsigned));
         for (Map.Entry<Long, Long> scope : scopes) {

@@ -15,27 +15,32 @@ import java.util.concurrent.ThreadLocalRandom;
 import java.util.stream.Collectors;
 
 /**
- * One execution of code in a global transaction: the initiator's method, or one run of a handler. It marks the branches
- * of that execution, numbers its calls, and collects its receipt.
+ * One execution of code in a global transaction: the initiator's method, or one run of a request handler. If a call is
+ * repeated, its handler runs twice and gets two scopes, so the coordinator can distinguish their branches.
+ *
+ * <p>A scope has a random id, which it appends to the request key of each of its branches. That suffix is the branch's
+ * <em>mark</em>. The scope also numbers its outgoing calls, and collects their results in its {@link Receipt}.
  */
 public final class Scope {
-    /** The range in which a handler begins to number its calls, so that the paths of its runs differ. */
+    /** A handler numbers its calls from a random start below this limit, so that its runs use different paths. */
     private static final int FIRST_NUMBERS = 1 << 20;
 
     private static final int MAX_CALL_NAME = 120;
     private static final int MAX_CALL_NAMES = 4000;
 
+    /** The incoming call that this scope serves. For the initiator, it holds only the XID and the checked flag. */
     private final Call served;
+
     private final boolean initiator;
     private final long id;
     private final Caller caller;
     private final Set<String> confirmedKeys = new HashSet<>();
     private final List<OutgoingCall> calls = new ArrayList<>();
 
-    /** The paths that a provisional receipt has left unverified. */
+    /** The paths that a provisional receipt has declared unverified, which exempts them from the comparison. */
     private final List<String> excused = new ArrayList<>();
 
-    /** The beginning of the paths of further calls. */
+    /** The prefix of the paths of future calls. */
     private String prefix;
 
     private boolean marked;
@@ -74,7 +79,10 @@ public final class Scope {
         return caller;
     }
 
-    /** Returns whether this transaction commits both attempts if the scope's caller repeats its request. */
+    /**
+     * Returns whether both attempts would commit if the scope's caller repeated its request. That is the case for a
+     * handler in an unchecked transaction.
+     */
     public boolean repetitionWouldCommit() {
         return !initiator && !served.checked();
     }
@@ -85,9 +93,12 @@ public final class Scope {
     }
 
     /**
-     * Returns whether the scope must not write, because its caller has given up before it has done anything. A scope
-     * that has started may finish: an idempotent service answers the repeated call from the work of the first. In a
-     * checked transaction the write is an orphan, and the rollback that follows is safer than a commit without it.
+     * Returns whether the scope must not write, because its caller gave up before the scope registered a branch or made
+     * a call.
+     *
+     * <p>A scope that has already started may finish, because an idempotent service responds to the repeated call with
+     * the work of the first attempt. A scope in a checked transaction is never abandoned. Its write becomes an orphan,
+     * and the resulting rollback is safer than a commit without the write.
      */
     public synchronized boolean isAbandoned() {
         return repetitionWouldCommit() && !started && caller.hasGivenUp();
@@ -97,18 +108,18 @@ public final class Scope {
         return initiator;
     }
 
-    /** Returns whether the transaction's initiator compares receipts. If not, the scope collects nothing. */
+    /** Returns whether the transaction's initiator uses receipts. If it does not, the scope collects nothing. */
     public boolean takesReceipts() {
         return initiator || !served.path().isEmpty();
     }
 
-    /** Returns the end of the request key for a new branch. */
+    /** Returns the mark for a new branch, which the caller appends to the branch's request key. */
     public synchronized String mark() {
         marked = true;
         return takesReceipts() ? markText() : served.trailMark();
     }
 
-    /** Counts a branch that the coordinator has stored with a request key, if that has this scope's mark. */
+    /** Counts a branch that the coordinator has stored, if its request key ends with this scope's mark. */
     public synchronized void confirm(String requestKey) {
         if (requestKey.endsWith(markText())) {
             confirmedKeys.add(requestKey);
@@ -119,7 +130,7 @@ public final class Scope {
         return "~q~" + base36(id) + "~" + served.path();
     }
 
-    /** Begins a call to another service. */
+    /** Begins a call to another service, and builds its {@code Qiao-Call} header. */
     public synchronized OutgoingCall call(String name) {
         started = true;
         String limits = limit("wait", caller.timeToQueue())
@@ -129,7 +140,8 @@ public final class Scope {
         }
         long number = calls.size() + 1 + (initiator ? 0 : Long.remainderUnsigned(id, FIRST_NUMBERS));
         String path = extend(prefix, base36(number));
-        // A header that is sent on unchanged counts as forwarded by a proxy.
+        // If the path is too long to extend, the header must still differ from the incoming header. An unchanged header
+        // would be treated as forwarded by a proxy.
         String from = path.equals(served.path()) ? ";from=" + base36(id) : "";
         OutgoingCall call = new OutgoingCall(served, name, path, served.child(path) + from + limits);
         calls.add(call);
@@ -158,7 +170,7 @@ public final class Scope {
         return receipt;
     }
 
-    /** Returns the receipt of a scope that has done its work. */
+    /** Returns the final receipt, for a scope that has finished its work. */
     public synchronized Receipt receipt() {
         Receipt receipt = emptyReceipt();
         if (marked) {
@@ -169,10 +181,13 @@ public final class Scope {
     }
 
     /**
-     * Returns the receipt for a reply that begins while the scope is open. It leaves later calls unverified, unless that
-     * would hide a stored reply from a retry.
+     * Returns the receipt for a reply whose headers are sent while the scope is still open.
      *
-     * @param returned whether the application's method has returned, so that only filters and the like still run
+     * <p>The results of running and future calls are unknown, so the receipt normally declares their paths unverified.
+     * The exception is a handler in a retried transaction that has returned without doing any work. It may have
+     * replayed a stored reply, and an unverified path would keep the caller from detecting that.
+     *
+     * @param returned whether the application's method has returned, so that only filters and similar code still run
      */
     public synchronized Receipt provisionalReceipt(boolean returned) {
         replyHasBegun = true;
@@ -193,8 +208,11 @@ public final class Scope {
     }
 
     /**
-     * Returns the claims that correct a provisional receipt once the handler has ended: for each request key, the
-     * receipt of what still counts. Only a checked transaction pays requests for the outcomes of later calls.
+     * Returns the revocations that correct a provisional receipt after the handler has ended. The caller sends them to
+     * the coordinator as claims. Each entry maps a request key to a receipt for the work that is still valid.
+     *
+     * <p>A handler that has failed revokes its whole scope. Otherwise the revocations report the outcomes of the calls
+     * that were left unverified. That costs extra requests, so it is done only in a checked transaction.
      */
     public synchronized Map<String, String> revocations(boolean failed) {
         if (failed && replyHasBegun) {

@@ -9,7 +9,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 
-/** Finds the scope to which the current thread's work belongs. */
+/** Tracks the open scopes of this process, and finds the scope to which the current thread's work belongs. */
 public final class Scopes {
     private static final ThreadLocal<Scope> BOUND = new ThreadLocal<>();
     private static final Map<String, List<Scope>> OPEN = new ConcurrentHashMap<>();
@@ -30,19 +30,22 @@ public final class Scopes {
         });
     }
 
-    /** Declares that the current thread runs a handler. */
+    /** Binds a handler's scope to the current thread, until the result is closed. */
     public static Binding bind(Scope scope) {
         return Binding.of(BOUND, scope);
     }
 
-    /** Returns the scope of the handler that the current thread runs in a transaction. */
+    /** Returns the handler's scope that is bound to the current thread, if it belongs to the given transaction. */
     public static Optional<Scope> bound(String xid) {
         return Optional.ofNullable(BOUND.get()).filter(scope -> scope.xid().equals(xid));
     }
 
     /**
-     * Returns the scope of the current thread's work. Applications hand only the XID to their other threads, so these
-     * work for the initiator or, if that is elsewhere, for the transaction's only running handler.
+     * Returns the scope of the current thread's work. That is normally the scope bound to the thread.
+     *
+     * <p>Applications pass only the XID to their other threads, so those threads have no bound scope. Their work
+     * belongs to the initiator if it is in this process, and otherwise to the transaction's only running handler. If
+     * several handlers are running, the result is empty.
      */
     public static Optional<Scope> current(String xid) {
         Optional<Scope> bound = bound(xid);
@@ -56,7 +59,10 @@ public final class Scopes {
         return scopes.stream().filter(Scope::isInitiator).findAny();
     }
 
-    /** Returns the end of the request key for a branch of the current thread. It is empty if the scope is in doubt. */
+    /**
+     * Returns the suffix of the request key for a branch of the current thread. It is empty if the branch could belong
+     * to any of several scopes.
+     */
     public static String mark(String xid) {
         return current(xid)
                 .map(Scope::mark)

@@ -12,11 +12,14 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /**
- * What the connected nodes of the coordinator have said of themselves. Like Seata's client, it exists once in a
- * process. {@link Exchange} sends extensions to the nodes.
+ * Tracks the connected coordinator nodes and the capabilities that they have announced. The state is static, because a
+ * process has only one Seata client. {@link Exchange} sends protocol extensions to the nodes.
  */
 public final class Coordinator {
-    /** A node without this capability would take the client for Qiao's Go SDK, so it is sent no extension. */
+    /**
+     * The capability that the starter requires. A node without it would mistake this client for Qiao's Go SDK, so no
+     * extensions are sent to that node.
+     */
     static final String REQUIRED = "seata-undo";
 
     private static final Logger LOG = LoggerFactory.getLogger(Coordinator.class);
@@ -41,7 +44,7 @@ public final class Coordinator {
 
     private Coordinator() {}
 
-    /** Has Seata's client ask for extensions whenever it connects. Until then the starter changes no message. */
+    /** Makes Seata's client ask for extensions whenever it connects. Before this call, no message is changed. */
     public static void enable() {
         enabled = true;
     }
@@ -71,7 +74,7 @@ public final class Coordinator {
                 .findAny();
     }
 
-    /** Returns whether there is a connection now, and every connected node knows the starter. */
+    /** Returns whether at least one node is connected, and every connected node supports the starter. */
     public static boolean isConnected() {
         return !NODES.isEmpty() && supports(REQUIRED);
     }
@@ -81,7 +84,7 @@ public final class Coordinator {
         return inUse && NODES.values().stream().allMatch(node -> node.supports(capability)) && RequestMerging.turnOff();
     }
 
-    /** Returns what keeps extensions from reaching the coordinator, as far as that is known. */
+    /** Returns the reason why extensions cannot reach the coordinator, if a reason is known. */
     public static Optional<String> problem() {
         if (!RequestMerging.turnOff()) {
             return Optional.of("Seata's client merges requests; remove the system properties"
@@ -94,14 +97,14 @@ public final class Coordinator {
                 .findAny();
     }
 
-    /** Logs the problem, if there is one and none was logged before. */
+    /** Logs the current {@link #problem}, unless there is none or a problem has already been logged. */
     public static void warnOnce() {
         problem().filter(problem -> !WARNED.getAndSet(true)).ifPresent(problem -> {
             LOG.warn("Qiao's starter does nothing, because {}", problem);
         });
     }
 
-    /** Returns whether the node at an address, as Seata's hooks are given it, may be sent extensions. */
+    /** Returns whether extensions may be sent to a node. The address has the form that Seata passes to its hooks. */
     public static boolean serves(String address) {
         return NODES.values().stream()
                 .filter(node -> node.address.equals(address))
@@ -110,7 +113,7 @@ public final class Coordinator {
                 .orElse(false);
     }
 
-    /** Notes a node's answer to the registration of a connection. */
+    /** Records a node's capabilities from its response to the registration of a connection. */
     static void welcome(Channel channel, Map<String, String> head) {
         String[] list = head.getOrDefault("qiao-capabilities", "").split(",", -1);
         Node node = new Node(ChannelUtil.getAddressFromChannel(channel), Arrays.asList(list));

@@ -12,8 +12,9 @@ import org.apache.seata.core.protocol.transaction.GlobalLockQueryRequest;
 import org.apache.seata.core.rpc.netty.RmNettyRemotingClient;
 
 /**
- * Adds entries to the head map of the requests that the current thread sends through Seata's client, and reads that of
- * the answer. A node that does not know the starter gets the plain request.
+ * Adds entries to the head map of the requests that the current thread sends through Seata's client, and captures the
+ * head map of the response. The <em>head map</em> is a set of key-value pairs in each frame of Seata's protocol, and
+ * carries Qiao's extensions. A node that does not support the starter gets the plain request.
  *
  * <pre>{@code
  * try (Exchange exchange = Exchange.open(GlobalLockQueryRequest.class, "qiao-wait", "1000")) {
@@ -38,9 +39,10 @@ public final class Exchange implements AutoCloseable {
     }
 
     /**
-     * Opens an exchange for the requests of exactly one class. Exchanges nest, and close in reverse order.
+     * Opens an exchange for requests of exactly the given class, not its subclasses. Exchanges may be nested, and must
+     * be closed in reverse order.
      *
-     * @param head keys and values in turn. An entry with an empty value is not sent.
+     * @param head alternating keys and values. An entry with an empty value is not sent.
      */
     public static Exchange open(Class<? extends AbstractMessage> type, String... head) {
         Exchange exchange = new Exchange(type, head);
@@ -48,7 +50,7 @@ public final class Exchange implements AutoCloseable {
         return exchange;
     }
 
-    /** Sends an extension that travels as a lock query without rows, and returns the head map of the answer. */
+    /** Sends an extension that travels as a lock query without rows, and returns the head map of the response. */
     public static Map<String, String> query(String xid, String resource, String... head) throws TimeoutException {
         GlobalLockQueryRequest request = new GlobalLockQueryRequest();
         request.setXid(xid);
@@ -60,7 +62,7 @@ public final class Exchange implements AutoCloseable {
         }
     }
 
-    /** Returns the head map of the answer to the last request. It is empty if there was none. */
+    /** Returns the head map of the response to the last request. It is empty if there was no response. */
     public Map<String, String> answer() {
         return answer;
     }
@@ -71,7 +73,7 @@ public final class Exchange implements AutoCloseable {
         INNERMOST.set(outer);
     }
 
-    /** Extends a request that the current thread is about to send. */
+    /** Adds the entries of the innermost matching exchange to a request that the current thread is about to send. */
     static void sending(RpcMessage request) {
         Exchange exchange = INNERMOST.get();
         while (exchange != null && exchange.type != request.getBody().getClass()) {

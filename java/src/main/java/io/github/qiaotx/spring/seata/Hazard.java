@@ -13,7 +13,10 @@ import java.util.concurrent.atomic.LongAdder;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/** The signs that a transaction may not be atomic which only this process can see. */
+/**
+ * The kinds of hazard that the starter counts and reports. A hazard is a sign that a transaction may not be atomic.
+ * Some hazards are visible only to this process, so it sends them to the coordinator.
+ */
 public enum Hazard {
     LOST_XID,
     ORPHAN_BRANCH,
@@ -26,10 +29,13 @@ public enum Hazard {
     private static final int MAX_CAUSE = 1000;
     private static final long SEND_DELAY_MILLIS = 1000;
 
-    /** How many hazards of a kind are logged in a second. */
+    /** The maximum number of hazards of one kind that are logged per second. */
     private static final int MAX_LOGGED = 5;
 
-    /** How many are sent with their XIDs in a second, so that the history finds the transactions. The rest are counted. */
+    /**
+     * The maximum number of hazards of one kind that are sent per second with their XIDs, which link them to
+     * transactions in the coordinator's history. Further hazards are only counted.
+     */
     private static final int MAX_SENT = 200;
 
     private static final Map<Hazard, List<Report>> UNSENT = new EnumMap<>(Hazard.class);
@@ -67,7 +73,7 @@ public enum Hazard {
         return TOTALS.computeIfAbsent(this, unused -> new LongAdder());
     }
 
-    /** Logs a hazard, and tells the coordinator in the background. */
+    /** Counts and logs a hazard, and sends it to the coordinator in the background. */
     @SuppressWarnings("FutureReturnValueIgnored") // send logs its own failure
     public void report(String xid, String cause) {
         count();

@@ -14,7 +14,10 @@ import org.apache.seata.core.rpc.netty.AbstractNettyRemotingClient;
 import org.apache.seata.core.rpc.netty.RmNettyRemotingClient;
 import org.apache.seata.core.rpc.netty.TmNettyRemotingClient;
 
-/** Writes head maps. Seata loads it as a service, and calls it on the thread that sends a request. */
+/**
+ * Adds Qiao's extensions to the head maps of outgoing requests. Seata loads this hook through its service loader, and
+ * calls it on the thread that sends the request.
+ */
 public final class HeadMapHook implements RpcHook {
     @Override
     public void doBeforeRequest(String address, RpcMessage request) {
@@ -41,7 +44,10 @@ public final class HeadMapHook implements RpcHook {
         }
     }
 
-    /** Marks a branch, or refuses it. Seata treats an exception like a failed registration, and rolls the work back. */
+    /**
+     * Gives a branch registration a request key with the scope's mark, or throws if the scope's caller has given up.
+     * Seata treats the exception like a failed registration, and rolls the local transaction back.
+     */
     private static void beforeBranch(String xid, RpcMessage request) {
         if (Scopes.current(xid).filter(Scope::isAbandoned).isPresent()) {
             String cause = "a write was refused, because the caller had timed out and may have repeated the call";
@@ -54,8 +60,11 @@ public final class HeadMapHook implements RpcHook {
     }
 
     /**
-     * Seata installs its processors and connects in one method, so this is the only moment between the two. The list
-     * goes without the key {@code qiao}, for which an older node would send the undo records of Go.
+     * Installs the {@link HeadMapReader}, and announces the starter's capability in a connection's registration.
+     *
+     * <p>Seata installs its own processors and connects in one method, so this hook is the only opportunity between the
+     * two steps. The request omits the key {@code qiao}, because an older node would then send this client branches
+     * whose undo records are in the Go SDK's format.
      */
     private static void hello(AbstractNettyRemotingClient client, int answerType, RpcMessage request) {
         client.registerProcessor(answerType, new HeadMapReader(client), null);

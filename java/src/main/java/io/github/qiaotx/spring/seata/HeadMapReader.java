@@ -12,8 +12,9 @@ import org.apache.seata.core.rpc.netty.AbstractNettyRemotingClient;
 import org.apache.seata.core.rpc.processor.RemotingProcessor;
 
 /**
- * Reads the head maps of answers, which Seata hands to no hook. It processes the answer to a connection's registration,
- * and from there joins the connection's pipeline, so that Seata's own processors keep all other messages.
+ * Reads the head maps of responses, which Seata does not pass to any hook. This class processes only the response to a
+ * connection's registration. At that point it adds an observer to the connection's Netty pipeline, so that Seata's own
+ * processors still handle all other messages.
  */
 final class HeadMapReader implements RemotingProcessor {
     private final AbstractNettyRemotingClient client;
@@ -31,12 +32,15 @@ final class HeadMapReader implements RemotingProcessor {
             Coordinator.welcome(context.channel(), answer.getHeadMap());
         }
         MessageFuture waiting = client.getFutures().remove(answer.getId());
-        if (waiting != null) { // nobody waits for the registration of a further resource
+        if (waiting != null) { // Seata does not wait when it registers an additional resource
             waiting.setResultMessage(answer.getBody());
         }
     }
 
-    /** The answer repeats the key only if the leader has stored it where it will look for marks. */
+    /**
+     * Counts a registered branch in its scope, if the response repeats the request key. The leader repeats the key only
+     * if it has stored the key in the place where it looks for marks at the commit.
+     */
     private static void countBranch(RpcMessage request, RpcMessage answer) {
         String key = answer.getHead(RequestKeys.HEAD);
         if (key != null && request.getBody() instanceof BranchRegisterRequest) {

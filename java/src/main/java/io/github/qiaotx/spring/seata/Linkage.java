@@ -32,7 +32,9 @@ public final class Linkage {
         this.loader = loader;
     }
 
-    /** Returns the first difference between what the starter needs and the Seata of a class loader. */
+    /**
+     * Describes the first class or member in which a class loader's Seata does not fit the starter, if there is one.
+     */
     public static Optional<String> firstMismatch(ClassLoader loader) {
         try {
             new Linkage(loader).checkAll();
@@ -80,7 +82,7 @@ public final class Linkage {
         }
     }
 
-    /** Finds an abstract method that Seata has added to a type that the starter implements. */
+    /** Throws if Seata has added an abstract method to a type that the starter implements. */
     private static void checkImplemented(Class<?> type) throws NoSuchMethodException {
         for (Method method : type.getMethods()) {
             if (Modifier.isAbstract(method.getModifiers())) {

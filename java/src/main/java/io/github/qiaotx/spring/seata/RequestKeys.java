@@ -3,7 +3,7 @@ package io.github.qiaotx.spring.seata;
 import io.github.qiaotx.spring.receipt.Scopes;
 import java.util.concurrent.ThreadLocalRandom;
 
-/** Names the registrations of branches. */
+/** Generates request keys. A request key is the idempotency key of a branch's registration. */
 public final class RequestKeys {
     public static final String HEAD = "qiao-request";
 

@@ -8,11 +8,12 @@ import org.apache.seata.core.rpc.netty.TmNettyRemotingClient;
 import org.springframework.util.ReflectionUtils;
 
 /**
- * Keeps Seata's client from merging requests. A merged request has no head map, and is sent by a thread that knows
- * nothing of its caller.
+ * Keeps Seata's client from merging several requests into one message. A merged request has no head map, and is sent by
+ * a background thread that cannot see the caller's thread-local state.
  *
- * <p>It changes the clients themselves, because no setting works everywhere: Seata ignores Spring's environment under a
- * configuration centre, and Seata 1.6 fails to start on a system property without one.
+ * <p>This class sets a field in the client objects, because no configuration setting works everywhere. With a
+ * configuration centre, Seata ignores Spring's environment. Without a configuration centre, Seata 1.6 fails to start if
+ * the setting is a system property.
  */
 final class RequestMerging {
     private static final Field ENABLED = Objects.requireNonNull(

@@ -1,10 +1,16 @@
 package io.github.qiaotx.spring.seata;
 
-/** Names the Seata that this artifact is compiled for. The build of the second artifact replaces {@link #NAME}. */
+/**
+ * Names the Java package of the Seata for which this jar is compiled. The build of the {@code io-seata} jar replaces
+ * {@link #NAME}.
+ */
 public final class SeataPackage {
     public static final String NAME = "org.apache.seata";
 
-    /** A class that shows whether that Seata is present. Apache Seata has copies of some {@code io.seata} classes, but not of this one. */
+    /**
+     * The name of a class whose presence shows that this Seata is on the class path. Apache Seata has copies of some
+     * {@code io.seata} classes, but not of this class.
+     */
     public static final String PROBE = NAME + ".core.rpc.hook.RpcHook";
 
     private SeataPackage() {}

@@ -6,13 +6,13 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.regex.Pattern;
 
-/** Recognizes the exceptions by which servlet containers say that the client has hung up. */
+/** Recognizes the exceptions that servlet containers throw when the client has disconnected. */
 final class Disconnects {
-    /** The classes of Tomcat, Jetty and Spring. */
+    /** The exception classes that Tomcat, Jetty and Spring use for a disconnect. */
     private static final List<String> CLASSES =
             Arrays.asList("ClientAbortException", "EofException", "AsyncRequestNotUsableException");
 
-    /** Undertow, and Tomcat in an asynchronous request, pass the socket's own exception on. */
+    /** Matches the socket's own exceptions, which Undertow passes on, as does Tomcat in an asynchronous request. */
     private static final Pattern MESSAGES = Pattern.compile(
             "broken pipe|connection reset|ClosedChannelException|EOFException", Pattern.CASE_INSENSITIVE);
 
@@ -21,10 +21,10 @@ final class Disconnects {
     private Disconnects() {}
 
     /**
-     * Returns whether an exception comes from a client that has hung up.
+     * Returns whether an exception was caused by a client that has disconnected.
      *
-     * @param replyHasBegun whether the handler has sent anything. If not, a broken socket is some other connection, such
-     *     as that to the database.
+     * @param replyHasBegun whether the handler has sent anything. If it has not, a broken socket must belong to another
+     *     connection, such as the connection to the database.
      */
     static boolean caused(Throwable thrown, boolean replyHasBegun) {
         Throwable cause = thrown;

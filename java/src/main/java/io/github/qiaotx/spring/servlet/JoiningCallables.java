@@ -7,7 +7,10 @@ import java.util.concurrent.Callable;
 import org.springframework.web.context.request.NativeWebRequest;
 import org.springframework.web.context.request.async.CallableProcessingInterceptor;
 
-/** Runs the {@code Callable} that a controller returns in the transaction of its request. Seata would run it in none. */
+/**
+ * Runs the {@code Callable} that a controller returns in the global transaction of its request. Seata alone would run
+ * it outside of any transaction.
+ */
 final class JoiningCallables implements CallableProcessingInterceptor {
     private final Incoming incoming;
     private volatile String xid;
@@ -17,7 +20,7 @@ final class JoiningCallables implements CallableProcessingInterceptor {
         this.incoming = incoming;
     }
 
-    /** It runs on the controller's thread, which has no XID if the application has left the transaction. */
+    /** Captures the XID from the controller's thread. There is none if the application has left the transaction. */
     @Override
     public <T> void beforeConcurrentHandling(NativeWebRequest request, Callable<T> task) {
         xid = ThreadXid.get();

@@ -23,7 +23,10 @@ import org.springframework.util.StringUtils;
 import org.springframework.web.context.request.async.WebAsyncUtils;
 import org.springframework.web.filter.OncePerRequestFilter;
 
-/** Gives each request in a transaction a scope, and its reply the receipt. It holds back no byte of the reply. */
+/**
+ * Opens a scope for each HTTP request in a transaction, and adds the receipt to the reply's headers. The filter never
+ * buffers or delays the reply.
+ */
 final class ReceiptFilter extends OncePerRequestFilter {
     @Override
     protected boolean shouldNotFilter(HttpServletRequest request) {
@@ -62,7 +65,9 @@ final class ReceiptFilter extends OncePerRequestFilter {
             reply.fail(e);
             throw e;
         } finally {
-            if (!wasBound) { // after an asynchronous start Seata leaves the XID, and the thread's next requests join it
+            if (!wasBound) {
+                // When a request becomes asynchronous, Seata leaves the XID on the thread. The thread's next requests
+                // would then join this transaction.
                 ThreadXid.unbind();
             }
             if (request.isAsyncStarted()) {
@@ -73,12 +78,15 @@ final class ReceiptFilter extends OncePerRequestFilter {
         }
     }
 
-    /** Sets a provisional receipt before anything that can send the headers, and the final one if nothing has. */
+    /**
+     * A response that sets a provisional receipt before any operation that can send the headers. If the headers are
+     * still unsent when the handler ends, the final receipt replaces the provisional receipt.
+     */
     private static final class Reply extends HttpServletResponseWrapper implements AsyncListener {
         private final HttpServletRequest request;
         private final Incoming incoming;
 
-        /** The class of the exception by which the handler has failed, or null. */
+        /** The class of the exception with which the handler has failed, or null. */
         private volatile Class<?> failure;
 
         Reply(HttpServletRequest request, HttpServletResponse response, Incoming incoming) {
@@ -108,7 +116,10 @@ final class ReceiptFilter extends OncePerRequestFilter {
             return failure != null;
         }
 
-        /** A caller may hang up when it has read all that it wants, which is no failure of the handler. */
+        /**
+         * Records a failure of the handler, unless the cause is a disconnect. A caller may disconnect when it has read
+         * enough, and that does not mean that the handler has failed.
+         */
         void fail(Throwable cause) {
             if (cause == null) {
                 failure = Throwable.class;
@@ -161,7 +172,7 @@ final class ReceiptFilter extends OncePerRequestFilter {
         }
 
         @Override
-        public void onTimeout(AsyncEvent event) {} // that is how a stream of events usually ends
+        public void onTimeout(AsyncEvent event) {} // an event stream usually ends with a timeout
 
         @Override
         public void onStartAsync(AsyncEvent event) {

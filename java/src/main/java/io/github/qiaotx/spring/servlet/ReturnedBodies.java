@@ -10,7 +10,10 @@ import org.springframework.http.server.ServletServerHttpRequest;
 import org.springframework.web.bind.annotation.ControllerAdvice;
 import org.springframework.web.servlet.mvc.method.annotation.ResponseBodyAdvice;
 
-/** Notes that a controller has returned its body. Spring flushes that, so to a filter it looks like a stream. */
+/**
+ * Records that a controller has returned its response body. Spring flushes every body, so without this record the
+ * filter could not distinguish a finished controller from a controller that is still streaming.
+ */
 @ControllerAdvice
 final class ReturnedBodies implements ResponseBodyAdvice<Object> {
     private static final String ATTRIBUTE = ReturnedBodies.class.getName();

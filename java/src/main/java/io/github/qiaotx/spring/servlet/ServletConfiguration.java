@@ -8,7 +8,10 @@ import org.springframework.context.annotation.Configuration;
 /** Adds receipts to the replies of a servlet container. */
 @Configuration(proxyBeanMethods = false)
 class ServletConfiguration {
-    /** It follows Spring Security, so that strangers cause no reports, and precedes the application's filters. */
+    /**
+     * Registers the filter after Spring Security, so that unauthorized requests cause no hazard reports, and before the
+     * application's filters.
+     */
     @Bean
     FilterRegistrationBean<ReceiptFilter> qiaoReceiptFilter() {
         FilterRegistrationBean<ReceiptFilter> registration = new FilterRegistrationBean<>(new ReceiptFilter());

@@ -7,9 +7,15 @@ import org.springframework.web.context.request.async.AsyncRequestTimeoutExceptio
 import org.springframework.web.servlet.HandlerExceptionResolver;
 import org.springframework.web.servlet.ModelAndView;
 
-/** Notes what a controller has thrown. No filter sees that if it is handled, and the status may then be 200. */
+/**
+ * Records the exception that a controller has thrown, for {@link ReceiptFilter}. If an exception handler handles the
+ * exception, no filter sees it, and the reply's status may be 200.
+ */
 final class ThrownExceptions implements HandlerExceptionResolver, Ordered {
-    /** It is a constant, so that a filter can read it without Spring MVC. */
+    /**
+     * The request attribute that holds the exception. It is a compile-time constant, so that the filter can use it even
+     * if Spring MVC is missing.
+     */
     static final String ATTRIBUTE = "io.github.qiaotx.spring.servlet.ThrownExceptions";
 
     @Override

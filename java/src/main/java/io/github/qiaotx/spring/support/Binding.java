@@ -1,6 +1,6 @@
 package io.github.qiaotx.spring.support;
 
-/** The value of a thread-local variable for the duration of a {@code try} block. */
+/** Sets a thread-local variable for the duration of a try-with-resources block. */
 public interface Binding extends AutoCloseable {
     /** Restores the variable's previous value. */
     @Override

@@ -5,11 +5,14 @@ import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
 import org.springframework.aop.support.AopUtils;
 
-/** Creates dynamic proxies. They fit every version of an interface, which a compiled class does not. */
+/** Creates dynamic proxies. Unlike a compiled class, a dynamic proxy works with every version of an interface. */
 public final class Proxies {
     private Proxies() {}
 
-    /** Returns a proxy that equals only itself. All methods but {@code equals} and {@code hashCode} go to the handler. */
+    /**
+     * Returns a proxy that equals only itself. All methods except {@code equals} and {@code hashCode} go to the
+     * handler.
+     */
     public static <T> T create(Class<T> type, InvocationHandler handler) {
         InvocationHandler withIdentity = (proxy, method, arguments) -> {
             if (AopUtils.isEqualsMethod(method)) {
