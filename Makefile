@@ -1,10 +1,15 @@
-# Run make for the list of targets. CONTRIBUTING.md says which to use when.
+# Run make without arguments to list the targets. CONTRIBUTING.md explains when to use each target.
 
 .DEFAULT_GOAL := help
 .PHONY: help build demo shop shops retries changed test integration workflows check flaky race lint fuzz codecs sim mutants faults history differential concurrent schedules calltrees starter kills failover chaos upgrade promise beside neighbours coexist sagas topologies tenants isolated newest bench orders reads compare hotrow overload docs site screenshot chart compat tags release installs vulns clean
 
-# Variables that a caller may set: make fuzz FUZZTIME=5m, make sim SIM='-seeds 100000' (or '-seed 42' to replay one),
-# make codecs CODECS='-codec-seed 42', make demo DEMO='--orders 500', make shop SHOP='--java all', make bench BENCH='--duration 30s'.
+# You can set these variables on the command line. For example:
+#   make fuzz FUZZTIME=5m
+#   make sim SIM='-seeds 100000'    (or SIM='-seed 42' to replay one run)
+#   make codecs CODECS='-codec-seed 42'
+#   make demo DEMO='--orders 500'
+#   make shop SHOP='--java all'
+#   make bench BENCH='--duration 30s'
 FUZZTIME ?= 10s
 CODECS ?=
 SIM ?=
@@ -36,17 +41,21 @@ FROM ?= 684ec48
 PROMISE ?=
 VERSION ?=
 PLATFORMS ?=
-# The Go version of releases, whichever is installed: its standard library is a part of the programs, and has no known
-# vulnerability. make vulns reads this line.
+# Releases are built with this Go version, regardless of the installed version. Its standard library becomes part of the
+# programs, so it must have no known vulnerabilities. make vulns reads this line.
 RELEASED_WITH := go1.26.10
-# make changed BASE=HEAD~3, make changed CHANGED=-near
-# make flaky BASE=HEAD~3, make flaky PACKAGES=./saga FLAKY='-run TestTimers -count 50', make flaky PACKAGES=./... (for a day)
+# These variables control make changed and make flaky. For example:
+#   make changed BASE=HEAD~3
+#   make changed CHANGED=-near
+#   make flaky BASE=HEAD~3
+#   make flaky PACKAGES=./saga FLAKY='-run TestTimers -count 50'
+#   make flaky PACKAGES=./...    (takes a day)
 BASE ?=
 CHANGED ?=
 PACKAGES ?=
 FLAKY ?=
 
-# The long runs consist of integration tests. make test turns these off again.
+# Enable integration tests, because the long-running targets consist of them. make test disables them again.
 export QIAO_INTEGRATION := 1
 
 help: ## list the targets
@@ -55,8 +64,8 @@ help: ## list the targets
 build: ## build bin/qiao
 	go build -trimpath -o bin/qiao ./cmd/qiao
 
-demo: ## thousands of orders over four services, with crashes; ends with "consistent: yes"
-ifneq (,$(findstring mysql,$(DEMO))) # all databases: the whole program
+demo: ## place thousands of orders across four services while processes crash, and end with "consistent: yes"; DEMO='--orders 500' passes options
+ifneq (,$(findstring mysql,$(DEMO))) # MySQL needs the full program, which supports all databases
 	@script/aloud -trimpath -o bin/qiao ./cmd/qiao
 	bin/qiao demo $(DEMO)
 else
@@ -64,88 +73,93 @@ else
 	bin/qiao-demo $(DEMO)
 endif
 
-shop: ## a shop in Go and Java and the path of each transaction; SHOP='--rpc grpc --mode tcc --java stock' mixes it
+shop: ## run the sample shop in Go and Java, and show the path of each transaction; SHOP='--rpc grpc --mode tcc --java stock' chooses the transport, mode and languages
 	go run ./samples/shop $(SHOP)
 
-shops: ## the shop in every mix of transport, mode and languages (needs Maven)
+shops: ## test the sample shop with every combination of transport, mode and languages (needs Maven)
 	go test -count=1 -timeout 60m -v ./samples/shop/play -every
 
-retries: ## the shop behind an nginx that repeats calls, with lost replies and kills: checked, unchecked and without faults (needs nginx and MariaDB)
+retries: ## test the shop behind an nginx that repeats calls: checked and unchecked with lost replies and killed processes, and without faults (needs nginx and MariaDB)
 	go test -count=1 -timeout 60m -v ./samples/shop -run BehindNginx -orders 2000 -modes at,tcc
 	go test -count=1 -timeout 60m -v ./samples/shop -run BehindNginx -orders 1000 -modes xa
 
-changed: ## lint and all tests of what the difference from BASE can affect; CHANGED=-dry-run lists that, CHANGED=-near stops after the nearest packages
+changed: ## lint and test everything that your changes can affect; BASE=HEAD~3 sets the commit to compare with, CHANGED=-dry-run only lists the work, CHANGED=-near stops after the nearest packages
 	@script/test changed $(if $(BASE),-base '$(BASE)') $(CHANGED)
 
-test: ## the tests that need Go alone
+test: ## run the tests that need only Go
 	@script/test test
 
-integration: ## lint and all tests, with real servers, Java, a browser and, for the core, the race detector; says what it will install first
+integration: ## lint and run all tests, with real servers, Java, a browser, and the race detector for the core packages; first prints the software that it will install
 	@script/test integration
 
-check: lint test ## lint and test
+check: lint test ## run make lint and make test
 
-workflows: ## check .github/workflows
+workflows: ## lint the GitHub Actions workflows in .github/workflows
 	go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
 
-flaky: ## tests of the packages that differ from BASE, repeated on busy processors; PACKAGES='./saga ./tm' names others, PACKAGES=./... all
+flaky: ## look for flaky tests by repeating the changed packages' tests under CPU load; BASE=HEAD~3 sets the commit to compare with, PACKAGES='./saga ./tm' chooses other packages, PACKAGES=./... all of them, FLAKY='-count 50' passes options
 	@script/test flaky $(if $(BASE),-base '$(BASE)') $(if $(PACKAGES),-packages '$(PACKAGES)') $(FLAKY)
 
-race: ## the integration tests, uncached, with the race detector also for tools, samples, Java suites and the other modules
+race: ## run the integration tests uncached, and extend the race detector to the tools, samples, Java suites and other modules
 	@script/test race
 
-lint: ## gofmt, go vet, staticcheck and the rules of script/tidy
+lint: ## run gofmt, go vet, staticcheck and the project's own checks in script/tidy
 	@script/test lint
 
-fuzz: ## every fuzz target for FUZZTIME each
+fuzz: ## run every fuzz target; FUZZTIME=5m sets the time for each
 	@script/fuzz $(FUZZTIME)
 
-codecs: ## every damage to every captured message, and 200,000 random ones through our codecs and Java's, both ways; CODECS='-codec-seed 42' repeats a run
+codecs: ## test the codecs with every corruption of every captured message, and exchange 200,000 random messages with Java's codecs in both directions; CODECS='-codec-seed 42' repeats a run
 	go test -count=1 -timeout 2h ./protocol/native ./protocol/pb ./protocol/hessian ./protocol/rpc -run Damaged -every-damage
 	go test -count=1 -timeout 2h -v ./test/javaclient -run CodecsOfJava -codec-messages 200000 $(CODECS)
 
-sim: ## whole clusters with their clients, and replicas with sagas, in simulated worlds of crashes, loss and damage; SIM='-seeds 100000' tries more
+sim: ## simulate whole clusters with their clients, and replicas that run sagas, under crashes, loss and corruption; SIM='-seeds 100000' tries more seeds
 	go test -count=1 -v -timeout 24h ./server/sim -seeds 10000 $(SIM)
 	go test -count=1 -v -timeout 2h ./storage/quorum -run Simulated -quorum-seeds 5000
 	go test -count=1 -v -timeout 24h ./saga/internal/sim -run TestSeeds -seeds 10000 $(SIM)
 
-mutants: ## mistakes in copies of our own source: each must be caught; MUTANTS='row locks' tries those with these words
+mutants: ## inject bugs into copies of the source, and check that the tests catch each bug; MUTANTS='row locks' selects the bugs with these words
 	go run ./script/mutants $(if $(MUTANTS),"$(MUTANTS)")
 
-faults: ## processes and databases killed and stopped at every step of a transaction, 20 times; FAULTS='-rounds 1' is enough for a first look
+faults: ## kill and stop processes and databases at every step of a transaction, 20 times; FAULTS='-rounds 1' is enough for a first look
 	go test -race -count=1 -v -timeout 24h ./test/faults -long $(FAULTS)
 
-history: ## transactions over four databases while everything is killed or paused: what clients see of each other; HISTORY='-seed 42 -long 1h' repeats and prolongs
+history: ## check isolation between clients of four databases while all processes are killed or paused; HISTORY='-seed 42 -long 1h' sets the seed and the duration
 	go test -count=1 -v -timeout 24h ./test/history -run 'TestHistory$$' -long 10m -release 2da807bb $(HISTORY)
 
-differential: ## AT against the bare drivers, with generated schemas, statements and migrations; CASES=5000 SEED=42 shortens and repeats
+differential: ## compare AT with the plain drivers on generated schemas, statements and migrations; CASES=5000 shortens the run, SEED=42 repeats one
 	go test -count=1 -v -timeout 24h ./test/differential -per-schema 250 -cases $(CASES) -seed $(SEED)
 
-concurrent: ## concurrent transactions as plain SQL and under AT, at both isolation levels; SCHEMAS=10 SEED=42 shortens and repeats
+concurrent: ## compare concurrent transactions under AT with plain SQL, at both isolation levels; SCHEMAS=10 shortens the run, SEED=42 repeats one
 	go test -count=1 -v -timeout 24h ./test/differential -run 'Concurrent|Cancelled' -shops $(SCHEMAS) -seed $(SEED)
 
-schedules: ## AT against plain transactions, for each pair of statements in every order (up to 50 minutes); SCHEDULES='-sample 100 -seed 42' runs a part
+schedules: ## compare AT with plain transactions for each pair of statements in every order (up to 50 minutes); SCHEDULES='-sample 100 -seed 42' runs a sample
 	go test -count=1 -v -timeout 3h ./test/schedules -parallel 3 -sample 0 $(SCHEDULES)
 
-calltrees: ## generated trees of calls through real frameworks, nginx and Java, with and without faults; TREES=500 SEED=42 shortens and repeats
+calltrees: ## run generated call trees through real frameworks, nginx and Java, with and without faults; TREES=500 shortens the run, SEED=42 repeats one
 	go -C test/calltrees test -count=1 -v -timeout 3h . -trees $(TREES) -seed $(SEED) -control
 
-starter: ## the Spring Boot starter on Spring Boot 2.7 to 4 and Seata 1.6 to 2.6, with each transport, ORM and database, with Nacos, and in a shop with retries and kills; STACKS='jpa,PostgreSQL' chooses for the lock queue (needs Maven, root, and cargo or QIAO_TEST_NACOS)
+starter: ## test the Spring Boot starter on Spring Boot 2.7 to 4 and Seata 1.6 to 2.6, with each transport, ORM and database, with Nacos, and in a shop with retries and killed processes; STACKS='jpa,PostgreSQL' selects the stacks for the lock queue's tests (needs Maven, root, and cargo or QIAO_TEST_NACOS)
 	go test -count=1 -v -timeout 2h ./test/starter -all-stacks
 	go test -count=1 -v -timeout 2h ./test/javaclient -run 'StarterQueues/$(STACKS)' -all-stacks
 	go -C client/dubbo test -count=1 -v -timeout 2h ./internal/dubbojava -run Starter -long
 	go test -count=1 -v -timeout 1h ./samples/shop/play -run DubboRetries -orders 3000
 
-kills: ## kill -9 of processes that write to the store and of sessions with XA branches, and sagas that die at every write, KILLS times; then the orders sample through deployments, kills and freezes
+kills: ## test recovery from kill -9 of store writers, of sessions with XA branches and of sagas at every write, then run the orders sample through deployments, kills and freezes; KILLS=10000 sets the number of kills
 	go test -count=1 -timeout 2h -v ./storage/replica -run Killed -args -kills $(KILLS)
 	go test -count=1 -timeout 2h -v ./datasource/xa -run Killed -args -kill-rounds $(KILLS)
 	go test -count=1 -timeout 2h -v ./saga -run Killed -args -rapid.checks $(KILLS) -every-step
 	go test -count=1 -timeout 2h -v ./samples/orders -run Faults -long
 
-beside: ## our coordinator and a Java one on the same tables of MariaDB, MySQL and PostgreSQL, moved to and fro under load for BESIDE each (needs Maven)
+beside: ## run Qiao's and Java's coordinators on the same tables of MariaDB, MySQL and PostgreSQL, and move clients between them under load; BESIDE=5m sets the time for each database (needs Maven)
 	go test -count=1 -timeout 2h -v ./test/sidebyside -long $(BESIDE)
 
-neighbours: ## the suites on servers that take long to get (Consul, Eureka, Polaris, a Nacos-compatible one, Pixiu, Kafka, Jaeger, Arana, Vitess, ShardingSphere, seekdb): compiled once, for up to half an hour, into the user's cache (needs cargo and Maven); on an envoy on the PATH; on Seata's naming server and Apollo, if QIAO_TEST_SEATA_NAMINGSERVER is the class path of the one and QIAO_TEST_APOLLO the apollo-configservice.jar of the other
+# make neighbours tests with Consul, Eureka, Polaris, a Nacos-compatible server, Pixiu, Kafka, Jaeger, Arana, Vitess,
+# ShardingSphere and seekdb. They are compiled once, into the user's cache directory. It also tests with:
+#   - Envoy, if envoy is on the PATH;
+#   - Seata's naming server, if QIAO_TEST_SEATA_NAMINGSERVER is its class path;
+#   - Apollo, if QIAO_TEST_APOLLO is the path of apollo-configservice.jar.
+neighbours: ## test with third-party servers that are slow to install (listed in the Makefile; the first run compiles them for up to half an hour); QIAO_TEST_SEATA_NAMINGSERVER and QIAO_TEST_APOLLO add two more (needs cargo and Maven)
 	go test -count=1 -timeout 2h -v ./client/naming/nacos -neighbours
 	go test -count=1 -timeout 1h -v ./client/naming/namingserver ./client/naming/consul ./client/naming/eureka ./client/centre/apollo -neighbours
 	go test -count=1 -timeout 1h -v ./test/javaclient -run 'InOtherRegistries|InANamingServer|InApollo|InEureka' -neighbours
@@ -168,65 +182,65 @@ neighbours: ## the suites on servers that take long to get (Consul, Eureka, Pola
 	go test -count=1 -timeout 1h -v -p 1 -exec "'$(CURDIR)/script/on-seekdb'" ./storage/sqldb ./server/history ./test/differential \
 		-run '^Test(Conformance|InADatabase|ATEqualsTheBareDriver|MigrationInTheMiddle.*)$$/^(MySQL|mysql)$$'
 
-topologies: ## transfers on replicated and pooled databases and stores, through fail-overs; checks the books
+topologies: ## run transfers on replicated and pooled databases and stores during failovers, and check that the balances add up
 	go test -count=1 -v -timeout 2h ./test/topologies/... -long
 
-isolated: ## AT and TCC across two networks that share only RocketMQ, while broker, relays and services are killed (needs Linux, Maven and MariaDB)
+isolated: ## test AT and TCC across two networks that share only RocketMQ, while the broker, relays and services are killed (needs Linux, Maven and MariaDB)
 	go -C client/dubbomq test -count=1 -timeout 1h -v ./internal/isolated -long
 
-newest: ## the suites on databases, with the newest PostgreSQL, MySQL and Redis that conda-forge has
+newest: ## run the database tests on the newest PostgreSQL, MySQL and Redis from conda-forge
 	QIAO_TEST_NEWEST=1 go test -count=1 -timeout 2h ./datasource/... ./storage/sqldb ./storage/redis ./outbox ./saga/... ./rm/tcc/fence ./test/isolation ./test/history
 
-failover: ## kill -9 of the leader of a cluster of three under load, ten times: how long nobody can begin; FAILOVER='-how roll -kills 9' restarts all nodes instead
+failover: ## kill -9 the leader of a three-node cluster under load ten times, and measure how long no transaction can begin; FAILOVER='-how roll -kills 9' restarts all nodes instead
 	go run ./test/failover $(FAILOVER)
 
-chaos: ## nodes killed, frozen, cut apart and out of disk while shops of all modes keep books; CHAOS='-seed 42 -kills 100 -nodes 5' (needs root)
+chaos: ## kill, freeze and partition nodes and fill their disks, while shops in all modes must keep their data consistent; CHAOS='-seed 42 -kills 100 -nodes 5' passes options (needs root)
 	go run ./test/failover -how chaos -kills 30 $(CHAOS)
 
-upgrade: ## a cluster of three and a server alone go from the program of commit FROM to this one under load, without a failed request
+upgrade: ## upgrade a three-node cluster and a single server to this code under load, and check that no request fails; FROM=684ec48 sets the commit to upgrade from
 	go run ./test/failover -upgrade-from $(FROM) -callers 16
 
-promise: ## each release's own black-box tests, examples and samples against this code; PROMISE='--release 684ec48 --package tm' runs a part
+promise: ## check compatibility by running each release's black-box tests, examples and samples against this code; PROMISE='--release 684ec48 --package tm' runs a subset
 	@script/ensure-test-servers >&2
 	@go run -trimpath ./script/promise $(PROMISE)
 
-bench: build ## the server's speed at 1, 64 and 256 callers beside the ceiling of this machine
+bench: build ## measure the server's speed with 1, 64 and 256 callers, compared with the best that this machine can do; BENCH='--duration 30s' passes options
 	@script/bench $(BENCH)
 
-orders: build ## an application's orders in every mode, on throw-away databases; DATABASES='MariaDB|MySQL' ORDERS='--workload tpcc --duration 10s' chooses
+orders: build ## benchmark an application that places orders, in every mode, on temporary databases; DATABASES='MariaDB|MySQL' selects the databases, ORDERS='--workload tpcc --duration 10s' passes options
 	@QIAO_TEST_QIAO='$(CURDIR)/bin/qiao' go test ./cmd/qiao/appbench -run '^$$' -bench 'Orders/(?i)($(DATABASES))' -benchtime 1x -timeout 24h -args -- $(ORDERS)
 
-reads: build ## a GORM shop's reads as plain SQL, under AT with each preset, and under XA; DATABASES=MariaDB READS='--workload shop --mode at,preset2' chooses, READS=--help lists the options
+reads: build ## benchmark a GORM shop's reads as plain SQL, under AT with each preset, and under XA; DATABASES=MariaDB selects the databases, READS='--workload shop --mode at,preset2' passes options, READS=--help lists them
 	@QIAO_TEST_QIAO='$(CURDIR)/bin/qiao' go -C samples/orms/internal/readshop test -run '^$$' -bench 'Reads/(?i)($(DATABASES))' -benchtime 1x -timeout 24h -args $(READS)
 
-coexist: ## how long backups and migrations wait beside plain SQL, AT and XA; DATABASES=MariaDB chooses
+coexist: ## measure how long backups and migrations wait while services use plain SQL, AT or XA; DATABASES=MariaDB selects the databases
 	@go test ./test/coexist -run '^$$' -bench 'Neighbours/(?i)($(DATABASES))' -benchtime 1x -timeout 2h
 
-sagas: ## the rate and round trips of sagas beside a minimal logged saga, with network delays; DATABASES=MariaDB SAGAS='-delays 1ms,5ms -callers 64 -duration 10s' chooses
+sagas: ## measure the throughput and round trips of sagas under network delays, compared with a minimal logged saga; DATABASES=MariaDB selects the databases, SAGAS='-delays 1ms,5ms -callers 64 -duration 10s' passes options
 	@go test ./test/sagacost -run '^$$' -bench 'Sagas/(?i)($(DATABASES))' -benchtime 1x -timeout 2h -args $(SAGAS)
 
-tenants: ## 500 data sources in one process, on PostgreSQL and MariaDB with their default max_connections
+tenants: ## test 500 data sources in one process, on PostgreSQL and MariaDB with their default max_connections
 	go test -count=1 -timeout 2h -v ./test/tenants -long
 
-compare: build ## the same orders under Qiao, Java Seata and seata-go; DATABASES=MariaDB COMPARE='--workload uncontended --jvm-warmup 1m' chooses (needs Maven)
+compare: build ## benchmark the same orders under Qiao, Java Seata and seata-go; DATABASES=MariaDB selects the databases, COMPARE='--workload uncontended --jvm-warmup 1m' passes options (needs Maven)
 	@QIAO_TEST_QIAO='$(CURDIR)/bin/qiao' go -C test/seatago test -run '^$$' -bench 'Orders/(?i)($(DATABASES))' -benchtime 1x -timeout 24h -args $(COMPARE)
 
-hotrow: build ## a Spring service with and without the starter: failures on one row, alone and beside Go, and the rate on rows of its own; HOTROW='-hot-for 30s -hot-orm jpa -hot-database PostgreSQL' changes the run (needs Maven)
+hotrow: build ## benchmark a Spring service with and without the starter: its failures on one hot row, alone and together with Go, and its throughput on uncontended rows; HOTROW='-hot-for 30s -hot-orm jpa -hot-database PostgreSQL' passes options (needs Maven)
 	@QIAO_TEST_QIAO='$(CURDIR)/bin/qiao' go test ./test/javaclient -run '^$$' -bench Starter -benchtime 1x -timeout 24h -args $(HOTROW)
 
-overload: build ## a server on 15 % of a processor that is asked for three times what it can do: who is refused, how long the others take (needs root)
+overload: build ## limit a server to 15% of a CPU, offer it three times its capacity, and measure which requests are refused and how long the others take; OVERLOAD passes options to the server (needs root)
 	@script/overload $(OVERLOAD)
 
-docs: ## regenerate the generated parts of the manual and of the pages beside the code
+docs: ## regenerate the generated parts of the manual and of the Markdown pages next to the code
 	go test ./server/config -run Documentation -update
 	go test ./protocol/ext ./server/txn ./server/api ./server/daemon ./test/schedules -run Document -rewrite
 	go test ./datasource/at ./test/history -run Document -rewrite # the last, as they need databases
 
-site: .cache/site/installed ## check the manual and build its site in bin/site; SITE='--base /qiao/' if it is served below a path (needs Node.js 20)
+site: .cache/site/installed ## check the manual, and build its website in bin/site; SITE='--base /qiao/' sets the path under which it is served (needs Node.js 20)
 	ln -sfn ../../.cache/site/node_modules script/site/node_modules
 	npm --prefix script/site run build -- $(SITE)
 
-# Some npm packages contain Go files, so they are installed where ./... and the tests of the tree do not look.
+# Some npm packages contain Go files. They are installed below .cache, which ./... and the tests that scan the repository skip.
 .cache/site/installed: script/site/.npmrc script/site/package.json script/site/package-lock.json
 	mkdir -p $(@D)
 	cp $^ $(@D)
@@ -236,26 +250,26 @@ site: .cache/site/installed ## check the manual and build its site in bin/site; 
 screenshot: ## retake docs/console.png from a real server (needs Node.js, Chromium and a Chinese font)
 	QIAO_REQUIRE_ALL=1 go test -count=1 ./server/console -run Screenshot -screenshot '$(CURDIR)/docs/console.png'
 
-chart: ## check the Helm chart and render its examples to charts/rendered, which tests read; compiles Helm for minutes the first time
+chart: ## check the Helm chart, and render its examples into charts/rendered for the tests (the first run compiles Helm, which takes minutes)
 	go -C script/chart build -tags helm -o ../../bin/render .
 	bin/render
 
-compat: ## Java clients of all versions on this coordinator and on Java's; prints test/compat/README.md (needs Maven, takes half an hour)
+compat: ## run Java clients of all versions against Qiao's and Java's coordinators, and regenerate test/compat/README.md (needs Maven, takes half an hour)
 	go test -count=1 -v -timeout 90m ./test/compat -clients all -processes all -coordinators qiao,java -rewrite
 	go test -count=1 -v -timeout 90m ./test/javaclient ./test/javatc -long
 	go -C client/dubbo test -count=1 -v -timeout 90m ./internal/dubbojava -long
 
-tags: ## begin a release: VERSION=v1.2.3 goes into all go.mod files, a commit, and a tag for each module
+tags: ## start a release by writing its version into all go.mod files, committing, and tagging each module; VERSION=v1.2.3 sets the version
 	go -C script/release run . tag '$(VERSION)'
 
-release: ## programs, packages, image, jar and checksums of VERSION=v1.2.3 in dist/; PLATFORMS=linux/amd64 makes only these
+release: ## build a release's programs, packages, image, jar and checksums in dist/; VERSION=v1.2.3 sets the version, PLATFORMS=linux/amd64 limits the platforms
 	GOTOOLCHAIN=$(RELEASED_WITH) go -C script/release run . build '$(VERSION)' $(PLATFORMS)
 
-installs: ## a release as users get it: each module fetched and compiled, the .deb installed, upgraded and removed, the starter used by another project (needs root and Maven)
+installs: ## test a release as users get it: fetch and compile each module, install, upgrade and remove the .deb, and use the starter from another project (needs root and Maven)
 	go -C script/release test -count=1 -v -timeout 60m . -long
 
-vulns: ## known vulnerabilities in what Qiao calls; fails, and says so, where it cannot look
+vulns: ## look for known vulnerabilities in the code that Qiao calls, and fail with a message if the lookup is impossible
 	@script/vulnerabilities
 
-clean: ## remove what the targets built
+clean: ## remove everything that the targets have built
 	rm -rf bin dist .cache
