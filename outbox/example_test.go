@@ -19,8 +19,6 @@ import (
 )
 
 // Of two messages, only that of the committed transaction is sent.
-//
-//tidy:long an example shows its whole set-up
 func Example() {
 	ctx := context.Background()
 	coordinator, err := servertest.NewServer() // in production: qiao server

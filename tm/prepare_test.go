@@ -23,7 +23,6 @@ func startWrite(ctx context.Context, t *testing.T) *inflight.Op {
 	return op
 }
 
-//tidy:long a table
 func TestCommitAwaitsWork(t *testing.T) {
 	finish := func(op *inflight.Op, err error) { time.AfterFunc(time.Second, func() { op.Done(err) }) }
 	for name, c := range map[string]struct {

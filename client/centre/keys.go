@@ -30,8 +30,6 @@ const (
 )
 
 // Keys returns the table of Seata's keys, in the order of Seata's own list (script/config-center/config.txt).
-//
-//tidy:long a table
 func Keys() []Key {
 	return []Key{
 		{Name: "service.vgroupMapping.<group>", Client: "the cluster whose nodes the client uses", AtOnce: true},

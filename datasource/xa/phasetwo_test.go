@@ -337,8 +337,6 @@ func checkBranchesOfOthers(t *testing.T, e *env) {
 }
 
 // A rollback takes the local transaction from its owner, wherever that is.
-//
-//tidy:long one story at five moments
 func TestRollbackDuringPhaseOne(t *testing.T) {
 	on(t, func(t *testing.T, e *env) {
 		t.Run("before the registration is answered", func(t *testing.T) {

@@ -233,7 +233,6 @@ func TestByName(t *testing.T) {
 	}
 }
 
-//tidy:long a table
 func TestWhatExpandRefuses(t *testing.T) {
 	var pool compress.Pool
 	streamed := func() []byte {

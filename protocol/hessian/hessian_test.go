@@ -178,7 +178,6 @@ func TestWhatDecodeForgives(t *testing.T) {
 	}
 }
 
-//tidy:long a table
 func TestWhatDecodeRefuses(t *testing.T) {
 	begin := define(beginClass, "transactionName", "timeout")
 	status := define("protocol.transaction.GlobalStatusResponse", "globalStatus")

@@ -19,8 +19,6 @@ import (
 )
 
 // Try reserves. The coordinator calls Confirm if the transaction commits, and Cancel if it rolls back.
-//
-//tidy:long an example shows its whole set-up
 func ExampleRegister() {
 	ctx := context.Background()
 	coordinator, err := servertest.NewServer() // in production: qiao server

@@ -9,13 +9,11 @@ import (
 	"strings"
 )
 
-// A function or file that exceeds these lengths needs a comment of the form "//tidy:long reason". For a function it
-// goes in the doc comment, and for a file above the package clause. The limits are meant to make the author consider a
-// split, not to forbid long code.
+// A file that exceeds this length needs a comment of the form "//tidy:long reason" above its package clause. The limit
+// is meant to make the author consider a split, not to forbid long files.
 const (
-	maxFunctionLines = 70
-	maxFileLines     = 800
-	longMarker       = "//tidy:long "
+	maxFileLines = 800
+	longMarker   = "//tidy:long "
 )
 
 // initMarker starts the comment that every init function must have in its doc comment. The text after the marker
@@ -82,10 +80,6 @@ func (t *tally) checkFile(file sourceFile) {
 func (t *tally) checkFunction(file sourceFile, fn *ast.FuncDecl) {
 	if fn.Name.Name == "init" && fn.Recv == nil && !hasReason(fn.Doc, initMarker) {
 		t.add(file.name, t.line(fn.Pos()), "init", "an import must not do anything: let the caller call, or say why in a %q comment", initMarker+"reason")
-	}
-	lines := t.line(fn.End()) - t.line(fn.Pos()) + 1
-	if lines > maxFunctionLines && !hasReason(fn.Doc, longMarker) {
-		t.add(file.name, t.line(fn.Pos()), "long", "%s has %d lines, over %d: divide it or say why in a %q comment", fn.Name.Name, lines, maxFunctionLines, longMarker+"reason")
 	}
 }
 

@@ -14,8 +14,6 @@ type Package struct {
 }
 
 // Packages returns the table of packages. The test fails if a package has no row, or if a row has no package.
-//
-//tidy:long a table
 func Packages() []Package {
 	const pure = true
 	return []Package{

@@ -315,8 +315,6 @@ func (s *Server) signedOn(ctx context.Context, q *request) (any, error) {
 }
 
 // accountRoutes returns the endpoints for accounts, sessions and access tokens.
-//
-//tidy:long a table
 func accountRoutes() []route {
 	return []route{
 		{

@@ -35,8 +35,6 @@ func filterParameters(more ...parameter) []parameter {
 func routes() []route { return append(operatorsRoutes(), accountRoutes()...) }
 
 // operatorsRoutes returns the endpoints for inspecting and managing transactions, the server and the cluster.
-//
-//tidy:long a table
 func operatorsRoutes() []route {
 	return []route{
 		{

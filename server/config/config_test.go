@@ -61,7 +61,6 @@ func TestFileNamedByEnvironment(t *testing.T) {
 	require.Equal(t, 9, l.MaxRequests)
 }
 
-//tidy:long a table
 func TestSpellingsAndSeataNames(t *testing.T) {
 	for _, test := range []struct {
 		name, yaml string
@@ -184,8 +183,6 @@ seata:
 }
 
 // Every mistake is refused with its place and a remedy.
-//
-//tidy:long a table
 func TestMistakes(t *testing.T) {
 	for _, test := range []struct {
 		name, yaml string

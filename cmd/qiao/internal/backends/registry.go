@@ -33,8 +33,6 @@ type registry struct {
 }
 
 // registryOf returns the registry that the configuration selects. named is false if it selects none.
-//
-//tidy:long a table
 func registryOf(cfg *config.Config, logger *slog.Logger) (of registry, named bool) {
 	switch strings.ToLower(cfg.RegistryType) {
 	case "etcd3":

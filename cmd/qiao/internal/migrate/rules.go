@@ -11,8 +11,6 @@ type rule func(r *rewriter, n ast.Expr, stack []ast.Node)
 // rules maps the exported names of seata-go to their rules. A key is the package's path below pkg/, a dot, and the
 // name. docs/from-seata-go.md shows calls before and after the migration, and a test checks those examples against
 // these rules.
-//
-//tidy:long a table
 var rules = map[string]rule{
 	"client.InitPath": becomes("$holder.Open"),
 	"client.Init":     callBecomes(`$holder.Open($os.Getenv("SEATA_GO_CONFIG_PATH"))`),
