@@ -250,7 +250,8 @@ func power(a []any) (any, error) {
 		return nil, withFloat(err, a, math.Pow)
 	}
 	if isInteger(a[0]) && isInteger(a[1]) && y.Sign() >= 0 {
-		if !y.Num().IsInt64() || int64(x.Num().BitLen())*y.Num().Int64() > 4*maxDigits {
+		resultBits := new(big.Int).Mul(big.NewInt(int64(x.Num().BitLen())), y.Num())
+		if !y.Num().IsInt64() || resultBits.Cmp(big.NewInt(4*maxDigits)) > 0 {
 			return nil, withFloat(errors.New("the result of ^ is too large"), a, math.Pow)
 		}
 		return result(new(big.Rat).SetInt(new(big.Int).Exp(x.Num(), y.Num(), nil)), true)
