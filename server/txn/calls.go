@@ -35,7 +35,7 @@ var storeCalls = action{name: "store the calls and the offending branches", run:
 
 // callsWithBranches returns the value of storage.LabelCalls: the names of the calls that led to a branch, up to
 // maxCallsBytes. Other names are replaced by empty strings, so that each name keeps its position. For example, "a b c"
-// becomes "a c" if the second call has no branch.
+// becomes "a  c", with two spaces, if the second call has no branch.
 func callsWithBranches(s *storage.State, calls ext.CallNames) string {
 	if calls == "" {
 		return ""

@@ -131,8 +131,8 @@ type Operate struct {
 	// Seen is the [Version] of the transaction that the operator has looked at. The action is refused if the version
 	// has changed. Zero skips this check.
 	Seen uint64
-	// Reachable is true if a process that serves the branch is connected. That process may still carry out an earlier
-	// phase-two request.
+	// Reachable is true if a connected process may still carry out an earlier phase-two request for the branch. It is
+	// false if an inquiry has shown that no such request is running, even though a process is connected.
 	Reachable bool
 	// Cause is stored as the cause of the rollback, if the action starts a rollback.
 	Cause string

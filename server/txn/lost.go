@@ -40,8 +40,8 @@ func (l Lost) Hazard(xid string) ext.Hazard {
 	}
 }
 
-// firstRound returns Send.First for the requests of this step: the transaction's new due time if no request can have
-// been sent before, and otherwise 0.
+// firstRound returns Send.First for the requests of this step: the transaction's new due time if the step handles a
+// Commit event, or the responses to commit requests that were sent only once. Otherwise it returns 0.
 func (st *step) firstRound() int64 {
 	if st.event.kind() == onCommit || st.soleAnswers() != nil {
 		return st.after().Global.DueAt

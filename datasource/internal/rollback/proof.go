@@ -84,9 +84,9 @@ func (tx *transaction) isGone(ctx context.Context, s *step, row image.Row) (gone
 		return false, err
 	}
 	n, refused := tx.Session.Exec(ctx, insert.SQL+tx.how.SkipTakenKey(s.table), insert.Args...)
+	// The database checks other unique indexes and foreign keys after the primary key, so violating them also shows
+	// that the key is free.
 	if gone = tx.Dialect.Classify(refused).Is(dialect.Duplicate | dialect.ForeignKey); n == 1 {
-		// The database checks other unique indexes and foreign keys after the primary key, so violating them also shows
-		// that the key is free.
 		rows, err = tx.Current(ctx, s.table, rows) // a trigger may have changed the new row's key
 		gone = len(rows.Rows) == 1
 	}
