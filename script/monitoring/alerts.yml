@@ -23,7 +23,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: 'decided transactions wait for a service that does not finish their phase two'
+          summary: 'decided transactions wait for a service that does not carry out its orders'
           remedy: 'qiao doctor'
       # The range bridges a restart, and the moment in which a transaction passes from one node to another.
       - alert: QiaoPhaseTwoFails

@@ -116,7 +116,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: tc, severity: warning}
             exp_annotations:
-              summary: 'decided transactions wait for a service that does not finish their phase two'
+              summary: 'decided transactions wait for a service that does not carry out its orders'
               remedy: 'qiao doctor'
   # test/alerts has the incidents on real metrics. Here are the cases that need other jobs.
   - interval: 1m
