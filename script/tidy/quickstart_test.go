@@ -1,23 +1,21 @@
-//go:build unix
+//go:build linux
 
 package tidy
 
 import (
-	"context"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/internal/child"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
@@ -95,19 +93,12 @@ func (r *reader) save(name, program string) {
 	require.NoError(r.t, os.WriteFile(file, []byte(program), 0o600))
 }
 
-func (r *reader) shell(script string) *exec.Cmd {
-	cmd := exec.CommandContext(r.t.Context(), "sh", "-ec", script)
-	cmd.Dir = r.dir
-	cmd.Env = r.env
-	// The process group includes the program that "go run" starts.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	return cmd
-}
-
 // run runs commands to their end, and remembers the directory in which they leave the reader.
 func (r *reader) run(commands string) {
-	out, err := r.shell(commands + "pwd").CombinedOutput()
+	cmd := exec.CommandContext(r.t.Context(), "sh", "-ec", commands+"pwd")
+	cmd.Dir = r.dir
+	cmd.Env = r.env
+	out, err := cmd.CombinedOutput()
 	require.NoError(r.t, err, "%s%s", commands, out)
 	lines := strings.Split(strings.TrimSpace(string(out)), "\n")
 	r.dir = lines[len(lines)-1]
@@ -117,29 +108,18 @@ func (r *reader) run(commands string) {
 
 // start runs a server until the test ends, and returns when it listens.
 func (r *reader) start(command, address string) {
-	cmd := r.shell(command)
-	cmd.Stdout = r.t.Output()
-	cmd.Stderr = cmd.Stdout
-	require.NoError(r.t, cmd.Start())
-	running, ended := context.WithCancel(context.Background())
-	go func() {
-		_ = cmd.Wait() // the test kills it
-		ended()
-	}()
-	r.t.Cleanup(func() { <-running.Done() })
-
-	for {
-		conn, err := net.Dial("tcp", address)
-		if err == nil {
-			require.NoError(r.t, conn.Close())
-			return
-		}
-		select {
-		case <-running.Done():
-			r.t.Fatalf("%s has ended", command)
-		case <-time.After(50 * time.Millisecond):
-		}
+	server := &child.Process{
+		Name:         command,
+		Command:      slices.Concat([]string{"env", "-i"}, r.env, []string{"sh", "-ec", command}),
+		Dir:          r.dir,
+		Address:      address,
+		Log:          filepath.Join(r.t.TempDir(), "log"),
+		Group:        true, // includes the program that "go run" starts
+		StartTimeout: 10 * time.Minute,
 	}
+	require.NoError(r.t, server.Launch())
+	r.t.Cleanup(func() { assert.NoError(r.t, server.Kill()) })
+	require.NoError(r.t, server.Await(r.t.Context()))
 }
 
 // compare checks that the last output has the lines of the page, in which "…" stands for any text.
