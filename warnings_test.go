@@ -59,7 +59,8 @@ func TestARequestWithoutTheContextIsLogged(t *testing.T) {
 }
 
 func TestSetMaxOpenConnsIsLoggedOnce(t *testing.T) {
-	limited, unlimited := testenv.SQLite(t), testenv.SQLite(t)
+	limited := testenv.SQLite(t)
+	unlimited := testenv.SQLite(t)
 	q, log := connectWithLog(t)
 	openOrders(t, q, "sqlite", limited).SetMaxOpenConns(10)
 	openOrders(t, q, "sqlite", unlimited)

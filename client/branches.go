@@ -134,7 +134,9 @@ func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64,
 	}
 	question := request{message: message, xid: r.XID, key: r.RequestKey}
 	if r.LockKey != "" {
-		question.wait, question.shared, question.groups = b.wait(r.Wait), r.Shared, r.Groups
+		question.wait = b.wait(r.Wait)
+		question.shared = r.Shared
+		question.groups = r.Groups
 	}
 	if r.HoldsLocks {
 		*hinted = *message

@@ -546,7 +546,8 @@ func TestASlowResourceDelaysNoOther(t *testing.T) {
 	const workers = 3
 	tc := startTC(t)
 	c := open(t, client.Config{OrderConcurrency: workers}, tc)
-	started, release := make(chan struct{}, 100), make(chan struct{})
+	started := make(chan struct{}, 100)
+	release := make(chan struct{})
 	require.NoError(t, c.RM().RegisterResource(t.Context(), &resource{id: "slow", finish: func(context.Context, rm.Branch) error {
 		started <- struct{}{}
 		<-release
@@ -578,7 +579,8 @@ func TestASlowResourceDelaysNoOther(t *testing.T) {
 func TestARepeatedOrderRunsOnce(t *testing.T) {
 	tc := startTC(t)
 	c := open(t, client.Config{}, tc)
-	started, release := make(chan struct{}, 100), make(chan struct{})
+	started := make(chan struct{}, 100)
+	release := make(chan struct{})
 	require.NoError(t, c.RM().RegisterResource(t.Context(), &resource{id: "db", finish: func(context.Context, rm.Branch) error {
 		started <- struct{}{}
 		<-release
@@ -619,7 +621,8 @@ func TestCloseWaitsForOrders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := startTC(t)
 		c := open(t, client.Config{}, tc)
-		started, release := make(chan struct{}), make(chan struct{})
+		started := make(chan struct{})
+		release := make(chan struct{})
 		require.NoError(t, c.RM().RegisterResource(t.Context(), &resource{id: "db", finish: func(context.Context, rm.Branch) error {
 			close(started)
 			<-release
@@ -649,7 +652,8 @@ func TestWhoClosesTakesNoMoreOrders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := startTC(t)
 		c := open(t, client.Config{}, tc)
-		started, release := make(chan struct{}), make(chan struct{})
+		started := make(chan struct{})
+		release := make(chan struct{})
 		require.NoError(t, c.RM().RegisterResource(t.Context(), &resource{id: "db", finish: func(_ context.Context, b rm.Branch) error {
 			if b.ID == 1 {
 				close(started)
@@ -688,7 +692,8 @@ func TestWhoClosesTakesNoMoreOrders(t *testing.T) {
 func TestCloseGivesUpWithItsContext(t *testing.T) {
 	tc := startTC(t)
 	c := open(t, client.Config{}, tc)
-	started, ended := make(chan struct{}), make(chan error, 1)
+	started := make(chan struct{})
+	ended := make(chan error, 1)
 	require.NoError(t, c.RM().RegisterResource(t.Context(), &resource{id: "db", finish: func(ctx context.Context, _ rm.Branch) error {
 		close(started)
 		<-ctx.Done()

@@ -149,7 +149,8 @@ func (c *Client) call(caller context.Context, timeout time.Duration, op string, 
 		if !l.can.Has(r.needs) {
 			return reply{}, errors.ErrUnsupported
 		}
-		h, earlier := all.send(l, r), s.inDoubt
+		h := all.send(l, r)
+		earlier := s.inDoubt
 		s.outcome, s.qiao = outcomeOf(h.answer, h.err), h.from.qiao()
 		s.inDoubt = s.inDoubt || s.outcome.leavesDoubt()
 		s.several = s.kind == kindBegin && s.outcome != answered && c.pool.several()
@@ -159,7 +160,8 @@ func (c *Client) call(caller context.Context, timeout time.Duration, op string, 
 			}
 			return reply{inDoubt: s.inDoubt}, &protocol.Unavailable{Op: op, SafeToRetry: !s.inDoubt, Cause: abandoned{h.cause(), ended(ctx)}}
 		}
-		switch v = s.next(); v {
+		v = s.next()
+		switch v {
 		case returnResponse:
 			h.from.noteAdvertised(h.answer.Message)
 			c.reportIndependent(h.from, h.answer.Message)

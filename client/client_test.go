@@ -37,7 +37,8 @@ const shortly = 3 * time.Second
 func TestOpenRegistersTheApplication(t *testing.T) {
 	tc := startTC(t)
 	open(t, client.Config{Group: "shop"}, tc)
-	tms, rms := requests[*protocol.RegisterTM](tc), requests[*protocol.RegisterRM](tc)
+	tms := requests[*protocol.RegisterTM](tc)
+	rms := requests[*protocol.RegisterRM](tc)
 	require.Len(t, tms, 1)
 	require.Len(t, rms, 1)
 	identity := protocol.Identity{Version: "2.5.0", ApplicationID: "order-service", Group: "shop"}

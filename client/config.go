@@ -194,10 +194,12 @@ func (cfg Config) withEncoding() (Config, error) {
 		cfg.Compressor = "none"
 	}
 	var err error
-	if cfg.codec, err = rpc.CodecByName(cfg.Codec); err != nil {
+	cfg.codec, err = rpc.CodecByName(cfg.Codec)
+	if err != nil {
 		return cfg, fmt.Errorf("codec of the Config: %w", err)
 	}
-	if cfg.compressor, err = compress.ByName(cfg.Compressor); err != nil {
+	cfg.compressor, err = compress.ByName(cfg.Compressor)
+	if err != nil {
 		return cfg, fmt.Errorf("compressor of the Config: %w", err)
 	}
 	return cfg, nil

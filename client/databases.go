@@ -22,11 +22,13 @@ func (c *Client) describeDatabases(hello *ext.Hello, ids []string) (fits bool) {
 	for i, id := range ids {
 		sightings[i] = c.resources.Sighting(id).Text(time.Now())
 	}
-	databases, servers := joinUnlessAllEmpty(c.resources.DatabaseIDs(ids)), joinUnlessAllEmpty(sightings)
+	databases := joinUnlessAllEmpty(c.resources.DatabaseIDs(ids))
+	servers := joinUnlessAllEmpty(sightings)
 	if max(len(databases), len(servers)) >= maxDatabases {
 		return false
 	}
-	hello.Databases, hello.Servers = databases, servers
+	hello.Databases = databases
+	hello.Servers = servers
 	return true
 }
 

@@ -46,7 +46,8 @@ func TestCodecsAndCompressorsAreChecked(t *testing.T) {
 		`codec of the Config: unsupported codec or compressor: "json"; valid are seata, protobuf, hessian`:                            {Codec: "json"},
 		`compressor of the Config: unsupported compressor "sevenz"; valid are none, gzip, zip, bzip2, lz4, deflater, zstd`:            {Compressor: "sevenz"},
 	} {
-		config.Addresses, config.ApplicationID = []string{"127.0.0.1:1"}, "order-service"
+		config.Addresses = []string{"127.0.0.1:1"}
+		config.ApplicationID = "order-service"
 		_, err := client.Open(t.Context(), config)
 		assert.ErrorContains(t, err, want)
 	}

@@ -163,7 +163,8 @@ func (f *centreConfig) apply(settings map[string]string) error {
 // report logs each field that differs between the current settings and next.
 func (f *centreConfig) report(next Config) {
 	for _, field := range centreFields {
-		before, after := logValue(field.text(&f.current)), logValue(field.text(&next))
+		before := logValue(field.text(&f.current))
+		after := logValue(field.text(&next))
 		if before == after {
 			continue
 		}

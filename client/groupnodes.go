@@ -40,7 +40,8 @@ func (g *groupNodes) apply(values map[string]string, log *slog.Logger) error {
 	}
 	var nodes []string
 	if g.registry == nil {
-		if nodes, err = settings.Nodes(cluster); err != nil {
+		nodes, err = settings.Nodes(cluster)
+		if err != nil {
 			return err
 		}
 	}
@@ -61,7 +62,8 @@ func (g *groupNodes) apply(values map[string]string, log *slog.Logger) error {
 	case !slices.Equal(g.nodes, nodes):
 		log.Info("the configuration centre lists other nodes", "cluster", cluster, "old", g.nodes, "new", nodes)
 	}
-	g.cluster, g.nodes = cluster, nodes
+	g.cluster = cluster
+	g.nodes = nodes
 	close(g.changed)
 	g.changed = make(chan struct{})
 	return nil
@@ -81,7 +83,8 @@ func (g *groupNodes) closeResolver() {
 	if g.close != nil {
 		_ = g.close() // The resolver is being discarded, so the error does not matter.
 	}
-	g.resolver, g.close = nil, nil
+	g.resolver = nil
+	g.close = nil
 }
 
 // current returns the resolver for the current cluster, and a channel that is closed when that resolver may be out of

@@ -30,7 +30,10 @@ type reporter struct {
 // startReporter registers the client with package hazard, and starts the goroutine that sends reports until ctx ends.
 func (c *Client) startReporter(ctx context.Context) {
 	r := &c.hazards
-	r.Logger, r.Affinity, r.pool, r.flushes = c.log, c.pool.affinity, c.pool, make(chan chan struct{})
+	r.Logger = c.log
+	r.Affinity = c.pool.affinity
+	r.pool = c.pool
+	r.flushes = make(chan chan struct{})
 	r.Register()
 	c.spawn(func() {
 		tick := time.NewTicker(reportEvery)

@@ -20,7 +20,8 @@ import (
 
 // reportingTC takes reports, but hangs up on the first few.
 func reportingTC(t *testing.T, hangUps int64) (tc *fakeTC, counted *atomic.Int64) {
-	tc, counted = startTC(t), new(atomic.Int64)
+	tc = startTC(t)
+	counted = new(atomic.Int64)
 	var asked atomic.Int64
 	tc.on(func(r rpc.Request) (answer, bool) {
 		if ext.OpOf(r.Head) == ext.OpReportHazard {

@@ -42,7 +42,8 @@ func (c *Client) compareNodes(ctx context.Context) {
 		switch {
 		case slices.Equal(links, agreed):
 		case c.compare(ctx, links):
-			agreed, attempts = links, 0
+			agreed = links
+			attempts = 0
 		default:
 			agreed, again = nil, time.After(delay(attempts))
 			attempts++

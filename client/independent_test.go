@@ -52,7 +52,8 @@ func TestIndependentCoordinatorsAreReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := namedTC(t, "a"), namedTC(t, "b")
 		cfg, log := oneCoordinator()
-		cfg.Preset, cfg.Without = 1, ^client.Safeguard(0)
+		cfg.Preset = 1
+		cfg.Without = ^client.Safeguard(0)
 		c := open(t, cfg, a, b)
 		time.Sleep(time.Minute)
 		require.Equal(t, 1, strings.Count(log.String(), "belong to independent coordinators"))
@@ -73,7 +74,8 @@ func TestPreset2RefusesIndependentCoordinators(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := namedTC(t, "a"), namedTC(t, "b")
 		cfg, _ := oneCoordinator()
-		cfg.Addresses, cfg.ApplicationID = []string{a.address, b.address}, "shop"
+		cfg.Addresses = []string{a.address, b.address}
+		cfg.ApplicationID = "shop"
 		_, err := client.Open(t.Context(), client.Through(cfg, dial))
 		require.ErrorIs(t, err, tm.ErrUnavailable)
 		require.ErrorContains(t, err, "list the nodes of one coordinator only")
@@ -100,10 +102,12 @@ func TestANodeThatStopsAnsweringStaysIndependent(t *testing.T) {
 
 func TestPreset2StaysWithItsCoordinatorUntilThatIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		old, replacement := namedTC(t, "old"), namedTC(t, "new")
+		old := namedTC(t, "old")
+		replacement := namedTC(t, "new")
 		nodes := &list{addresses: []string{old.address}}
 		cfg, log := oneCoordinator()
-		cfg.Resolver, cfg.ResolveEvery = nodes, time.Second
+		cfg.Resolver = nodes
+		cfg.ResolveEvery = time.Second
 		c := open(t, cfg)
 		nodes.set(nil, old.address, replacement.address)
 		time.Sleep(time.Minute)
@@ -154,7 +158,8 @@ func TestAnUnlistedCoordinatorIsNotCompared(t *testing.T) {
 		old, next := namedTC(t, "old"), namedTC(t, "new")
 		nodes := &list{addresses: []string{old.address}}
 		cfg, log := oneCoordinator()
-		cfg.Resolver, cfg.ResolveEvery = nodes, time.Second
+		cfg.Resolver = nodes
+		cfg.ResolveEvery = time.Second
 		c := open(t, cfg)
 		nodes.set(nil, next.address)
 		time.Sleep(time.Minute)

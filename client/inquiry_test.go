@@ -16,7 +16,8 @@ import (
 func TestAnInquiryFindsRunningAndQueuedRequests(t *testing.T) {
 	tc := startTC(t)
 	c := open(t, client.Config{OrderConcurrency: 1}, tc)
-	release, answered := make(chan struct{}), make(chan error, 2)
+	release := make(chan struct{})
+	answered := make(chan error, 2)
 	require.NoError(t, c.RM().RegisterResource(t.Context(), &resource{id: "db", finish: func(context.Context, rm.Branch) error {
 		<-release
 		return nil

@@ -32,7 +32,8 @@ type list struct {
 func (l *list) set(err error, addresses ...string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.addresses, l.err = addresses, err
+	l.addresses = addresses
+	l.err = err
 }
 
 func (l *list) Resolve(context.Context) ([]string, error) {
@@ -238,7 +239,9 @@ func TestAnXIDOfJavaMayNameANodeInIPv6(t *testing.T) {
 
 // TestEveryNodeKnowsTheResources: whichever decides must reach them.
 func TestEveryNodeKnowsTheResources(t *testing.T) {
-	one, two, late := startTC(t), startTC(t), startTC(t)
+	one := startTC(t)
+	two := startTC(t)
+	late := startTC(t)
 	nodes := newWatched(one, two)
 	c := open(t, client.Config{Resolver: nodes, ResolveEvery: time.Hour})
 	awaitInUse(t, c, one, two)

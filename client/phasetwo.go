@@ -68,7 +68,8 @@ func (d *dispatcher) submit(ctx context.Context, conn *rpc.Conn, r rpc.Request) 
 		l = &taskQueue{resource: resource, limits: d.limits, accepted: make(map[taskKey]*task)}
 	}
 	if earlier := l.accepted[key]; earlier != nil {
-		earlier.conn, earlier.request = conn, r
+		earlier.conn = conn
+		earlier.request = r
 		return
 	}
 	if d.closing {
@@ -195,7 +196,8 @@ func (d *dispatcher) run(ctx context.Context, l *taskQueue, o *task, message pro
 	d.slow.set(o.key, slow && o.key != (taskKey{}) && refusalIn(rpc.Response{Message: answer}) != nil)
 	l.finish(o)
 	d.schedule(ctx, l)
-	conn, request := o.conn, o.request
+	conn := o.conn
+	request := o.request
 	d.mu.Unlock()
 	if answer == nil || request.OneWay {
 		return

@@ -304,7 +304,8 @@ func (p *pool) pick(ctx context.Context, c criteria) (*link, error) {
 		case <-ctx.Done():
 			return nil, fmt.Errorf("%w; %w", ended(ctx), p.connectErrors())
 		}
-		if l, changed, err = p.tryPick(c); l != nil || err != nil {
+		l, changed, err = p.tryPick(c)
+		if l != nil || err != nil {
 			return l, err
 		}
 	}
@@ -368,7 +369,8 @@ func (p *pool) tryPick(c criteria) (found *link, changed <-chan struct{}, err er
 			}
 		}
 		if rank > best {
-			found, best = l, rank
+			found = l
+			best = rank
 		}
 	}
 	if found == nil && c.first && p.allRefuse() {

@@ -56,7 +56,8 @@ func (b branches) ReserveLocks(ctx context.Context, r rm.Reservation) error {
 		// Name the requested rows instead.
 		result.Message = cmp.Or(ext.ParseConflict(answer.Head).Message, rowsText(r.ResourceID, r.LockKey))
 		conflict := lockConflict(answer.Response, result.TxResult)
-		if left -= question.keptFor; left == 0 || conflict.FailFast || time.Since(asked) < question.keptFor-time.Second {
+		left -= question.keptFor
+		if left == 0 || conflict.FailFast || time.Since(asked) < question.keptFor-time.Second {
 			return conflict
 		}
 	}

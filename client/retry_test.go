@@ -98,7 +98,8 @@ func TestALateAnswerCounts(t *testing.T) {
 	t.Parallel() // it waits most of its time
 	r := relay.New(t)
 	r.LeadTo(servertest.Start(t))
-	askedAgain, over := make(chan struct{}), make(chan struct{})
+	askedAgain := make(chan struct{})
+	over := make(chan struct{})
 	release := sync.OnceFunc(func() { close(over) })
 	t.Cleanup(release)
 	r.Set(relay.Trap{Message: protocol.TypeBranchRegister, Nth: 2, Fate: relay.Delivered, Act: func() { close(askedAgain) }})
@@ -132,7 +133,8 @@ func TestARegistrationThatTheStoreDoesNotConfirmIsAskedForAgain(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	registry, store := peers.New(log), memory.New()
+	registry := peers.New(log)
+	store := memory.New()
 	unsure := &unsure{Store: store}
 	tc, err := coordinator.New(t.Context(), coordinator.Config{
 		Store: unsure, Dispatcher: registry, Address: listener.Addr().String(), Logger: log,

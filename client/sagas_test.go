@@ -98,7 +98,8 @@ func TestAShortenedTimeoutIsLoggedOnce(t *testing.T) {
 
 func TestALongTimeoutGoesToANodeThatHoldsIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		earlier, current := startTC(t), startPatientTC(t, true)
+		earlier := startTC(t)
+		current := startPatientTC(t, true)
 		c := open(t, client.Config{}, earlier, current)
 		synctest.Wait() // until both are connected
 		for range 30 {

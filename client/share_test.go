@@ -22,9 +22,11 @@ type booking struct{ Number int }
 // A hotel's process loses the coordinator while it books a room. The transaction is rolled back meanwhile, and another process is told to
 // cancel the booking, of which it does not know the number. The first one must hear that its number comes too late, before it books.
 func TestANumberThatComesAfterTheCancel(t *testing.T) {
-	address, r := servertest.Start(t), relay.New(t)
+	address := servertest.Start(t)
+	r := relay.New(t)
 	r.LeadTo(address)
-	cancelled, released := make(chan booking, 8), make(chan struct{})
+	cancelled := make(chan booking, 8)
+	released := make(chan struct{})
 	var tx *tm.Tx
 	var hotel *tcc.Handle[booking]
 	for _, way := range []string{address, r.Address()} {

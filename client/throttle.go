@@ -51,7 +51,8 @@ func (c *throttle) record(answer rpc.Response, now time.Time) {
 	c.decay(now)
 	if ext.ParseFailure(answer.Head).Busy.Valid {
 		c.refused++
-		c.refusal, c.refusedAt = answer, now
+		c.refusal = answer
+		c.refusedAt = now
 	} else {
 		c.accepted++
 	}
@@ -59,5 +60,8 @@ func (c *throttle) record(answer rpc.Response, now time.Time) {
 
 func (c *throttle) decay(now time.Time) {
 	left := math.Exp(-now.Sub(c.decayedAt).Seconds() / throttleWindow.Seconds())
-	c.requested, c.accepted, c.refused, c.decayedAt = c.requested*left, c.accepted*left, c.refused*left, now
+	c.requested = c.requested * left
+	c.accepted = c.accepted * left
+	c.refused = c.refused * left
+	c.decayedAt = now
 }

@@ -49,7 +49,8 @@ func (t transactions) Begin(ctx context.Context, name string, timeout time.Durat
 	if long.Valid {
 		t.c.shortened.warn(t.c.log, name, timeout, begun.Timeout)
 	}
-	check.Answered, check.Verdict = true, begun.Verdict
+	check.Answered = true
+	check.Verdict = begun.Verdict
 	if check.KeepAliveUntil != nil {
 		t.c.leases.add(lease{result.XID, time.Now(), check.KeepAliveUntil})
 	}
@@ -74,7 +75,8 @@ func (t transactions) Commit(ctx context.Context, x string) (protocol.GlobalStat
 	outcome, fromQiao := trueOutcome(answer.Head, result.Status)
 	status = outcome.Status
 	if result.Status == protocol.StatusTimeoutRollbacking && !fromQiao {
-		if status, err = t.afterTimeout(ctx, x); err != nil {
+		status, err = t.afterTimeout(ctx, x)
+		if err != nil {
 			return status, err
 		}
 	}
@@ -142,7 +144,8 @@ func (t transactions) decide(caller context.Context, op string, r request, most 
 	defer ctx.release()
 	for doubt := false; ; {
 		left := ctx.timeLeft()
-		patience, began := min(left-left/statusTime, most), time.Now()
+		patience := min(left-left/statusTime, most)
+		began := time.Now()
 		answer, err := t.callWithin(ctx, patience, op, r)
 		silent := time.Since(began) >= patience
 		answer.inDoubt = answer.inDoubt || doubt
@@ -191,7 +194,8 @@ func (t transactions) Status(ctx context.Context, x string) (protocol.GlobalStat
 // because the status in the message is chosen to suit Java clients. If the head map has no status, trueOutcome uses the
 // message's status, and fromQiao is false.
 func trueOutcome(head ext.Head, status protocol.GlobalStatus) (o ext.Outcome, fromQiao bool) {
-	if o, fromQiao = ext.ParseOutcome(head); o.Status == protocol.StatusUnKnown {
+	o, fromQiao = ext.ParseOutcome(head)
+	if o.Status == protocol.StatusUnKnown {
 		o.Status = status
 	}
 	return o, fromQiao

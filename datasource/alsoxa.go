@@ -119,7 +119,8 @@ func (c *hybridConn) join(ctx context.Context) error {
 	c.inTx = false
 	branch, err := c.beginAgain(ctx)
 	if err != nil {
-		c.inTx, c.joinable = true, tx
+		c.inTx = true
+		c.joinable = tx
 		return err
 	}
 	_ = tx.Tx.Rollback() // if this fails, the connection is dropped from the pool
@@ -356,7 +357,8 @@ func (s *hybridStmt) prepare(ctx context.Context) (own driver.Stmt, done func() 
 	if err != nil {
 		return nil, nil, err
 	}
-	if own, err = conn.PrepareContext(ctx, s.query); err != nil {
+	own, err = conn.PrepareContext(ctx, s.query)
+	if err != nil {
 		return nil, nil, wrap.Also(err, left())
 	}
 	return own, func() error { return wrap.Also(own.Close(), left()) }, nil

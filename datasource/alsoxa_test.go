@@ -280,9 +280,11 @@ func TestTheDriversOwnConnectionUnderXA(t *testing.T) {
 // TestAlsoXALeavesOtherWorkAlone: outside of a global transaction a query has the driver's answer, and an error the driver's type.
 func TestAlsoXALeavesOtherWorkAlone(t *testing.T) {
 	onShops(t, func(s *shop) {
-		query, refusal := "SELECT n FROM item WHERE id = $1", error(&pgconn.PrepareError{})
+		query := "SELECT n FROM item WHERE id = $1"
+		refusal := error(&pgconn.PrepareError{})
 		if s.driver == "mysql" {
-			query, refusal = "SELECT n FROM item WHERE id = ?", &mysql.MySQLError{}
+			query = "SELECT n FROM item WHERE id = ?"
+			refusal = &mysql.MySQLError{}
 		}
 		var n int
 		require.NoError(s, s.db.QueryRowContext(s.Context(), query, 1).Scan(&n))

@@ -66,7 +66,8 @@ func sqlCallers() (stack []runtime.Frame) {
 		var f runtime.Frame
 		f, more = frames.Next()
 		if !native && inSDK(f) && within(f, sdk+"datasource/pgx") {
-			stack, native = stack[:0], true
+			stack = stack[:0]
+			native = true
 		}
 		if native && len(stack) == 0 && inSDK(f) && within(f, sdk+"datasource/pgx") || !native && within(f, "database/sql") {
 			stack = stack[:0]

@@ -18,7 +18,8 @@ import (
 // A process that has closed its database and goes on leaves what is to be done there to another process of its application.
 func TestOrdersForAClosedDatabase(t *testing.T) {
 	t.Parallel()
-	dsn, address := testenv.SQLite(t), servertest.Start(t)
+	dsn := testenv.SQLite(t)
+	address := servertest.Start(t)
 	prepared(t, "sqlite", dsn)
 	process := func() (*tm.Manager, *sql.DB) {
 		c, err := client.Open(t.Context(), client.Config{Addresses: []string{address}, ApplicationID: "shop"})

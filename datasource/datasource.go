@@ -347,7 +347,8 @@ func Wrap(ctx context.Context, c rm.Coordinator, inner driver.Connector, cfg Con
 	if err != nil {
 		return nil, err
 	}
-	cfg.Dialect, cfg.ResourceID = dialect, id
+	cfg.Dialect = dialect
+	cfg.ResourceID = id
 	cfg = cfg.withPreset(c)
 	connector, err := cfg.openMode(ctx, c, inner)
 	if err != nil || cfg.Strict == StrictOff {
@@ -400,7 +401,8 @@ func opened[C driver.Connector](connector C, err error) (driver.Connector, error
 // database returns the dialect and the resource ID, with their defaults applied. For SQLite the default ID is "" here;
 // it is derived from the database file later.
 func (cfg Config) database() (dialect schema.Dialect, id string, err error) {
-	if dialect, err = cfg.dialect(); err != nil {
+	dialect, err = cfg.dialect()
+	if err != nil {
 		return 0, "", err
 	}
 	switch {

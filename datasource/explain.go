@@ -10,7 +10,8 @@ import (
 // Explain returns how AT would run a statement on the database of cfg, or why it would refuse it. It changes nothing,
 // and needs no coordinator. The arguments may be left out.
 func Explain(ctx context.Context, cfg Config, query string, args ...any) (e at.Explanation, err error) {
-	if cfg.Dialect, err = cfg.dialect(); err != nil {
+	cfg.Dialect, err = cfg.dialect()
+	if err != nil {
 		return e, err
 	}
 	inner, err := cfg.connector()

@@ -15,7 +15,8 @@ import (
 func TestRunAwaitsTheCreditOfAGoroutine(t *testing.T) {
 	onShops(t, func(s *shop) {
 		transfer := func(end func(*sql.Tx) error) error {
-			ended, x := make(chan error, 1), ""
+			ended := make(chan error, 1)
+			x := ""
 			err := s.tm.Run(s.Context(), tm.Options{}, func(ctx context.Context) error {
 				x = xid.FromContext(ctx)
 				s.exec(ctx, "UPDATE item SET n = n - 10 WHERE id = 1")

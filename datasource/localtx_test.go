@@ -31,7 +31,8 @@ func TestAnOptionalPartWhoseContextEnds(t *testing.T) {
 						tm.AddHook(ctx, tm.Hook{BeforeCommit: func(context.Context, tm.Info) { giveUp() }})
 						tx, err := s.db.BeginTx(part, nil)
 						require.NoError(s, err)
-						if _, err = tx.ExecContext(ctx, takeCold); !late {
+						_, err = tx.ExecContext(ctx, takeCold)
+						if !late {
 							giveUp()
 						}
 						return err

@@ -47,7 +47,8 @@ func onPools(t *testing.T, cfg datasource.Config, open poolOpener, test func(*sh
 		c, err := client.Open(t.Context(), client.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "shop"})
 		require.NoError(t, err)
 		t.Cleanup(func() { assert.NoError(t, c.Close(context.Background())) })
-		if cfg.Driver, cfg.DSN = driver, dsn; cfg.LockWait == 0 {
+		cfg.Driver, cfg.DSN = driver, dsn
+		if cfg.LockWait == 0 {
 			cfg.LockWait = patience
 		}
 		s := &shop{T: t, tm: c.TM(), driver: driver, db: open(t, c, cfg)}
@@ -269,7 +270,8 @@ func byWrap(t *testing.T, c *client.Client, cfg datasource.Config) *sql.DB {
 	} else {
 		parsed, err := mysql.ParseDSN(cfg.DSN)
 		require.NoError(t, err)
-		parsed.DialFunc, parsed.Logger = dial, &mysql.NopLogger{}
+		parsed.DialFunc = dial
+		parsed.Logger = &mysql.NopLogger{}
 		inner, err = at.NewMySQL(parsed)
 		require.NoError(t, err)
 	}

@@ -43,8 +43,10 @@ func TestThePresetMakesDataSourcesStrict(t *testing.T) {
 		"overridden":                  {rm: safe, cfg: datasource.Config{Strict: datasource.StrictLog}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c.cfg.Dialect, c.cfg.Log = datasource.SQLite, quiet
-			name, dsn := "preset-"+rand.Text(), testenv.SQLite(t)
+			c.cfg.Dialect = datasource.SQLite
+			c.cfg.Log = quiet
+			name := "preset-" + rand.Text()
+			dsn := testenv.SQLite(t)
 			prepared(t, "sqlite", dsn)
 			datasource.Register(c.rm, name, &sqlite.Driver{}, c.cfg)
 			db, err := sql.Open(name, dsn)

@@ -57,7 +57,8 @@ func (d *registeredDriver) acquire(dsn string) (*sharedConnector, error) {
 		if err != nil {
 			return nil, err
 		}
-		if s.connector, err = Wrap(ctx, d.coordinator, inner, cfg); err != nil {
+		s.connector, err = Wrap(ctx, d.coordinator, inner, cfg)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -73,7 +74,8 @@ func (d *registeredDriver) acquire(dsn string) (*sharedConnector, error) {
 func (s *source) release() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.users--; s.users > 0 {
+	s.users--
+	if s.users > 0 {
 		return nil
 	}
 	last := s.connector

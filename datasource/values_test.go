@@ -308,10 +308,12 @@ func branch(x string, i int, r rm.Registration) rm.Branch {
 
 func (w *twins) end(b rm.Branch, commit bool) {
 	w.Helper()
-	resource, want := w.c.resources[0], protocol.BranchPhaseTwoRollbacked
+	resource := w.c.resources[0]
+	want := protocol.BranchPhaseTwoRollbacked
 	phaseTwo := resource.Rollback
 	if commit {
-		phaseTwo, want = resource.Commit, protocol.BranchPhaseTwoCommitted
+		phaseTwo = resource.Commit
+		want = protocol.BranchPhaseTwoCommitted
 	}
 	status, err := phaseTwo(w.Context(), b)
 	require.NoError(w, err)
@@ -348,7 +350,8 @@ func (w *twins) read(from interface {
 	names, err := rows.Columns()
 	require.NoError(w, err)
 	for rows.Next() {
-		values, into := make([]any, len(names)), make([]any, len(names))
+		values := make([]any, len(names))
+		into := make([]any, len(names))
 		for i := range values {
 			into[i] = &values[i]
 		}

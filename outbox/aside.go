@@ -114,7 +114,8 @@ func (o *Outbox) recordFailure(ctx context.Context, id int64, counts, refused bo
 		attempts++
 	}
 	if refused || attempts >= limit {
-		aside, state = true, 1
+		aside = true
+		state = 1
 	}
 	_, err = o.db.ExecContext(ctx, o.sql("UPDATE qiao_outbox SET attempts = ?, set_aside = ?, last_error = ? WHERE id = ?"),
 		attempts, state, storable(errdoc.Strip(cause.Error()), 1000), id)

@@ -51,7 +51,8 @@ func (r *Relay) queueDue(ctx context.Context) {
 		s.hasTable, err = r.out.hasTable(ctx, delayedTable)
 	}
 	if s.hasTable {
-		if page, err = r.out.duePage(ctx, s.after, now); err == nil {
+		page, err = r.out.duePage(ctx, s.after, now)
+		if err == nil {
 			err = r.out.moveCommitted(ctx, slices.Clone(page))
 		}
 	}
@@ -111,7 +112,9 @@ func (o *Outbox) moveCommitted(ctx context.Context, page []dueMessage) error {
 // move copies the messages to the outbox table and deletes them from the delayed table. It returns an error if they
 // have changed concurrently, and the caller must then roll tx back.
 func (o *Outbox) move(ctx context.Context, tx *sql.Tx, page []dueMessage) error {
-	rows, ids, xids := make([]rowID, len(page)), make([]int64, len(page)), make([]string, len(page))
+	rows := make([]rowID, len(page))
+	ids := make([]int64, len(page))
+	xids := make([]string, len(page))
 	for i, m := range page {
 		rows[i], ids[i], xids[i] = m.rowID, m.id, m.xid
 	}

@@ -190,9 +190,11 @@ func (f *failures) forget(e *entry) {
 // retain removes the failure records of all messages and topics that do not occur in entries. It returns the row IDs of
 // the removed messages.
 func (f *failures) retain(entries []entry) (gone []int64) {
-	messages, topics := map[int64]*failure{}, map[string]*topicFailures{}
+	messages := map[int64]*failure{}
+	topics := map[string]*topicFailures{}
 	for _, e := range entries {
-		m, t := f.messages[e.id], f.topics[e.topic]
+		m := f.messages[e.id]
+		t := f.topics[e.topic]
 		if m == nil || t == nil {
 			continue
 		}
@@ -208,7 +210,8 @@ func (f *failures) retain(entries []entry) (gone []int64) {
 			gone = append(gone, id)
 		}
 	}
-	f.messages, f.topics = messages, topics
+	f.messages = messages
+	f.topics = topics
 	return gone
 }
 

@@ -118,7 +118,8 @@ func TestMessagesThatHaveFailedTakeTurns(t *testing.T) {
 	g.put(Message{Topic: "bad"}, Message{Topic: "good"})
 	calls := 0
 	g.broker = func(m Message) error {
-		if calls++; calls > 6 && m.Topic == "good" {
+		calls++
+		if calls > 6 && m.Topic == "good" {
 			return nil
 		}
 		return errBroker

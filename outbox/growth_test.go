@@ -59,7 +59,8 @@ var obstacles = map[string]func(g *rig, n int){
 func (g *rig) clear() {
 	g.exec(g.db, "DELETE FROM qiao_outbox")
 	g.exec(g.db, "DELETE FROM undo_log")
-	g.sent, g.relay.queue = nil, queue{}
+	g.sent = nil
+	g.relay.queue = queue{}
 }
 
 func TestABacklogCostsTheSameForEachMessage(t *testing.T) {

@@ -48,7 +48,8 @@ func (box *Inbox) Apply(ctx context.Context, id string, work func(tx *sql.Tx) er
 	}
 	digest := fmt.Sprintf("%x", sha256.Sum256([]byte(box.consumer+"\x00"+id)))
 	for known := false; !applied && !known; {
-		if applied, err = box.applyFirst(ctx, digest, id, work); err == nil && !applied {
+		applied, err = box.applyFirst(ctx, digest, id, work)
+		if err == nil && !applied {
 			known, err = box.countRepeat(ctx, digest)
 		}
 		if err != nil {
@@ -107,7 +108,8 @@ func (box *Inbox) countRepeat(ctx context.Context, digest string) (bool, error) 
 func (box *Inbox) Clean(ctx context.Context, keep time.Duration) (deleted int64, err error) {
 	ctx, before := outside(ctx), time.Now().Add(-keep).UnixMilli()
 	for n := int64(1); n > 0; deleted += n {
-		if n, err = box.cleanPage(ctx, before); err != nil {
+		n, err = box.cleanPage(ctx, before)
+		if err != nil {
 			return deleted, fmt.Errorf("inbox: delete old records: %w", err)
 		}
 	}

@@ -101,7 +101,8 @@ func TestInboxAndDelayedMessagesRollBackWithTheGlobalTransaction(t *testing.T) {
 		}
 		require.ErrorContains(t, consume("no table", expect(false)), "--delayed")
 		require.NoError(t, outbox.CreateDelayedTables(t.Context(), p.plain, p.driver))
-		sent, errStop := p.relay(t, everything), errors.New("stop")
+		sent := p.relay(t, everything)
+		errStop := errors.New("stop")
 		require.ErrorIs(t, consume("never", func(bool) error {
 			assert.ErrorIs(t, consume("meanwhile", expect(false)), tm.ErrLockConflict, "it must not be acknowledged yet")
 			_, err := box.Apply(t.Context(), "m", nil)

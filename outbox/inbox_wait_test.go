@@ -15,7 +15,8 @@ import (
 )
 
 func TestDeliveriesThatWaitForAFailingOneSucceed(t *testing.T) {
-	g, ctx := newRig(t, "mysql", testenv.MariaDB(t)), t.Context()
+	g := newRig(t, "mysql", testenv.MariaDB(t))
+	ctx := t.Context()
 	require.NoError(t, CreateInboxTable(ctx, g.db, "mysql"))
 	box, err := OpenInbox(ctx, g.db, "mysql", "points")
 	require.NoError(t, err)

@@ -99,7 +99,8 @@ func TestAnUnknownBacklogIsNotZero(t *testing.T) {
 		inBubble(t, name, func(g *rig) {
 			obstacles["set aside"](g, 3)
 			require.Equal(g, &tally{}, g.gauge(backlog.Outbox))
-			repair, began := fail(g), time.Now()
+			repair := fail(g)
+			began := time.Now()
 			for range 5 {
 				asked := time.Now()
 				require.Equal(g, &tally{1, began}, g.gauge(backlog.Outbox))

@@ -132,7 +132,8 @@ func (o *Outbox) Put(ctx context.Context, tx Execer, messages ...Message) error 
 		if m.Body == nil {
 			m.Body = []byte{}
 		}
-		args, at := &immediate, created
+		args := &immediate
+		at := created
 		if !m.Due.IsZero() {
 			args, at = &delayed, max(created, m.Due.Add(time.Millisecond-1).UnixMilli())
 		}

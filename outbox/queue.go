@@ -236,10 +236,12 @@ func (q *queue) refresh(ctx context.Context, o *Outbox, page int, now func() tim
 // load fills an empty queue with up to limit messages. It counts the set-aside rows only if their number affects the
 // size or the time of the next snapshot.
 func (q *queue) load(ctx context.Context, o *Outbox, limit int, idle bool) (err error) {
-	if q.entries, err = o.oldest(ctx, limit); err != nil {
+	q.entries, err = o.oldest(ctx, limit)
+	if err != nil {
 		return err
 	}
-	q.left, q.partial = len(q.entries), len(q.entries) == limit
+	q.left = len(q.entries)
+	q.partial = len(q.entries) == limit
 	q.link()
 	writers := map[string]bool{}
 	for _, e := range q.entries {

@@ -156,7 +156,8 @@ func TestRenewalEnds(t *testing.T) {
 		require.Zero(g, g.number("SELECT COUNT(*) FROM qiao_outbox"), "the other relay has taken over")
 	})
 	inBubble(t, "when the database hangs", func(g *rig) {
-		ended, began := make(chan error, 10), time.Now()
+		ended := make(chan error, 10)
+		began := time.Now()
 		r := g.startSending(func(ctx context.Context) error { ended <- sleep(ctx, time.Hour); return nil })
 		tx := g.begin()
 		require.Error(g, <-ended)
@@ -181,7 +182,8 @@ func TestStoppingDuringSend(t *testing.T) {
 		"Shutdown gives up": {send: ignores, limit: time.Second, takes: 2 * time.Second, left: 10, leased: true},
 	} {
 		inBubble(t, name, func(g *rig) {
-			r, began := g.startSending(c.send), time.Now()
+			r := g.startSending(c.send)
+			began := time.Now()
 			if c.limit == 0 {
 				r.Close()
 			} else {
@@ -198,7 +200,8 @@ func TestStoppingDuringSend(t *testing.T) {
 		})
 	}
 	inBubble(t, "the database hangs", func(g *rig) {
-		r, began := g.startSending(func(ctx context.Context) error { return sleep(ctx, time.Second) }), time.Now()
+		r := g.startSending(func(ctx context.Context) error { return sleep(ctx, time.Second) })
+		began := time.Now()
 		tx := g.begin()
 		r.Close()
 		require.Equal(g, time.Second+closeWait+abortWait, time.Since(began))
@@ -208,11 +211,13 @@ func TestStoppingDuringSend(t *testing.T) {
 
 func TestCloseWhileTheTableIsLocked(t *testing.T) {
 	onServers(t, func(g *rig) {
-		lock, waiting := "LOCK TABLE qiao_outbox", "pg_locks WHERE NOT granted AND relation = 'qiao_outbox'::regclass"
+		lock := "LOCK TABLE qiao_outbox"
+		waiting := "pg_locks WHERE NOT granted AND relation = 'qiao_outbox'::regclass"
 		tx := g.begin()
 		defer func() { require.NoError(g, tx.Rollback()) }()
 		if g.driver == "mysql" {
-			lock, waiting = lock+" WRITE", "information_schema.processlist WHERE db = DATABASE() AND state LIKE 'Waiting for table%'"
+			lock = lock + " WRITE"
+			waiting = "information_schema.processlist WHERE db = DATABASE() AND state LIKE 'Waiting for table%'"
 			defer g.exec(tx, "UNLOCK TABLES")
 		}
 		g.exec(tx, lock)

@@ -39,9 +39,11 @@ func (f *failures) likely(q *queue, width int) attempt {
 			continue
 		}
 		if !f.topicIsSuspect(topic) {
-			best, from = p, oldest
+			best = p
+			from = oldest
 		} else if f.topics[topic].newestWork {
-			best, from = p, newest
+			best = p
+			from = newest
 		}
 	}
 	if best == nil {

@@ -114,7 +114,8 @@ func (o *Outbox) read(ctx context.Context, batch []*entry) (messages []Message, 
 		err := o.each(ctx, query, append(args, writers...), func(rows *sql.Rows) error {
 			var id int64
 			var r row
-			if r.err = r.scan(rows.Scan, &id); r.err != nil && !errors.Is(r.err, errUnreadable) {
+			r.err = r.scan(rows.Scan, &id)
+			if r.err != nil && !errors.Is(r.err, errUnreadable) {
 				return r.err
 			}
 			there[id] = r
@@ -172,7 +173,8 @@ func (o *Outbox) change(ctx context.Context, on Execer, statement string, rows [
 		if err != nil {
 			return affected, err
 		}
-		affected, rows = affected+n, rows[len(some):]
+		affected = affected + n
+		rows = rows[len(some):]
 	}
 	return affected, nil
 }

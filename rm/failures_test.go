@@ -63,7 +63,8 @@ func TestLastingFailuresAreSummarizedAndMeasured(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				const id, branches = "jdbc:mysql://db/shop?password=secret", 300
-				o, began := observe(t, protocol.TypeTCC, id), time.Now()
+				o := observe(t, protocol.TypeTCC, id)
+				began := time.Now()
 				o.answer = answer
 				for range 12 {
 					for branch := range branches {
@@ -93,7 +94,8 @@ func TestLastingFailuresAreSummarizedAndMeasured(t *testing.T) {
 
 func TestACallThatHangsCountsAsFailing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o, release := observe(t, protocol.TypeTCC, "hangs"), make(chan struct{})
+		o := observe(t, protocol.TypeTCC, "hangs")
+		release := make(chan struct{})
 		o.answer = func(rm.Branch) (protocol.BranchStatus, error) {
 			<-release
 			return protocol.BranchPhaseTwoCommitted, nil

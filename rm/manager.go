@@ -172,7 +172,8 @@ func (m *Manager) inquire(ctx context.Context, q ext.Inquiry) (report ext.Report
 	r, _ := m.find(q.Type, q.Resource)
 	if r, ok := r.(ext.Responder); ok {
 		var err error
-		if report, err = r.Inquire(ctx, q.XID); err != nil {
+		report, err = r.Inquire(ctx, q.XID)
+		if err != nil {
 			report.Error = errdoc.Strip(err.Error())
 		}
 	}

@@ -174,7 +174,8 @@ func TestStartOnce(t *testing.T) {
 				results <- s
 			}()
 		}
-		ids, started := map[string]bool{}, 0
+		ids := map[string]bool{}
+		started := 0
 		for range requests {
 			s := <-results
 			require.NotNil(t, s)

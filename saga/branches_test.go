@@ -36,7 +36,8 @@ func coordinatedEngine(t *testing.T, address string) (*saga.Engine, *client.Clie
 func coordinatorWithMaxBranches(t *testing.T, n int) (address string) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	store, registry := memory.New(), peers.New(quiet())
+	store := memory.New()
+	registry := peers.New(quiet())
 	tc, err := coordinator.New(t.Context(), coordinator.Config{Sole: true, Store: store, Dispatcher: registry,
 		Address: listener.Addr().String(), Logger: quiet(), Machine: txn.Machine{MaxBranches: n}})
 	require.NoError(t, err)

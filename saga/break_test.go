@@ -148,7 +148,8 @@ func TestDoubtStays(t *testing.T) {
 		{name: "a function that says so", answers: []error{&saga.Exception{Class: "X", NotSent: true}}, wantState: machine.Failed},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			calls, undone := 0, false
+			calls := 0
+			undone := false
 			do := func() error { calls++; return c.answers[calls-1] }
 			e := openEngine(t, saga.Config{Store: sagalog.NewMemory(), Invokers: map[string]saga.Invoker{
 				"x": invoker(func(_ context.Context, r saga.Request) (any, error) {

@@ -92,7 +92,8 @@ func (w *world) called(ctx context.Context, what string) {
 	defer w.mu.Unlock()
 	w.calls = append(w.calls, what)
 	name, _, _ := strings.Cut(what, "(")
-	if name = strings.TrimSpace(name); w.ended[name] && !strings.HasSuffix(name, "x") && !strings.HasSuffix(name, "y") { // which may be of several sagas
+	name = strings.TrimSpace(name)
+	if w.ended[name] && !strings.HasSuffix(name, "x") && !strings.HasSuffix(name, "y") { // which may be of several sagas
 		w.again = append(w.again, name)
 	}
 	call, _ := saga.FromContext(ctx)
@@ -154,7 +155,8 @@ func (w *world) playLine(c *saga.Context, l line, seen *[]string) (err error) {
 		}
 		v, err := saga.Await[string](c, l.words[1], timeout)
 		if errors.Is(err, saga.ErrNoSignal) {
-			v, err = "nothing", nil
+			v = "nothing"
+			err = nil
 		}
 		saw(l.words[1] + "=" + v)
 		return err

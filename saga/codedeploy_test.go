@@ -162,7 +162,8 @@ func (b *build) resume(t *testing.T, id string) error {
 	require.NoError(t, err)
 	assert.Equal(t, before, after, "Replay writes nothing")
 	assert.Empty(t, b.refunds, "Replay calls nothing")
-	if _, err = b.Recover(t.Context()); err == nil {
+	_, err = b.Recover(t.Context())
+	if err == nil {
 		_, err = b.Wait(t.Context(), id)
 	}
 	assert.Equal(t, errors.Is(err, saga.ErrChanged), predicted != nil, "Replay: %v; the run: %v", predicted, err)

@@ -244,7 +244,8 @@ type doubling struct{ sagalog.Store }
 
 func (s doubling) Write(ctx context.Context, b *machine.Batch) error {
 	if len(b.Begun) > 0 && b.Begun[0].Type == "Version" {
-		own, again := *b, *b.Begun[0]
+		own := *b
+		again := *b.Begun[0]
 		again.ID += "0"
 		own.Begun, own.Done = append(slices.Clone(b.Begun), &again), append(slices.Clone(b.Done), &again)
 		b = &own
@@ -284,7 +285,8 @@ func TestBranchesAskForOneVersion(t *testing.T) {
 							return nil
 						})
 					}
-					if err = g.Wait(); err == nil {
+					err = g.Wait()
+					if err == nil {
 						_, err = saga.Await[int](c, "paid", 0)
 					}
 					return versions, err

@@ -37,7 +37,8 @@ type mortal struct {
 func (m *mortal) die() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.left--; m.left == 0 {
+	m.left--
+	if m.left == 0 {
 		m.dead = true
 	}
 	return m.dead
@@ -257,7 +258,8 @@ func (o *ordeal) check() {
 	count := map[string]int{}
 	for _, call := range o.world.calls {
 		name, _, _ := strings.Cut(call, "(")
-		if count[name]++; count[name] == 1 {
+		count[name]++
+		if count[name] == 1 {
 			first = append(first, name)
 		}
 	}

@@ -138,7 +138,8 @@ func (s *codeteller) tell(t *testing.T, d *datadriven.TestData) string {
 		_, err = s.engine.Compensate(ctx, s.last, nil)
 	case "wait":
 		got, waitErr := s.engine.Wait(ctx, s.last)
-		if err = waitErr; err == nil {
+		err = waitErr
+		if err == nil {
 			_, err = s.world.flows[got.Machine].Result(ctx, s.engine, s.last)
 		}
 	case "get":

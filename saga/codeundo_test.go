@@ -30,7 +30,8 @@ func TestAnUndoIsRepeatedWhereStepsWereUnderWay(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			e := openEngine(t, saga.Config{Store: sagalog.NewMemory(), Logger: quiet()})
 			began := make(chan struct{})
-			refuses, undone := true, 0
+			refuses := true
+			undone := 0
 			flow := saga.Code("order", "1", func(c *saga.Context, _ int) (int, error) {
 				g := c.Group()
 				for _, step := range []string{"pay", "reserve"} {

@@ -25,7 +25,9 @@ func TestStepsInDoubtAreUndone(t *testing.T) {
 		"it repeats a call that a crash ended": {err: saga.NotDone(errRefused), crashes: true, undone: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			store, began, undone := sagalog.NewMemory(), make(chan struct{}), false
+			store := sagalog.NewMemory()
+			began := make(chan struct{})
+			undone := false
 			crashes := c.crashes
 			pay := func() *saga.Flow[string, string] {
 				return saga.Code("pay", "1", func(c2 *saga.Context, _ string) (string, error) {

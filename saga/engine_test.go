@@ -367,7 +367,8 @@ func testErrorsOfTheNetwork(t *testing.T, nobody string) {
 func TestAnEngineThatLostItsSaga(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "saga.db")
-		entered, release := make(chan struct{}), make(chan struct{})
+		entered := make(chan struct{})
+		release := make(chan struct{})
 		var undone atomic.Int32
 		open := func(node string) *saga.Engine {
 			e := openEngine(t, saga.Config{Store: openSQLite(t, path, node), Timeout: 2 * time.Second, Logger: slog.New(slog.DiscardHandler)})

@@ -80,7 +80,8 @@ func TestATextAnswerSurvivesRecovery(t *testing.T) {
 
 // testTextSurvives takes the value through a row's output, an inner machine's parameters, a script and the end's variables.
 func testTextSurvives(t *testing.T, store sagalog.Store) {
-	cfg, waiting := saga.Config{Store: store, Logger: quiet(), Invokers: answering(t)}, make(chan any)
+	cfg := saga.Config{Store: store, Logger: quiet(), Invokers: answering(t)}
+	waiting := make(chan any)
 	first := openEngine(t, cfg)
 	require.NoError(t, first.Func("s", "wait", func(ctx context.Context, v any) { waiting <- v; <-ctx.Done() }))
 	require.NoError(t, first.Func("s", "undo", func() {}))

@@ -65,8 +65,10 @@ func TestAReplicaThatFreezesInAWriteIsTakenOver(t *testing.T) {
 		mustRecover(t, a.Engine, 0)
 		id := a.leaveOrder()
 		mustRecover(t, b.Engine, 0)
-		frozen, thawed := make(chan struct{}), make(chan struct{})
-		freeze, thaw := sync.OnceFunc(func() { close(frozen) }), sync.OnceFunc(func() { close(thawed) })
+		frozen := make(chan struct{})
+		thawed := make(chan struct{})
+		freeze := sync.OnceFunc(func() { close(frozen) })
+		thaw := sync.OnceFunc(func() { close(thawed) })
 		defer thaw()
 		a.tap.watch(func(statement string) {
 			if statement == "COMMIT" {
@@ -89,8 +91,11 @@ func TestAReplicaThatFreezesInAWriteIsTakenOver(t *testing.T) {
 // An earlier release sets no time-out for its transactions, so its locks stay.
 func TestLastingLocksDelayOnlyTheirOwnSagas(t *testing.T) {
 	inEachServer(t, func(t *testing.T, f *fleet) {
-		frozen, dead, b := f.open("frozen"), f.open("dead"), f.open("b")
-		ofFrozen, ofDead := frozen.leaveOrder(), dead.leaveOrder()
+		frozen := f.open("frozen")
+		dead := f.open("dead")
+		b := f.open("b")
+		ofFrozen := frozen.leaveOrder()
+		ofDead := dead.leaveOrder()
 		frozen.kill()
 		dead.kill()
 		tx, err := f.db.BeginTx(t.Context(), nil)

@@ -41,7 +41,9 @@ func (r resource) Inquire(ctx context.Context, id string) (report ext.Report, er
 		// The nested saga has no matching step, so an operator would not know what to do by hand.
 		*step = ext.Step{}
 	} else {
-		step.Name, step.Key, step.Input = step.Name+" / "+inner.Step.Name, inner.Step.Key, inner.Step.Input
+		step.Name = step.Name + " / " + inner.Step.Name
+		step.Key = inner.Step.Key
+		step.Input = inner.Step.Input
 	}
 	return report, err
 }

@@ -57,7 +57,8 @@ func (n *instance) listedKeys(f saga.Filter) (keys []string) {
 
 func TestListFilters(t *testing.T) {
 	onAllStores(t, func(t *testing.T, d *deployment) {
-		flow, longer := endsAsItsKeySays("sale"), endsAsItsKeySays("sale2")
+		flow := endsAsItsKeySays("sale")
+		longer := endsAsItsKeySays("sale2")
 		outer := saga.Code("outer", "1", flow.Call)
 		a := d.open("a", flow, longer, outer)
 		d.config.Tenant = "other"

@@ -38,7 +38,8 @@ func payAmounts(t *testing.T, store sagalog.Store, n int, secondInput string, re
 
 func TestALoopAndItsCompensationGrowLinearly(t *testing.T) {
 	allocated := func(n int) uint64 {
-		store, refunded := openSQLite(t, filepath.Join(t.TempDir(), "saga.db"), ""), 0
+		store := openSQLite(t, filepath.Join(t.TempDir(), "saga.db"), "")
+		refunded := 0
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		e, id := payAmounts(t, store, n, "$Sequence.refunds", func(paid int, _ string) int { refunded += paid; return refunded })
@@ -55,7 +56,8 @@ func TestALoopAndItsCompensationGrowLinearly(t *testing.T) {
 
 func TestAnInterruptedCompensationOfALoopKeepsItsOutputs(t *testing.T) {
 	for input, want := range map[string]int{"$.[total]": 5 + 4 + 3, "$.0": 3} {
-		store, waiting := sagalog.NewMemory(), make(chan struct{})
+		store := sagalog.NewMemory()
+		waiting := make(chan struct{})
 		first, id := payAmounts(t, store, 5, input, func(ctx context.Context, paid, total int) int {
 			if paid == 2 {
 				close(waiting)

@@ -95,7 +95,8 @@ func TestALoopInACircle(t *testing.T) {
 		store := &losing{Store: sagalog.NewMemory(), at: at}
 		e := openEngine(t, saga.Config{Store: store, Logger: slog.New(slog.DiscardHandler)})
 		var mu sync.Mutex
-		done, undone := map[string]string{}, map[string]string{}
+		done := map[string]string{}
+		undone := map[string]string{}
 		require.NoError(t, e.Func("s", "do", func(ctx context.Context, item string, round int) {
 			mu.Lock()
 			defer mu.Unlock()

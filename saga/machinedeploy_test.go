@@ -216,7 +216,9 @@ func TestCompensateWithARenamedField(t *testing.T) {
 
 func TestCloseReleasesAMachineAfterItsCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, returns, began := newSeller(t), make(chan struct{}), time.Now()
+		s := newSeller(t)
+		returns := make(chan struct{})
+		began := time.Now()
 		id := s.interrupt(services{"ship": func() { <-returns }}, sale) // ignores its context
 		assert.Less(t, time.Since(began), 5*time.Second)
 		other := s.open("b", nil)

@@ -17,7 +17,9 @@ import (
 func TestManyWaitingSagas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t)
-		a, b, sender := f.open("a"), f.open("b"), f.open("sender")
+		a := f.open("a")
+		b := f.open("b")
+		sender := f.open("sender")
 		var ids []string
 		for range 1000 {
 			ids = append(ids, a.startWaiting())

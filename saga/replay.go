@@ -27,7 +27,8 @@ func (e *Engine) Replay(ctx context.Context, ids ...string) (checked int, err er
 		if !ok {
 			return 0, fmt.Errorf("saga: replay: a %T cannot list its sagas; pass their ids", e.driver.Store)
 		}
-		if ids, err = store.Unfinished(ctx); err != nil {
+		ids, err = store.Unfinished(ctx)
+		if err != nil {
 			return 0, err
 		}
 	}

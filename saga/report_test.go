@@ -29,7 +29,8 @@ func TestAnotherReplicaReportsAnEndAfterAnOutage(t *testing.T) {
 				return nil
 			}
 			a := f.open("a")
-			succeeded, notUndone := a.start(engine), a.start(engine)
+			succeeded := a.start(engine)
+			notUndone := a.start(engine)
 			synctest.Wait()
 			for range 3 {
 				_, err := a.Compensate(t.Context(), notUndone, nil)

@@ -61,7 +61,8 @@ func TestStepWithRetry(t *testing.T) {
 				a := d.open("a", flow)
 				_, err := a.result(flow, a.begin(flow, ""))
 				assert.Equal(t, test.succeeds, err == nil, "%v", err)
-				charges, refunds := d.callsOf("charge"), d.callsOf("refund")
+				charges := d.callsOf("charge")
+				refunds := d.callsOf("refund")
 				assertAttempts(t, charges, test.seconds...)
 				if !test.inDoubt {
 					assert.Empty(t, refunds)

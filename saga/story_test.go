@@ -112,7 +112,8 @@ func (s *storyteller) invoke(_ context.Context, r saga.Request) (any, error) {
 	if f := s.fails[name]; f != nil && f.left != 0 {
 		f.left--
 		e := &saga.Exception{Class: f.class, Message: "no"}
-		e.NotSent, e.NoAnswer = f.class == "NotSent", f.class == "NoAnswer"
+		e.NotSent = f.class == "NotSent"
+		e.NoAnswer = f.class == "NoAnswer"
 		return nil, e
 	}
 	if text, ok := s.stubs[name]; ok {

@@ -139,7 +139,8 @@ func TestRecoverLeavesWhatHasEnded(t *testing.T) {
 	for name, inner := range stores(t) {
 		t.Run(name, func(t *testing.T) {
 			var run *saga.Run
-			entered, release := make(chan struct{}), make(chan struct{})
+			entered := make(chan struct{})
+			release := make(chan struct{})
 			store := &broken{Store: inner, read: func() {
 				close(release)
 				_, err := run.Wait(t.Context())
@@ -148,7 +149,8 @@ func TestRecoverLeavesWhatHasEnded(t *testing.T) {
 			e := openEngine(t, saga.Config{Store: store})
 			calls := 0
 			require.NoError(t, e.Func("s", "do", func() {
-				if calls++; calls == 1 {
+				calls++
+				if calls == 1 {
 					close(entered)
 				}
 				<-release
@@ -172,13 +174,15 @@ func TestRecoverLeavesWhatAnotherEngineHasTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &broken{Store: sagalog.NewMemory()}
 		undone := 0
-		entered, release := make(chan struct{}), make(chan struct{})
+		entered := make(chan struct{})
+		release := make(chan struct{})
 		open := func(do func(context.Context)) *saga.Engine {
 			e, err := saga.Open(t.Context(), saga.Config{Store: store, Logger: slog.New(slog.DiscardHandler)})
 			require.NoError(t, err)
 			require.NoError(t, e.Func("s", "do", do))
 			require.NoError(t, e.Func("s", "undo", func() {
-				if undone++; undone == 1 {
+				undone++
+				if undone == 1 {
 					close(entered)
 					<-release
 				}
@@ -194,7 +198,8 @@ func TestRecoverLeavesWhatAnotherEngineHasTaken(t *testing.T) {
 		require.Error(t, dying.Close(now))
 		time.Sleep(time.Hour)
 
-		other, e := open(func(context.Context) {}), open(func(context.Context) {})
+		other := open(func(context.Context) {})
+		e := open(func(context.Context) {})
 		var undoing sync.WaitGroup
 		store.read = func() {
 			undoing.Go(func() {

@@ -136,7 +136,8 @@ func TestASagaInASagaIsTakenUp(t *testing.T) {
 				require.NoError(t, e.Register(t.Context(), inner, flow))
 				return e, flow
 			}
-			entered, release := make(chan struct{}), make(chan struct{})
+			entered := make(chan struct{})
+			release := make(chan struct{})
 			slow, flow := open(func() { close(entered); <-release })
 			run, err := flow.Start(t.Context(), slow, "", saga.StartOptions{})
 			require.NoError(t, err)

@@ -57,7 +57,8 @@ func TestARollbackDuringACall(t *testing.T) {
 			for _, node := range []string{"a", "b"} {
 				t.Run(engine+" "+call+" "+node, func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
-						f, returns := newFleet(t), make(chan struct{})
+						f := newFleet(t)
+						returns := make(chan struct{})
 						f.during = func(name string) error {
 							if name == call {
 								<-returns
@@ -87,7 +88,8 @@ func TestARollbackDuringACall(t *testing.T) {
 func TestARequestToUndoOutlivesItsReplicas(t *testing.T) {
 	for engine := range starts {
 		synctest.Test(t, func(t *testing.T) {
-			f, returns := newFleet(t), make(chan struct{})
+			f := newFleet(t)
+			returns := make(chan struct{})
 			defer close(returns)
 			f.during = func(name string) error {
 				if name == "ship" {
@@ -214,7 +216,8 @@ func TestACommitDoesNotReverseAnOverdueRollback(t *testing.T) {
 	for engine := range starts {
 		t.Run(engine, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f, returns := newFleet(t), make(chan struct{})
+				f := newFleet(t)
+				returns := make(chan struct{})
 				defer close(returns)
 				f.timeout = time.Minute
 				f.during = func(name string) error {
@@ -273,7 +276,8 @@ func TestARetryCostsTheSameAfterHundreds(t *testing.T) {
 	for _, c := range [][2]string{{"code", "refund 70"}, {"machine", "refund 70"}, {"machine", "ship"}} {
 		engine, failing := c[0], c[1]
 		synctest.Test(t, func(t *testing.T) {
-			f, broken := newFleet(t), errors.New("out of order")
+			f := newFleet(t)
+			broken := errors.New("out of order")
 			f.during = func(name string) error {
 				if name == failing {
 					return broken
@@ -308,7 +312,8 @@ func TestARetryCostsTheSameAfterHundreds(t *testing.T) {
 // A nested machine that has undone itself starts as a new instance at each Forward, because its calls need new keys.
 func TestRetriesOfANestedMachineLeaveTenInstances(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, broken := newFleet(t), errors.New("out of order")
+		f := newFleet(t)
+		broken := errors.New("out of order")
 		f.during = func(name string) error {
 			if name == "ship" {
 				return broken

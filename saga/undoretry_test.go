@@ -205,9 +205,11 @@ func TestWhichFailedUndosAreRetried(t *testing.T) {
 					a.kill()
 					b := d.open("b", flow)
 					elapse(100 * time.Second)
-					state, refunds := sagalog.StateUndoFailed, 1
+					state := sagalog.StateUndoFailed
+					refunds := 1
 					if test.retried {
-						state, refunds = sagalog.StateUndone, 3
+						state = sagalog.StateUndone
+						refunds = 3
 					}
 					assert.Equal(t, state, b.summary(id).State)
 					assert.Len(t, d.callsOf("refund"), refunds)
@@ -238,8 +240,10 @@ func TestStopRetries(t *testing.T) {
 						}
 						return nil
 					}
-					order, pay := d.chargeAndShip(), d.chargeOrInvoice()
-					a, operator := d.open("a", order, pay), d.open("b", order, pay)
+					order := d.chargeAndShip()
+					pay := d.chargeOrInvoice()
+					a := d.open("a", order, pay)
+					operator := d.open("b", order, pay)
 					var id string
 					if kind == "step in doubt" {
 						id = a.begin(pay, "")

@@ -94,8 +94,11 @@ func TestNoAcceptedPaymentIsLost(t *testing.T) {
 				if test.handler {
 					d.handleUnread(flow)
 				}
-				a, webhook, support := d.open("a", flow), d.open("b", flow), d.open("c", flow)
-				ids, answers := make([]string, orders), make([]error, orders)
+				a := d.open("a", flow)
+				webhook := d.open("b", flow)
+				support := d.open("c", flow)
+				ids := make([]string, orders)
+				answers := make([]error, orders)
 				var senders sync.WaitGroup
 				for n := range orders {
 					ids[n] = a.begin(flow, strconv.Itoa(n))

@@ -118,7 +118,8 @@ func (t *Texts) DecodeBatch(data []byte) (*Batch, error) {
 		b.Finish = &Tombstone{Outcome: protocol.GlobalStatus(d.byte()), ExpiresAt: d.varint()}
 	}
 	if flags&batchResumes != 0 {
-		if b.Resume = d.uvarint(); b.Resume == 0 {
+		b.Resume = d.uvarint()
+		if b.Resume == 0 {
 			d.fail("resumed at no revision")
 		}
 	}

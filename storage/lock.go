@@ -91,13 +91,16 @@ func EachRow(lockKey string, f func(table, pk string) error) error {
 // EachRowAt is like EachRow, but also passes the offset of pk in the lock key. The primary key ends at the next comma
 // or semicolon, or at the end of the lock key.
 func EachRowAt(lockKey string, f func(table, pk string, at int) error) error {
-	table, known := "", false
+	table := ""
+	known := false
 	for end := -1; end < len(lockKey)-1; {
 		group, _, _ := cut(lockKey[end+1:], ';')
 		end += 1 + len(group)
 		pks := group
 		if name, rest, ok := cut(group, ':'); ok {
-			table, pks, known = name, rest, true
+			table = name
+			pks = rest
+			known = true
 		}
 		for more := true; more; {
 			var pk string

@@ -211,7 +211,8 @@ func (b *Batch) Parts() []*Batch {
 	if b.XID != "" {
 		step := *b
 		step.Notes = nil
-		parts, follows = append(parts, &step), 1
+		parts = append(parts, &step)
+		follows = 1
 	}
 	for _, n := range b.Notes {
 		parts = append(parts, &Batch{Revision: follows, Notes: []Note{n}})

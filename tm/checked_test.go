@@ -31,8 +31,10 @@ func (c *comparing) Begin(ctx context.Context, name string, timeout time.Duratio
 }
 
 func (c *comparing) Commit(ctx context.Context, x string) (protocol.GlobalStatus, error) {
-	status, check := protocol.StatusCommitted, txlabel.CheckOf(ctx)
-	if c.mismatches--; c.mismatches >= 0 && check.Receipt != nil {
+	status := protocol.StatusCommitted
+	check := txlabel.CheckOf(ctx)
+	c.mismatches--
+	if c.mismatches >= 0 && check.Receipt != nil {
 		check.Verdict = ext.Verdict{Compared: true, Mismatch: "branch 7 is an orphan", Kind: ext.HazardOrphan}
 		if check.Checked {
 			status = protocol.StatusRollbacked
@@ -104,7 +106,8 @@ func TestTheCommitAwaitsDeclaredWork(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r, start := &comparing{recorder: newRecorder(), conflict: tm.ErrLockConflict}, time.Now()
+				r := &comparing{recorder: newRecorder(), conflict: tm.ErrLockConflict}
+				start := time.Now()
 				err := tm.NewManager(r, tm.Config{Checked: true}).Run(t.Context(), tm.Options{}, func(ctx context.Context) error { return tm.Go(ctx, c.task) })
 				assert.ErrorIs(t, err, c.err)
 				assert.Equal(t, c.takes, time.Since(start))

@@ -146,7 +146,8 @@ func TestACommitThatTurnedIntoARollbackStaysOne(t *testing.T) {
 	r := newRecorder()
 	tx, err := tm.NewManager(r, tm.Config{Hooks: []tm.Hook{recording(r, "")}}).Begin(t.Context(), tm.Options{})
 	require.NoError(t, err)
-	r.calls, r.endErr = nil, &tm.Unavailable{Op: "rollback", SafeToRetry: true, Cause: errors.New("away")}
+	r.calls = nil
+	r.endErr = &tm.Unavailable{Op: "rollback", SafeToRetry: true, Cause: errors.New("away")}
 	ended, end := context.WithCancel(t.Context())
 	end()
 	require.ErrorContains(t, tx.Commit(ended), "is rolled back")

@@ -86,7 +86,8 @@ func TestCommitAwaitsWork(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r, start := newRecorder(), time.Now()
+				r := newRecorder()
+				start := time.Now()
 				var log strings.Builder
 				m := tm.NewManager(r, tm.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
 				err := m.Run(t.Context(), tm.Options{}, func(ctx context.Context) error { c.work(ctx, t); return nil })
@@ -189,7 +190,8 @@ func TestRollbackOnFailedCall(t *testing.T) {
 func TestIgnoreRunningCalls(t *testing.T) {
 	for ignores, want := range map[bool]error{false: tm.ErrTimedOut, true: nil} {
 		synctest.Test(t, func(t *testing.T) {
-			m, start := tm.NewManager(newRecorder(), tm.Config{IgnoreRunningCalls: ignores}), time.Now()
+			m := tm.NewManager(newRecorder(), tm.Config{IgnoreRunningCalls: ignores})
+			start := time.Now()
 			require.ErrorIs(t, m.Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
 				inflight.StartCall(ctx, "POST /poll")
 				write, err := inflight.StartWrite(xid.FromContext(ctx), "a credit")

@@ -130,7 +130,8 @@ func (e *stockError) Error() string { return "no " + e.item }
 func TestRollbackRules(t *testing.T) {
 	noHats := &stockError{"hat"}
 	type rules = []tm.ErrorRule
-	stock, business := tm.As[*stockError](), tm.Is(errBusiness)
+	stock := tm.As[*stockError]()
+	business := tm.Is(errBusiness)
 	for _, c := range []struct {
 		name      string
 		yes, no   rules

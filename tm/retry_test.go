@@ -16,7 +16,8 @@ import (
 )
 
 func TestRetriesFollowOnlyACertainRollback(t *testing.T) {
-	conflict, all := &rm.LockConflict{}, []tm.ErrorRule{func(error) bool { return true }}
+	conflict := &rm.LockConflict{}
+	all := []tm.ErrorRule{func(error) bool { return true }}
 	for name, c := range map[string]struct {
 		opts tm.Options
 		err  error
@@ -40,7 +41,8 @@ func TestRetriesFollowOnlyACertainRollback(t *testing.T) {
 			if c.set != nil {
 				c.set(r)
 			}
-			c.opts.Retries, c.opts.RetryDelay = 2, 1
+			c.opts.Retries = 2
+			c.opts.RetryDelay = 1
 			_ = tm.New(r).Run(t.Context(), c.opts, func(context.Context) error { return c.err })
 			require.Equal(t, c.runs, r.begun)
 		})
@@ -49,7 +51,9 @@ func TestRetriesFollowOnlyACertainRollback(t *testing.T) {
 
 func TestRetriesBackOffUntilTheContextEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, opts, runs := tm.New(newRecorder()), tm.Options{Retries: 1000}, 0
+		m := tm.New(newRecorder())
+		opts := tm.Options{Retries: 1000}
+		runs := 0
 		fail := func(context.Context) error { runs++; return &rm.LockConflict{} }
 		require.Error(t, m.Run(xid.NewContext(t.Context(), "tc:8091:7"), opts, fail))
 		require.Equal(t, 1, runs, "a Run that joins does not retry")
@@ -73,7 +77,8 @@ func (r reporter) Status(context.Context, string) (protocol.GlobalStatus, error)
 }
 
 func TestARetryWaitsUntilEveryBranchIsRolledBack(t *testing.T) {
-	conflict, rules := &rm.LockConflict{}, []tm.ErrorRule{tm.Is(tm.ErrLockConflict), tm.Is(tm.ErrRolledBack)}
+	conflict := &rm.LockConflict{}
+	rules := []tm.ErrorRule{tm.Is(tm.ErrLockConflict), tm.Is(tm.ErrRolledBack)}
 	for name, c := range map[string]struct {
 		retries int
 		err     error
@@ -88,8 +93,10 @@ func TestARetryWaitsUntilEveryBranchIsRolledBack(t *testing.T) {
 		"the caller retries":  {0, conflict, protocol.StatusRollbacked, 1, tm.ErrLockConflict},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			r, undone := newRecorder(), time.Now().Add(time.Second)
-			r.rollback, r.commit = protocol.StatusRollbackRetrying, protocol.StatusTimeoutRollbacking
+			r := newRecorder()
+			undone := time.Now().Add(time.Second)
+			r.rollback = protocol.StatusRollbackRetrying
+			r.commit = protocol.StatusTimeoutRollbacking
 			m := tm.New(reporter{r, func() protocol.GlobalStatus {
 				if time.Now().Before(undone) {
 					return protocol.StatusRollbackRetrying
@@ -114,7 +121,8 @@ func TestARetryWaitsUntilEveryBranchIsRolledBack(t *testing.T) {
 func TestIgnoreUnfinishedRollback(t *testing.T) {
 	for retries, want := range []error{tm.ErrLockConflict, nil} {
 		synctest.Test(t, func(t *testing.T) {
-			r, start := newRecorder(), time.Now()
+			r := newRecorder()
+			start := time.Now()
 			r.rollback = protocol.StatusRollbackRetrying
 			stuck := reporter{r, func() protocol.GlobalStatus { return protocol.StatusRollbackRetrying }}
 			m := tm.NewManager(stuck, tm.Config{IgnoreUnfinishedRollback: true})

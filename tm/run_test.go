@@ -52,7 +52,8 @@ func (r *recorder) note(format string, args ...any) {
 func (r *recorder) Begin(_ context.Context, name string, timeout time.Duration) (string, error) {
 	r.mu.Lock()
 	r.begun++
-	n, err := r.begun, r.beginErr
+	n := r.begun
+	err := r.beginErr
 	r.timeout = timeout
 	r.mu.Unlock()
 	r.note("begin %d %s", n, name)
@@ -189,7 +190,8 @@ func TestACommitWithoutAnAnswer(t *testing.T) {
 		{fmt.Errorf("%w: disk is full", tm.ErrRefused), true},
 		{tm.ErrTimedOut, false},
 	} {
-		r.endErr, r.calls = c.err, nil
+		r.endErr = c.err
+		r.calls = nil
 		err := tm.New(r).Run(t.Context(), tm.Options{}, func(context.Context) error { return nil })
 		assert.ErrorIs(t, err, c.err)
 		assert.Equal(t, c.unknown, errors.Is(err, tm.ErrOutcomeUnknown), "%v", err)
@@ -218,7 +220,8 @@ func TestOnceAskedOnlyTheCoordinatorKnows(t *testing.T) {
 				defer cancel()
 				require.False(t, tm.SetRollbackOnly(bound, errBusiness))
 
-				r.endErr, r.calls = nil, nil
+				r.endErr = nil
+				r.calls = nil
 				assert.NoError(t, tx.Commit(t.Context()), "the coordinator says that it is committed")
 				assert.Equal(t, []string{"commit 1"}, r.calls)
 
@@ -226,7 +229,8 @@ func TestOnceAskedOnlyTheCoordinatorKnows(t *testing.T) {
 				err = tx.Commit(t.Context())
 				assert.ErrorIs(t, err, tm.ErrOutcomeUnknown, "this request was not carried out, the first may have been")
 
-				r.endErr, r.rollback = nil, protocol.StatusFinished
+				r.endErr = nil
+				r.rollback = protocol.StatusFinished
 				err = tx.Rollback(t.Context())
 				assert.ErrorIs(t, err, tm.ErrOutcomeUnknown, "what is forgotten may have been committed")
 				assert.ErrorIs(t, err, tm.ErrNotFound)
@@ -246,7 +250,9 @@ func TestACommitThatWasNotCarriedOut(t *testing.T) {
 		r.endErr = &tm.Unavailable{Op: "commit", SafeToRetry: true, Cause: errors.New("no connection")}
 		require.ErrorIs(t, tx.Commit(t.Context()), tm.ErrUnavailable)
 		time.Sleep(time.Minute)
-		r.endErr, r.calls, r.rollback = nil, nil, protocol.StatusFinished
+		r.endErr = nil
+		r.calls = nil
+		r.rollback = protocol.StatusFinished
 		assert.ErrorIs(t, tx.Commit(t.Context()), tm.ErrTimedOut)
 		assert.Equal(t, []string{"rollback 1"}, r.calls)
 		assert.NoError(t, tx.Rollback(t.Context()))

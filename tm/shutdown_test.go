@@ -48,7 +48,8 @@ func TestShutdownAwaitsARun(t *testing.T) {
 
 func TestShutdownRollsBackWhenItsContextEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, start := newRecorder(), time.Now()
+		r := newRecorder()
+		start := time.Now()
 		r.onEnd = func(ctx context.Context) error { // the coordinator is slow, too
 			select {
 			case <-ctx.Done():
@@ -69,7 +70,8 @@ func TestShutdownRollsBackWhenItsContextEnds(t *testing.T) {
 
 func TestShutdownRollsBackAnAbandonedTx(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, start := newRecorder(), time.Now()
+		r := newRecorder()
+		start := time.Now()
 		m := tm.New(r)
 		_, err := m.Begin(t.Context(), tm.Options{})
 		require.NoError(t, err)

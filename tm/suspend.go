@@ -46,7 +46,8 @@ func (s Suspended) Resume(ctx context.Context) (inside context.Context, cancel c
 	case s.tx != nil:
 		inside, cancel = s.tx.Bind(ctx)
 	default:
-		inside, cancel = xid.NewContext(ctx, s.xid), func() {}
+		inside = xid.NewContext(ctx, s.xid)
+		cancel = func() {}
 	}
 	if inflight.ScopeOf(inside) == nil { // a later request in the same transaction keeps its own scope
 		inside = s.scope.Bind(inside)

@@ -42,7 +42,8 @@ func TestTasksEndBeforeTheNextAttemptAndBeforeRunReturns(t *testing.T) {
 		"another task fails": func(ctx context.Context) error { return tm.Go(ctx, meetConflict) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			r, tasks := newRecorder(), lingering{cleanup: time.Second}
+			r := newRecorder()
+			tasks := lingering{cleanup: time.Second}
 			err := tm.New(r).Run(t.Context(), tm.Options{Retries: 2}, func(ctx context.Context) error {
 				assert.Zero(t, tasks.running.Load(), name)
 				require.NoError(t, tasks.start(ctx))
@@ -120,7 +121,9 @@ func TestATaskThatIgnoresItsContext(t *testing.T) {
 		"does not hang an error": {0, time.Hour, 4 * time.Second, tm.ErrLockConflict},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			r, tasks, start := newRecorder(), lingering{cleanup: c.cleanup}, time.Now()
+			r := newRecorder()
+			tasks := lingering{cleanup: c.cleanup}
+			start := time.Now()
 			err := tm.New(r).Run(t.Context(), tm.Options{Retries: c.retries}, func(ctx context.Context) error {
 				if r.begun > 1 {
 					assert.Zero(t, tasks.running.Load(), name)

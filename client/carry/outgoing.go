@@ -269,9 +269,12 @@ func takeReceipt(x string, headers []map[string][]string) (receipt *ext.Receipt,
 				r, ok := ext.ParseReceipt(text)
 				switch {
 				case ok && r.Transaction == xid.ID(x):
-					receipt, hidden, kind = &r, ext.HiddenError{}, valid
+					receipt = &r
+					hidden = ext.HiddenError{}
+					kind = valid
 				case text == failedReceipt(x):
-					receipt, kind = nil, revoked
+					receipt = nil
+					kind = revoked
 				case ok && kind == absent:
 					kind = foreign
 				case !ok && hidden.Exception == "":

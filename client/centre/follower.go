@@ -126,7 +126,8 @@ func (f *Follower) refresh(ctx context.Context, had bool) error {
 	}
 	settings := make(map[string]string, len(all))
 	for key, value := range all {
-		if value = strings.TrimSpace(value); value != "" && f.Wanted(key) { // Java treats an empty value as unset.
+		value = strings.TrimSpace(value)
+		if value != "" && f.Wanted(key) { // Java treats an empty value as unset.
 			settings[key] = value
 		}
 	}

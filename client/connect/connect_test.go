@@ -150,7 +150,8 @@ func TestWhatCannotBeJoined(t *testing.T) {
 }
 
 func TestWhatALaterInterceptorSees(t *testing.T) {
-	server, work := serve(t, carry.Policy{}), inflight.Open(theXID)
+	server := serve(t, carry.Policy{})
+	work := inflight.Open(theXID)
 	defer work.Close()
 	later := goconnect.UnaryInterceptorFunc(func(next goconnect.UnaryFunc) goconnect.UnaryFunc {
 		return func(ctx context.Context, request goconnect.AnyRequest) (goconnect.AnyResponse, error) {
@@ -173,7 +174,8 @@ func TestWhatALaterInterceptorSees(t *testing.T) {
 }
 
 func TestAFailedRequestKeepsNoTransaction(t *testing.T) {
-	server, gone := serve(t, carry.Policy{}), serve(t, carry.Policy{})
+	server := serve(t, carry.Policy{})
+	gone := serve(t, carry.Policy{})
 	gone.Close()
 	with := goconnect.WithInterceptors(qiaoconnect.Interceptor(carry.Policy{}))
 	ask := goconnect.NewClient[text, text](server.Client(), server.URL+"/qiao.Test/Ask", with)

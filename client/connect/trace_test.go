@@ -31,7 +31,8 @@ func traced(next goconnect.UnaryFunc) goconnect.UnaryFunc {
 
 // OpenTelemetry's interceptor may come before ours or after it.
 func TestOneTrace(t *testing.T) {
-	ours, theirs := qiaoconnect.Interceptor(carry.Policy{}), goconnect.UnaryInterceptorFunc(traced)
+	ours := qiaoconnect.Interceptor(carry.Policy{})
+	theirs := goconnect.UnaryInterceptorFunc(traced)
 	for name, both := range map[string][]goconnect.Interceptor{"before": {theirs, ours}, "after": {ours, theirs}} {
 		t.Run(name, func(t *testing.T) {
 			onetrace.Test(t, func(handle func(context.Context) error) func(context.Context) error {

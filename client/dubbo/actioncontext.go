@@ -55,7 +55,8 @@ func (c *BusinessActionContext) branch() (b rm.Branch, registered bool, err erro
 		return b, false, nil
 	}
 	b = rm.Branch{XID: text(c.XID), ResourceID: text(c.ActionName)}
-	if b.ID, err = strconv.ParseInt(*c.BranchID, 10, 64); err != nil || b.ID <= 0 {
+	b.ID, err = strconv.ParseInt(*c.BranchID, 10, 64)
+	if err != nil || b.ID <= 0 {
 		return b, false, fmt.Errorf("%w: its branchId %.40q is no positive number", ErrActionContext, *c.BranchID)
 	}
 	return b, true, nil
@@ -118,7 +119,8 @@ func branchOf(ctx context.Context, action string, c ActionContext) (int64, error
 	registered := false
 	if c != nil {
 		var err error
-		if b, registered, err = c.branch(); err != nil {
+		b, registered, err = c.branch()
+		if err != nil {
 			return 0, err
 		}
 	}

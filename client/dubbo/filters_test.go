@@ -85,10 +85,12 @@ func TestCallsDoNotSeeEachOther(t *testing.T) {
 			callers.Go(func() {
 				for j := range 8 {
 					name := fmt.Sprintf("%d.%d", i, j)
-					ctx, want := t.Context(), name+":  "
+					ctx := t.Context()
+					want := name + ":  "
 					if (i+j)%2 == 0 {
 						x := xid.New("tc:1", int64(i*100+j+1))
-						ctx, want = xid.NewContext(ctx, x), name+": "+x+" AT"
+						ctx = xid.NewContext(ctx, x)
+						want = name + ": " + x + " AT"
 					}
 					got, err := echo.where(ctx, name)
 					if !assert.NoError(t, err) || !assert.Equal(t, want, got) {

@@ -76,7 +76,8 @@ func expectReceipt(ctx context.Context, call *carry.Outgoing, next base.Invoker,
 	}
 	if protocol == constant.TriProtocol {
 		// For a stream, header and trailer stay empty, because a filter cannot see its reply.
-		header, trailer := capture(inv, constant.ResponseHeaderKey), capture(inv, constant.ResponseTrailerKey)
+		header := capture(inv, constant.ResponseHeaderKey)
+		trailer := capture(inv, constant.ResponseTrailerKey)
 		return func(answer result.Result) error { return call.Done(answer.Error(), *header, *trailer) }
 	}
 	return func(answer result.Result) error {

@@ -37,7 +37,8 @@ type patientStock struct {
 }
 
 func newPatientStock(t *testing.T, cfg qiao.Config) *patientStock {
-	cfg.Addresses, cfg.ApplicationID = []string{servertest.Start(t)}, "stock"
+	cfg.Addresses = []string{servertest.Start(t)}
+	cfg.ApplicationID = "stock"
 	c, err := qiao.Open(t.Context(), cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, c.Close(context.Background())) })

@@ -122,7 +122,8 @@ func TestAStreamThatIsCut(t *testing.T) {
 	coordinator := servertest.Start(t)
 	orders := newService(t, coordinator, "orders")
 	stock := newService(t, coordinator, "stock", stockDDL()...)
-	waiting, ended := make(chan struct{}), make(chan struct{})
+	waiting := make(chan struct{})
+	ended := make(chan struct{})
 	conn := talker(t, &Talker{func(ctx context.Context, w string) (string, error) {
 		switch w {
 		case "fail":

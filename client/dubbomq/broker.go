@@ -49,7 +49,8 @@ var validTopic = regexp.MustCompile(`^[\w%|-]{1,119}$`)
 
 // connect returns the broker that a service's URL names. Its connections last until ctx ends.
 func connect(ctx context.Context, url *common.URL) (broker, error) {
-	topic, log := topicOf(url), slog.Default()
+	topic := topicOf(url)
+	log := slog.Default()
 	if !validTopic.MatchString(topic) {
 		return nil, fmt.Errorf("invalid topic %q: set the parameter topic to at most 119 letters, digits, - and _", topic)
 	}

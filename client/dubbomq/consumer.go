@@ -47,7 +47,8 @@ func (p *mqProtocol) Refer(url *common.URL) base.Invoker {
 		BaseInvoker: base.NewBaseInvoker(url), p: p, url: url, tag: rand.Text(), destroyed: ctx.Done(), disconnect: cancel,
 	}
 	p.invokers.Store(i, nil)
-	if i.broker, i.invalid = p.connect(ctx, url); i.invalid != nil {
+	i.broker, i.invalid = p.connect(ctx, url)
+	if i.invalid != nil {
 		slog.Error("cannot call through RocketMQ", "service", url.ServiceKey(), "error", i.invalid)
 		return i
 	}
@@ -73,7 +74,8 @@ func (i *invoker) Invoke(ctx context.Context, inv base.Invocation) result.Result
 	ctx, cancel := context.WithTimeout(ctx, i.timeout(inv))
 	defer cancel()
 	m, err := i.request(ctx, inv)
-	if err = cmp.Or(i.invalid, err, ctx.Err()); err == nil {
+	err = cmp.Or(i.invalid, err, ctx.Err())
+	if err == nil {
 		err = retry(ctx, func() error { return i.broker.check(ctx) })
 	}
 	if err != nil {
@@ -108,7 +110,8 @@ func (i *invoker) request(ctx context.Context, inv base.Invocation) (*primitive.
 	arguments := slices.Clone(inv.Arguments())
 	for n, argument := range arguments {
 		var err error
-		if arguments[n], err = marshalProtobuf(argument); err != nil {
+		arguments[n], err = marshalProtobuf(argument)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -143,7 +146,8 @@ func (i *invoker) request(ctx context.Context, inv base.Invocation) (*primitive.
 
 // exchange sends the request m, waits for its reply, and decodes the reply's value into the given pointer.
 func (i *invoker) exchange(ctx context.Context, m *primitive.Message, into any) (result.Result, error) {
-	id, replies := m.GetProperty(primitive.PropertyCorrelationID), make(chan *primitive.MessageExt, 1)
+	id := m.GetProperty(primitive.PropertyCorrelationID)
+	replies := make(chan *primitive.MessageExt, 1)
 	i.pending.Store(id, replies)
 	defer i.pending.Delete(id)
 	if err := retry(ctx, func() error { return i.broker.send(ctx, m, "") }); err != nil {

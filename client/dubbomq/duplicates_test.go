@@ -55,7 +55,9 @@ func TestDuplicatesTakeEffectOnce(t *testing.T) {
 			t.Cleanup(func() { _ = db.Close() })
 			must(db.ExecContext(ctx, "CREATE TABLE sold (id INT AUTO_INCREMENT PRIMARY KEY, n INT)"))
 			require.NoError(t, datasource.CreateUndoTable(ctx, db, schema.MySQL))
-			sell, b, dies := selling(t, c, mode, dsn, db), &fakeBroker{}, false
+			sell := selling(t, c, mode, dsn, db)
+			b := &fakeBroker{}
+			dies := false
 			call := b.serve(t, func(ctx context.Context) error {
 				assert.NoError(t, sell(ctx))
 				if dies {

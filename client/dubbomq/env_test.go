@@ -151,7 +151,8 @@ func (b *fakeBroker) deliver(m *primitive.Message) {
 
 func stored(m *primitive.Message) *primitive.MessageExt {
 	received := &primitive.MessageExt{}
-	received.Topic, received.Body = m.Topic, m.Body
+	received.Topic = m.Topic
+	received.Body = m.Body
 	received.WithProperties(m.GetProperties())
 	return received
 }

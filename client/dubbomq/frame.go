@@ -46,7 +46,8 @@ func decode(frame []byte, p *impl.DubboPackage) (err error) {
 		return errors.New("the message is not a Dubbo frame")
 	}
 	p.Header.ID = int64(binary.BigEndian.Uint64(frame[4:]))
-	size, body := binary.BigEndian.Uint32(frame[12:]), frame[impl.HEADER_LENGTH:]
+	size := binary.BigEndian.Uint32(frame[12:])
+	body := frame[impl.HEADER_LENGTH:]
 	switch {
 	case frame[2]&impl.SERIAL_MASK != constant.SHessian2:
 		return errors.New("unsupported serialization: set serialization=hessian2")

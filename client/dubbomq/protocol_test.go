@@ -93,7 +93,8 @@ func TestRequestsThatAreNotRun(t *testing.T) {
 }
 
 func TestDamagedFrames(t *testing.T) {
-	random, frame := rand.New(rand.NewPCG(1, 2)), must(encodeReply(1, &result.RPCResult{Rest: "hat"}))
+	random := rand.New(rand.NewPCG(1, 2))
+	frame := must(encodeReply(1, &result.RPCResult{Rest: "hat"}))
 	for range 2000 {
 		damaged := slices.Clone(frame[:1+random.IntN(len(frame))])
 		damaged[random.IntN(len(damaged))] = byte(random.Uint32())
@@ -105,7 +106,8 @@ func TestDamagedFrames(t *testing.T) {
 
 func TestProtobufMessages(t *testing.T) {
 	new(fakeBroker).serve(t, noWork)
-	conn, answer := must(direct.Dial(nameServer, "test.Stock")), new(wrapperspb.StringValue)
+	conn := must(direct.Dial(nameServer, "test.Stock"))
+	answer := new(wrapperspb.StringValue)
 	echo := func(argument any) error { return conn.CallUnary(t.Context(), []any{argument}, answer, "Echo") }
 	for _, text := range []string{"hat", "", strings.Repeat("帽", 100_000)} {
 		require.NoError(t, echo(wrapperspb.String(text)))

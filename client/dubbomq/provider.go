@@ -70,7 +70,8 @@ func (p *mqProtocol) Export(invoker base.Invoker) base.Exporter {
 func (s *provider) start() (err error) {
 	var ctx context.Context
 	ctx, s.disconnect = context.WithCancel(context.Background())
-	if s.broker, err = s.p.connect(ctx, s.url); err != nil {
+	s.broker, err = s.p.connect(ctx, s.url)
+	if err != nil {
 		return err
 	}
 	starting, cancel := context.WithTimeout(ctx, startTimeout)
@@ -161,7 +162,8 @@ func (s *provider) serve(m *primitive.MessageExt) (err error) {
 	case err != nil:
 		// Set this even if this delivery did not run, because another delivery may have.
 		reply.WithProperty(propertyInDoubt, "true")
-		if frame, err = encodeReply(frameID, failure(err)); err != nil {
+		frame, err = encodeReply(frameID, failure(err))
+		if err != nil {
 			return err
 		}
 	}
@@ -225,7 +227,9 @@ func (s *provider) claim(ctx context.Context, id string, inv base.Invocation) er
 // group and version, because Java omits those message properties with groupModel=topic. decoded says whether inv is
 // valid.
 func (s *provider) serviceKey(m *primitive.MessageExt, inv base.Invocation, decoded bool) string {
-	name, group, version := s.url.Service(), m.GetProperty(propertyGroup), m.GetProperty(propertyVersion)
+	name := s.url.Service()
+	group := m.GetProperty(propertyGroup)
+	version := m.GetProperty(propertyVersion)
 	if decoded {
 		name = inv.GetAttachmentWithDefaultValue(constant.InterfaceKey, name)
 		group = cmp.Or(group, inv.GetAttachmentWithDefaultValue(constant.GroupKey, ""))

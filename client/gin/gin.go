@@ -57,7 +57,9 @@ func Middleware(p carry.Policy) gogin.HandlerFunc {
 		w := &writer{ResponseWriter: c.Writer, scope: inflight.ScopeOf(ctx), size: c.Writer.Size()}
 		defer func() { c.Writer = w.ResponseWriter }()
 		httpreply.Serve(sink{c.Writer, w}, c.Request, in, func(held nethttp.ResponseWriter, r *nethttp.Request) {
-			w.held, c.Writer, c.Request = held, w, r
+			w.held = held
+			c.Writer = w
+			c.Request = r
 			c.Next()
 			if !w.Written() && w.Status() != nethttp.StatusOK {
 				held.WriteHeader(w.Status())

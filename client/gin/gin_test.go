@@ -78,10 +78,12 @@ func TestRequestsDoNotSeeEachOther(t *testing.T) {
 	for i := range 16 {
 		callers.Go(func() {
 			for n := range 20 {
-				ctx, want := t.Context(), " "
+				ctx := t.Context()
+				want := " "
 				if n%2 == 0 {
 					x := xid.New("tc:1", int64(i*100+n+1))
-					ctx, want = xid.NewContext(ctx, x), x+" AT"
+					ctx = xid.NewContext(ctx, x)
+					want = x + " AT"
 				}
 				_, got, err := get(ctx, url, nil)
 				if !assert.NoError(t, err) || !assert.Equal(t, want, got) {
@@ -95,7 +97,8 @@ func TestRequestsDoNotSeeEachOther(t *testing.T) {
 
 func TestWhatCannotBeJoined(t *testing.T) {
 	allowed := []string{"10.0.0.7:8091"}
-	strict, lenient := serve(t, carry.Policy{Coordinators: allowed}), serve(t, carry.Policy{Coordinators: allowed, IgnoreMalformed: true})
+	strict := serve(t, carry.Policy{Coordinators: allowed})
+	lenient := serve(t, carry.Policy{Coordinators: allowed, IgnoreMalformed: true})
 	for _, bad := range []nethttp.Header{
 		{"TX_XID": {"100%s"}}, {"Tx_xid": {""}}, {"TX_XID": {theXID, "10.0.0.7:8091:1"}}, {"TX_XID": {"10.0.0.9:8091:1"}},
 	} {

@@ -37,7 +37,8 @@ func TestACutStreamIsRolledBack(t *testing.T) {
 // The server dies, or the network, with it: the same.
 func TestAServerThatGoesIsRolledBack(t *testing.T) {
 	s := startGo(t, servertest.Start(t))
-	began, release := make(chan struct{}), make(chan struct{})
+	began := make(chan struct{})
+	release := make(chan struct{})
 	target, stop := serveUntil(t, &handlers{talk: func(ctx context.Context, recv func() (string, error), send func(string) error) error {
 		word, err := recv()
 		if err != nil {
@@ -68,7 +69,9 @@ func TestAServerThatGoesIsRolledBack(t *testing.T) {
 // branch is refused, and its local transaction with it.
 func TestAHandlerThatIsTooLate(t *testing.T) {
 	s := startGo(t, servertest.Start(t))
-	began, release, late := make(chan struct{}), make(chan struct{}), make(chan error, 1)
+	began := make(chan struct{})
+	release := make(chan struct{})
+	late := make(chan error, 1)
 	target := serve(t, &handlers{talk: func(ctx context.Context, recv func() (string, error), _ func(string) error) error {
 		word, err := recv()
 		if err != nil {

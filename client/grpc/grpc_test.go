@@ -77,10 +77,12 @@ func TestCallsDoNotSeeEachOther(t *testing.T) {
 	var callers sync.WaitGroup
 	for i := range 64 {
 		callers.Go(func() {
-			ctx, want := t.Context(), " "
+			ctx := t.Context()
+			want := " "
 			if i%2 == 0 {
 				x := xid.New("tc:1", int64(i+1))
-				ctx, want = xid.NewContext(ctx, x), x+" AT"
+				ctx = xid.NewContext(ctx, x)
+				want = x + " AT"
 			}
 			for range 20 {
 				got, err := ask(ctx, conn, "")

@@ -63,7 +63,8 @@ func openLedgerWith(t *testing.T, mode string, settings client.Config) *ledger {
 	l.hazard.Store("")
 	cfg := datasource.Config{Driver: "sqlite", DSN: testenv.SQLite(t)}
 	if mode == "LockReads" {
-		mode, cfg.Isolation = "AT", datasource.LockReads
+		mode = "AT"
+		cfg.Isolation = datasource.LockReads
 	}
 	if mode == "XA" {
 		cfg = datasource.Config{Driver: "mysql", DSN: testenv.MariaDB(t), Mode: datasource.XA}
@@ -82,7 +83,8 @@ func openLedgerWith(t *testing.T, mode string, settings client.Config) *ledger {
 		}
 		action, err := tcc.Register(t.Context(), l.app.RM(), tcc.Action[struct{}]{Name: "add", Try: by(1), Confirm: by(0), Cancel: by(-1)})
 		require.NoError(t, err)
-		l.add, l.entries = func(ctx context.Context) error { return action.Try(ctx, struct{}{}) }, n.Load
+		l.add = func(ctx context.Context) error { return action.Try(ctx, struct{}{}) }
+		l.entries = n.Load
 		return l
 	}
 	plain, err := sql.Open(cfg.Driver, cfg.DSN)
@@ -117,7 +119,8 @@ type scenario struct {
 func (s scenario) run(t *testing.T, mode string) {
 	for _, checked := range []bool{false, true} {
 		t.Run(fmt.Sprint(mode, " checked=", checked), func(t *testing.T) {
-			l, want := openLedger(t, mode, checked), s.entries
+			l := openLedger(t, mode, checked)
+			want := s.entries
 			err := l.app.TM().Run(t.Context(), tm.Options{Name: "flow"}, s.flow(t, l.add))
 			if checked && s.hazard != "" {
 				require.ErrorContains(t, err, s.refusal)

@@ -41,7 +41,8 @@ func (t *Transport) sendAndDiscard(r *nethttp.Request) error {
 	first := r.Clone(r.Context())
 	if r.Body != nil && r.Body != nethttp.NoBody {
 		body, err := io.ReadAll(r.Body)
-		if err = errors.Join(err, r.Body.Close()); err != nil {
+		err = errors.Join(err, r.Body.Close())
+		if err != nil {
 			return err
 		}
 		first.Body, r.Body = io.NopCloser(bytes.NewReader(body)), io.NopCloser(bytes.NewReader(body))

@@ -91,7 +91,8 @@ func configurations(t *testing.T, heading, language string) (blocks []string) {
 // nginx passes on what docs/gateways.md says, with the configurations that are there.
 func TestThroughNginx(t *testing.T) {
 	t.Parallel()
-	blocks, b := configurations(t, "nginx", "nginx"), serveBehind(t)
+	blocks := configurations(t, "nginx", "nginx")
+	b := serveBehind(t)
 	// The names in the page's upstreams are this service, twice.
 	upstreams := regexp.MustCompile(`server +[a-z0-9-]+:8080;`)
 	b.carries(testenv.Nginx(t, upstreams.ReplaceAllString(blocks[0], "server "+b.address+";")),
@@ -101,7 +102,8 @@ func TestThroughNginx(t *testing.T) {
 // So does Envoy.
 func TestThroughEnvoy(t *testing.T) {
 	t.Parallel()
-	blocks, b := configurations(t, "Envoy", "yaml"), serveBehind(t)
+	blocks := configurations(t, "Envoy", "yaml")
+	b := serveBehind(t)
 	const routes = "route_config:\n"
 	require.Contains(t, blocks[0], routes)
 	edge := strings.Replace(blocks[0], routes, routes+strings.Repeat(" ", 18)+blocks[1], 1)

@@ -62,7 +62,8 @@ func TestAHiddenErrorIsReportedAfterTheCommit(t *testing.T) {
 
 func TestPreset2RefusesAHiddenError(t *testing.T) {
 	l := openLedgerWith(t, "AT", client.Config{Preset: 2})
-	take, attempts := put(ours, replyingWith(t, 200, soldOut)+"/take"), 0
+	take := put(ours, replyingWith(t, 200, soldOut)+"/take")
+	attempts := 0
 	err := l.app.TM().Run(t.Context(), tm.Options{Retries: 3}, func(ctx context.Context) error {
 		attempts++
 		return errors.Join(l.add(ctx), take(ctx))

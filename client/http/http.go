@@ -78,7 +78,8 @@ func (t *Transport) RoundTrip(r *nethttp.Request) (response *nethttp.Response, e
 		op := inflight.StartCall(ctx, name)
 		defer func() { op.Done(failure(response, err)) }()
 	}
-	if response, err = t.send(r, name); err != nil || response == nil {
+	response, err = t.send(r, name)
+	if err != nil || response == nil {
 		return response, call.Done(err)
 	}
 	acceptRedirects(ctx, name, response)

@@ -115,7 +115,8 @@ func TestEveryLetterCase(t *testing.T) {
 }
 
 func TestMalformedHeaders(t *testing.T) {
-	strict, lenient := serve(t, qiaohttp.Config{}), serve(t, qiaohttp.Config{IgnoreMalformed: true})
+	strict := serve(t, qiaohttp.Config{})
+	lenient := serve(t, qiaohttp.Config{IgnoreMalformed: true})
 	for _, values := range [][]string{{""}, {"nonsense"}, {"h:1:-5"}, {"h:1:x"}, {theXID, "10.0.0.7:8091:1"}, {theXID + ", 10.0.0.7:8091:1"}} {
 		request := func(url string) *nethttp.Request {
 			r, err := nethttp.NewRequestWithContext(t.Context(), "GET", url, nil)

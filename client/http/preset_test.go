@@ -82,7 +82,8 @@ func TestACallThatIsStillRunning(t *testing.T) {
 // The loser of a hedged read may not have returned yet.
 func TestACancelledCallIsNotRunning(t *testing.T) {
 	l := openLedgerWith(t, "TCC", withPreset)
-	sent, committing := make(chan struct{}), make(chan struct{})
+	sent := make(chan struct{})
+	committing := make(chan struct{})
 	slow := put(through(roundTripper(func(r *nethttp.Request) (*nethttp.Response, error) {
 		close(sent)
 		<-committing

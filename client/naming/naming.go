@@ -156,7 +156,8 @@ func SplitForSeata(address string) (host string, port int, err error) {
 // List splits a comma-separated setting, such as a list of servers. It trims spaces and omits empty elements.
 func List(text string) (all []string) {
 	for _, s := range strings.Split(text, ",") {
-		if s = strings.TrimSpace(s); s != "" {
+		s = strings.TrimSpace(s)
+		if s != "" {
 			all = append(all, s)
 		}
 	}

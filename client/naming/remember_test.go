@@ -38,7 +38,8 @@ func TestRememberedAddressesOutliveTheProcess(t *testing.T) {
 	assert.ErrorIs(t, err, errAway)
 	assert.NotErrorIs(t, err, naming.ErrRemembered)
 
-	r.addresses, r.err = []string{"tc1:8091", "[::1]:8091"}, nil
+	r.addresses = []string{"tc1:8091", "[::1]:8091"}
+	r.err = nil
 	got, err = m.Resolve(t.Context())
 	require.NoError(t, err)
 	assert.Equal(t, r.addresses, got)
@@ -92,7 +93,8 @@ func TestARememberedFileThatCannotBeWritten(t *testing.T) {
 func TestARememberedWatcherIsWatched(t *testing.T) {
 	for _, r := range []naming.Resolver{&registry{}, &naming.Static{}} {
 		ctx, cancel := context.WithCancel(t.Context())
-		done, changes := make(chan struct{}), make(chan struct{}, 1)
+		done := make(chan struct{})
+		changes := make(chan struct{}, 1)
 		go func() {
 			defer close(done)
 			naming.Remember(r, "").Watch(ctx, func() { changes <- struct{}{} })

@@ -110,7 +110,8 @@ func (f *factory) Config() any { return &f.cfg }
 // log it, continue without the filter, and close every connection. Instead, the filter responds to each request with
 // the error.
 func (f *factory) Apply() error {
-	if f.wrong = f.cfg.check(); f.wrong != nil {
+	f.wrong = f.cfg.check()
+	if f.wrong != nil {
 		logger.Errorf("%v", f.wrong)
 	}
 	return nil

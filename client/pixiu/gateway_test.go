@@ -44,7 +44,8 @@ type stock struct {
 // startStock runs a service of samples/dubbo/gateway, which has ten pieces of everything.
 func startStock(t *testing.T, program, coordinator string, arguments ...string) *stock {
 	t.Helper()
-	dsn, address := testenv.MariaDB(t), testenv.FreeAddress(t)
+	dsn := testenv.MariaDB(t)
+	address := testenv.FreeAddress(t)
 	s := &stock{t: t}
 	var err error
 	s.plain, err = sql.Open("mysql", dsn)
@@ -212,7 +213,8 @@ func (c *chain) whileItWorks(p *child.Process) (status int) {
 // Both services work, or neither, whatever dies meanwhile.
 func TestHTTPAndTriple(t *testing.T) {
 	c := &chain{T: t, coordinator: servertest.Start(t)}
-	gateway, service := build(t, ".", "./gateway"), build(t, "../../samples/dubbo", "./gateway")
+	gateway := build(t, ".", "./gateway")
+	service := build(t, "../../samples/dubbo", "./gateway")
 	address := testenv.FreeAddress(t)
 	c.second = startStock(t, service, c.coordinator, "-name", "stock", "-rpc", "triple")
 	c.first = startStock(t, service, c.coordinator, "-name", "order", "-rpc", "http", "-next", "http://"+address+"/sample.Stock/Take")
@@ -271,7 +273,8 @@ func TestDubbo(t *testing.T) {
 		return
 	}
 	coordinator := servertest.Start(t)
-	gateway, service := os.Getenv(gatewayVariable), os.Getenv(serviceVariable)
+	gateway := os.Getenv(gatewayVariable)
+	service := os.Getenv(serviceVariable)
 	registry := testenv.ZooKeeper(t)
 	s := startStock(t, service, coordinator, "-name", "stock", "-rpc", "dubbo", "-zookeeper", registry.Addr())
 	address := testenv.FreeAddress(t)

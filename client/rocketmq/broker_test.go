@@ -156,7 +156,8 @@ func TestMessagesOnARealBroker(t *testing.T) {
 	rlog.SetLogLevel("error")
 	testenv.RocketMQ(t)
 	coordinator := testenv.Qiao(t)
-	dying, living := newService(t, coordinator.Address()), newService(t, coordinator.Address())
+	dying := newService(t, coordinator.Address())
+	living := newService(t, coordinator.Address())
 	got := consume(t)
 	for range 2 {
 		assert.Equal(t, "outside", string(next(t, got).Body))

@@ -175,7 +175,8 @@ func (n *namespaced) SendSync(_ context.Context, messages ...*primitive.Message)
 }
 
 func TestAMessageIsSentAgainToTheSameTopic(t *testing.T) {
-	sender, m := new(namespaced), primitive.NewMessage("news", nil)
+	sender := new(namespaced)
+	m := primitive.NewMessage("news", nil)
 	for range 2 {
 		_, err := (&Producer{sender: sender}).SendNow(t.Context(), m)
 		require.Error(t, err)

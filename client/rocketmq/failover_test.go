@@ -114,7 +114,8 @@ func (s stuck) Shutdown() error { <-s.ctx.Done(); return nil }
 func TestCloseIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, _ := logging(t)
-		p.sender, p.checker = stuck{ctx: t.Context()}, stuck{ctx: t.Context()}
+		p.sender = stuck{ctx: t.Context()}
+		p.checker = stuck{ctx: t.Context()}
 		require.ErrorIs(t, p.Close(), context.DeadlineExceeded)
 	})
 }

@@ -133,7 +133,8 @@ func (p *Producer) start() error {
 	if err != nil {
 		return errors.Join(err, asked.Shutdown())
 	}
-	p.sender, p.checker = sender, asked
+	p.sender = sender
+	p.checker = asked
 	return nil
 }
 
@@ -314,17 +315,20 @@ func (p *Producer) CheckLocalTransaction(m *primitive.MessageExt) primitive.Loca
 		p.cfg.Logger.Warn("a broker asks about a message, and the coordinator does not answer; it will ask again", "xid", x, "topic", m.Topic, "error", err)
 		return primitive.UnkonwnState
 	}
-	answer, text := primitive.UnkonwnState, "unknown"
+	answer := primitive.UnkonwnState
+	text := "unknown"
 	switch status {
 	case protocol.StatusCommitting, protocol.StatusCommitRetrying, protocol.StatusAsyncCommitting,
 		protocol.StatusCommitted, protocol.StatusCommitFailed, protocol.StatusCommitRetryTimeout:
-		answer, text = primitive.CommitMessageState, "commit"
+		answer = primitive.CommitMessageState
+		text = "commit"
 	case protocol.StatusFinished:
 		p.cfg.Logger.Warn("a broker asks about a message whose transaction the coordinator has forgotten, and will discard it; "+
 			"if the transaction committed, check that the message was consumed", "xid", x, "topic", m.Topic, "id", m.MsgId)
 	case protocol.StatusRollbacking, protocol.StatusRollbackRetrying, protocol.StatusRollbacked,
 		protocol.StatusTimeoutRollbacking, protocol.StatusTimeoutRollbackRetrying, protocol.StatusTimeoutRollbacked:
-		answer, text = primitive.RollbackMessageState, "drop"
+		answer = primitive.RollbackMessageState
+		text = "drop"
 	}
 	p.cfg.Logger.Debug("a broker asks about a message", "xid", x, "topic", m.Topic, "status", status, "answer", text)
 	return answer

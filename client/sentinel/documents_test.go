@@ -49,7 +49,8 @@ func (d *document) Watch(ctx context.Context, changed func()) {
 
 func (d *document) set(text string, err error) {
 	d.mu.Lock()
-	d.text, d.err = text, err
+	d.text = text
+	d.err = err
 	d.mu.Unlock()
 	d.changes <- struct{}{}
 }
@@ -101,7 +102,8 @@ func TestADocumentThatMakesNoSenseChangesNothing(t *testing.T) {
 		{"", nil, "order-flow-rules is gone or empty"},
 		{"", errors.New("no route to the centre"), "no route to the centre"},
 	} {
-		flows.text, flows.err = c.text, c.err
+		flows.text = c.text
+		flows.err = c.err
 		assert.ErrorContains(t, f.Start(t.Context()), c.want)
 		w.refused(t, sentinel.ErrFlow, `"closed"`)
 	}
@@ -110,7 +112,8 @@ func TestADocumentThatMakesNoSenseChangesNothing(t *testing.T) {
 func TestRulesFollowTheirDocuments(t *testing.T) {
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	w := newWorld(t, sentinel.Rules{})
-	flows, log := &document{changes: make(chan struct{}), text: `[]`}, make(lines, 100)
+	flows := &document{changes: make(chan struct{}), text: `[]`}
+	log := make(lines, 100)
 	follow := func() *centre.Follower {
 		f := w.guard.Follow(sentinel.Documents{Flow: flows})
 		f.Logger = slog.New(slog.NewTextHandler(log, nil))

@@ -89,7 +89,8 @@ func OpenSergo(text string) (Rules, error) {
 		if err != nil {
 			return Rules{}, fmt.Errorf("rules of OpenSergo: %w%s", err, textfile.YAMLHint([]byte(text), err))
 		}
-		s, key := newStrategy(o.Kind), openSergoKey{o.Kind, o.Metadata.Name}
+		s := newStrategy(o.Kind)
+		key := openSergoKey{o.Kind, o.Metadata.Name}
 		switch {
 		case o.APIVersion == "" && o.Kind == "" && o.Spec.IsZero(): // an empty YAML document between two "---" lines
 		case o.APIVersion != openSergoVersion:
@@ -208,7 +209,8 @@ func (s *rateLimit) rules(resource, id string) (Rules, error) {
 	if s.Threshold == nil {
 		err = errors.Join(err, errors.New("threshold is missing"))
 	}
-	if err = errors.Join(err, local(s.LimitMode)); err != nil {
+	err = errors.Join(err, local(s.LimitMode))
+	if err != nil {
 		return Rules{}, err
 	}
 	return Rules{Flow: []flow.Rule{{ID: id, Resource: resource, Threshold: *s.Threshold, StatIntervalInMs: interval}}}, nil
@@ -248,7 +250,8 @@ func (s *breaker) rules(resource, id string) (Rules, error) {
 	case "SlowRequestRatio":
 		var longest uint32
 		longest, errs[0] = duration("slowConditions.maxAllowedRt", s.SlowConditions.MaxAllowedRT)
-		rule.Strategy, rule.MaxAllowedRtMs = circuitbreaker.SlowRequestRatio, uint64(longest)
+		rule.Strategy = circuitbreaker.SlowRequestRatio
+		rule.MaxAllowedRtMs = uint64(longest)
 	case "ErrorRequestRatio":
 		rule.Strategy = circuitbreaker.ErrorRatio
 		if len(s.ErrorConditions) > 0 {

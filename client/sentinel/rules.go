@@ -142,8 +142,10 @@ func (r Rules) with(more Rules) Rules {
 func parse[R any](text string) (rules []R, err error) {
 	decoder := json.NewDecoder(strings.NewReader(text))
 	decoder.DisallowUnknownFields()
-	if err = decoder.Decode(&rules); err == nil {
-		if _, err = decoder.Token(); err == io.EOF {
+	err = decoder.Decode(&rules)
+	if err == nil {
+		_, err = decoder.Token()
+		if err == io.EOF {
 			return rules, nil
 		}
 		err = errors.New("there is more after the array")

@@ -145,12 +145,14 @@ instead. Pass it to the commands in the environment variable QIAO_TOKEN, or with
 		host, _ := os.Hostname() // only used to label the token
 		token.About = "qiao login on " + cmp.Or(host, "an unknown machine")
 		made, err := c.MakeToken(ctx, token)
-		if err = errors.Join(err, c.Logout(ctx)); err != nil {
+		err = errors.Join(err, c.Logout(ctx))
+		if err != nil {
 			return err
 		}
 		var path string
 		for _, server := range splitServers(a.server) {
-			if path, err = keepToken(server, made.Secret); err != nil {
+			path, err = keepToken(server, made.Secret)
+			if err != nil {
 				return err
 			}
 		}
@@ -242,10 +244,12 @@ func newAccountAddCommand() *cobra.Command {
 	n := operator.NewAccount{}
 	cmd := &cobra.Command{Use: "add NAME", Short: "Add an account", Example: `  qiao account add bob --role operate`, Args: named("a name")}
 	apiCommand(&a, cmd, func(ctx context.Context, out io.Writer, args []string) (err error) {
-		if n.Name = args[0]; n.Role == "" {
+		n.Name = args[0]
+		if n.Role == "" {
 			return usageError{errors.New("--role is missing: read, operate or administer")}
 		}
-		if n.Password, err = typistOf(cmd).newSecret("Password for " + n.Name); err != nil {
+		n.Password, err = typistOf(cmd).newSecret("Password for " + n.Name)
+		if err != nil {
 			return err
 		}
 		if err := a.AddAccount(ctx, n); err != nil {
@@ -277,12 +281,14 @@ func newAccountPasswordCommand() *cobra.Command {
 		Example: "  qiao account password ann --own\n  qiao account password bob", Args: named("a name"),
 	}
 	apiCommand(&a, cmd, func(ctx context.Context, out io.Writer, args []string) error {
-		t, name := typistOf(cmd), args[0]
+		t := typistOf(cmd)
+		name := args[0]
 		var c *operator.Client
 		old := ""
 		if own {
 			var err error
-			if c, old, err = a.login(ctx, t, name); err != nil {
+			c, old, err = a.login(ctx, t, name)
+			if err != nil {
 				return err
 			}
 		}
@@ -344,7 +350,8 @@ func newTokenAddCommand() *cobra.Command {
 			return err
 		}
 		made, err := c.MakeToken(ctx, n)
-		if err = errors.Join(err, c.Logout(ctx)); err != nil {
+		err = errors.Join(err, c.Logout(ctx))
+		if err != nil {
 			return err
 		}
 		return a.print(out, made, func(out io.Writer) { fmt.Fprintln(out, made.Secret) })

@@ -73,11 +73,14 @@ func TestAccountsOfACluster(t *testing.T) {
 	testenv.Integration(t)
 	c := startCluster(t)
 	leads, others := c.leader()
-	follower, other, leader := c.all[others[0]].address, c.all[others[1]].address, c.all[leads].address
+	follower := c.all[others[0]].address
+	other := c.all[others[1]].address
+	leader := c.all[leads].address
 	for _, data := range c.data { // a node leaves its token when it is ready
 		require.Eventually(t, func() bool { _, err := os.Stat(filepath.Join(data, "first-account-token")); return err == nil }, serverPatience, 10*time.Millisecond)
 	}
-	ann, bob := &person{t: t, home: t.TempDir()}, &person{t: t, home: t.TempDir()}
+	ann := &person{t: t, home: t.TempDir()}
+	bob := &person{t: t, home: t.TempDir()}
 	const password = "correct horse battery"
 
 	require.Contains(t, ann.examines(follower), "qiao account first")

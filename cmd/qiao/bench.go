@@ -111,7 +111,8 @@ func (f *benchFlags) run(cmd *cobra.Command) error {
 	}
 	if f.token != "" {
 		var err error
-		if f.options.Token, err = client.TokenFile(f.token)(); err != nil {
+		f.options.Token, err = client.TokenFile(f.token)()
+		if err != nil {
 			return usageError{fmt.Errorf("--token-file: %w", err)}
 		}
 	}

@@ -135,7 +135,8 @@ func newBenchAppCommand() *cobra.Command {
 			return f.run(cmd)
 		},
 	}
-	flags, o := cmd.Flags(), &f.options
+	flags := cmd.Flags()
+	o := &f.options
 	flags.StringSliceVar(&f.workloads, "workload", []string{"uncontended", "flash-sale"}, "`names` of workloads, or all")
 	flags.StringSliceVar(&f.modes, "mode", []string{"all"}, "`names` of modes; ratios refer to the first")
 	flags.IntVar(&f.client.Preset, "preset", 0, "the `number` of the SDK's preset in the modes with a coordinator (default: no preset)")
@@ -177,10 +178,12 @@ func (f *benchAppFlags) selectRuns(cmd *cobra.Command) (err error) {
 	case f.delay < 0, f.delay > time.Second:
 		return errors.New("--delay must be between 0 and 1s")
 	}
-	if o.Workloads, err = appbench.Select(appbench.Workloads(), f.workloads); err != nil {
+	o.Workloads, err = appbench.Select(appbench.Workloads(), f.workloads)
+	if err != nil {
 		return fmt.Errorf("--workload %w", err)
 	}
-	if o.Modes, err = appbench.Select(appbench.Modes(&f.client), f.modes); err != nil {
+	o.Modes, err = appbench.Select(appbench.Modes(&f.client), f.modes)
+	if err != nil {
 		return fmt.Errorf("--mode %w", err)
 	}
 	for i := range o.Workloads {
@@ -267,7 +270,8 @@ func (f *benchAppFlags) run(cmd *cobra.Command) (err error) {
 		f.options.Network = appbench.NewNetwork(f.delay)
 		defer f.options.Network.Close()
 		for i, address := range f.client.Addresses {
-			if f.client.Addresses[i], err = f.options.Network.Proxy("tcp", address); err != nil {
+			f.client.Addresses[i], err = f.options.Network.Proxy("tcp", address)
+			if err != nil {
 				return fmt.Errorf("--delay: %w", err)
 			}
 		}

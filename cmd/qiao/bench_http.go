@@ -30,7 +30,8 @@ func (f *benchFlags) compareHTTP(cmd *cobra.Command, progress func(load.Progress
 	if err != nil {
 		return err
 	}
-	out, ratio := cmd.OutOrStdout(), 0.0
+	out := cmd.OutOrStdout()
+	ratio := 0.0
 	if overSeata.TxPerS > 0 {
 		ratio = overHTTP.TxPerS / overSeata.TxPerS
 	}

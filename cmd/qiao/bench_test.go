@@ -34,7 +34,8 @@ func TestBareBenchEndsWithOneLineOfFigures(t *testing.T) {
 }
 
 func TestAppBenchRunsOnItsOwnCoordinatorAndFiles(t *testing.T) {
-	dir, profile := t.TempDir(), filepath.Join(t.TempDir(), "cpu.pprof")
+	dir := t.TempDir()
+	profile := filepath.Join(t.TempDir(), "cpu.pprof")
 	t.Setenv("QIAO_CONFIG", filepath.Join(dir, "production.yaml")) // a coordinator that read it would not start
 	root := newRootCommand()
 	var out bytes.Buffer

@@ -74,7 +74,8 @@ func rendered(t *testing.T, example string) (i installation) {
 		case "StatefulSet":
 			i.security = object.Spec.Template.Spec.Security
 			container := object.Spec.Template.Spec.Containers[0]
-			i.replicas, i.args = object.Spec.Replicas, container.Args
+			i.replicas = object.Spec.Replicas
+			i.args = container.Args
 			for _, v := range container.Env {
 				if v.Value != "" {
 					i.env[v.Name] = strings.ReplaceAll(v.Value, "$(POD)", "qiao-0")

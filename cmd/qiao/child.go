@@ -30,7 +30,8 @@ func newChildCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx := cmd.Context()
 			if len(args) > 0 && args[0] == privateChild {
-				ctx, args = context.WithoutCancel(ctx), args[1:]
+				ctx = context.WithoutCancel(ctx)
+				args = args[1:]
 				unsetSettings()
 			}
 			ctx, cancel := context.WithCancel(ctx)

@@ -292,7 +292,9 @@ func (m *membership) await(ctx context.Context, name, otherwise string, done fun
 	}
 	ticks := time.NewTicker(memberEvery)
 	defer ticks.Stop()
-	began, told, said := time.Now(), time.Now(), ""
+	began := time.Now()
+	told := time.Now()
+	said := ""
 	for {
 		node, err := m.find(ctx, name)
 		if err == nil && done(node) {
@@ -303,7 +305,8 @@ func (m *membership) await(ctx context.Context, name, otherwise string, done fun
 				otherwise, m.wait, howFar(name, node, err))
 		}
 		if line := howFar(name, node, err); time.Since(told) >= toldEvery && line != said {
-			told, said = time.Now(), line
+			told = time.Now()
+			said = line
 			fmt.Fprintln(m.progress, line)
 		}
 		select {

@@ -67,7 +67,8 @@ func tlsFlags(flags *pflag.FlagSet, files *certs.Files) {
 		{&files.Cert, "tls-cert-file", "the `file` with a client certificate, if the server requires one"},
 		{&files.Key, "tls-key-file", "the `file` with the private key of --tls-cert-file"},
 	} {
-		own, servers := config.Env("client-"+f.name), config.Env(f.name)
+		own := config.Env("client-" + f.name)
+		servers := config.Env(f.name)
 		flags.StringVar(f.value, f.name, cmp.Or(os.Getenv(own), os.Getenv(servers)),
 			f.about+"; default: "+own+", or the server's "+servers)
 	}
@@ -168,7 +169,8 @@ func (a *apiFlags) connect(list string) (*operator.Client, error) {
 	}
 	urls := make([]string, len(servers))
 	for i, server := range servers {
-		if urls[i], err = a.urlOf(server); err != nil {
+		urls[i], err = a.urlOf(server)
+		if err != nil {
 			return nil, usageError{err}
 		}
 	}

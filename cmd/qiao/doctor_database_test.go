@@ -98,10 +98,12 @@ func TestDoctorListsTheTablesThatATRefuses(t *testing.T) {
 
 func TestDoctorSaysThatAUserCannotSeeTriggers(t *testing.T) {
 	t.Parallel()
-	server, e := startServerProcess(t, t.TempDir()), examine(t, "mysql", testenv.MySQL(t))
+	server := startServerProcess(t, t.TempDir())
+	e := examine(t, "mysql", testenv.MySQL(t))
 	cfg, err := mysql.ParseDSN(e.dsn)
 	require.NoError(t, err)
-	user, role := "`"+cfg.DBName+"`", "`"+cfg.DBName+"`@role"
+	user := "`" + cfg.DBName + "`"
+	role := "`" + cfg.DBName + "`@role"
 	e.exec("CREATE USER "+user, "CREATE ROLE "+role, "GRANT SELECT, INSERT, UPDATE, DELETE ON * TO "+user)
 	defer e.exec("DROP USER "+user, "DROP ROLE "+role)
 	cfg.User, cfg.Passwd = cfg.DBName, ""
@@ -121,7 +123,8 @@ func TestDoctorWarnsOfASecondCluster(t *testing.T) {
 	dir := t.TempDir()
 	server := startServerProcess(t, dir, "--advertise", "127.0.0.2")
 	c := server.client("db")
-	open, ended := c.begin(time.Hour), c.begin(time.Hour)
+	open := c.begin(time.Hour)
+	ended := c.begin(time.Hour)
 	call[*protocol.GlobalCommitResult](c, &protocol.GlobalCommit{Global: protocol.Global{XID: ended}})
 	server.kill()
 	server = startServerProcess(t, dir)         // under another address
@@ -163,7 +166,8 @@ func TestDoctorWarnsOfASecondCluster(t *testing.T) {
 
 func TestDoctorNamesADefaultThatWrites(t *testing.T) {
 	t.Parallel()
-	server, e := startServerProcess(t, t.TempDir()), examine(t, "pgx", testenv.PostgreSQL(t))
+	server := startServerProcess(t, t.TempDir())
+	e := examine(t, "pgx", testenv.PostgreSQL(t))
 	e.exec("CREATE FUNCTION next_no() RETURNS INT LANGUAGE sql AS 'UPDATE tally SET n = n + 1 RETURNING n'",
 		"CREATE TABLE invoice (id INT PRIMARY KEY, no INT DEFAULT next_no())")
 	require.Regexp(t, "NOTE +tables: the function next_no may change rows.* column no of table invoice", e.doctor(server))

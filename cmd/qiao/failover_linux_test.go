@@ -43,7 +43,8 @@ func floatingAddress(t *testing.T, target string) (dsn string, move func(string)
 		for _, c := range open {
 			_ = c.Close()
 		}
-		target, open = to, nil
+		target = to
+		open = nil
 	}
 	pump := func(to, from net.Conn) { running.Go(func() { _, _ = io.Copy(to, from); _ = to.Close() }) }
 	running.Go(func() {

@@ -41,7 +41,9 @@ func encodeFrames(in io.Reader, out, notes io.Writer) error {
 	lines.Buffer(nil, maxLine)
 	var translator wiretext.Translator
 	var b []byte
-	number, objects, failed := 0, 0, 0
+	number := 0
+	objects := 0
+	failed := 0
 	for lines.Scan() {
 		number++
 		if strings.TrimSpace(lines.Text()) == "" {
@@ -49,7 +51,8 @@ func encodeFrames(in io.Reader, out, notes io.Writer) error {
 		}
 		objects++
 		var err error
-		if b, err = translator.Encode(b[:0], lines.Bytes()); err != nil {
+		b, err = translator.Encode(b[:0], lines.Bytes())
+		if err != nil {
 			failed++
 			fmt.Fprintf(notes, "line %d: %v\n", number, err)
 			continue

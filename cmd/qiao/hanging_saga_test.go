@@ -46,7 +46,8 @@ func (a *agency) step(name string) func() error {
 	return func() error {
 		a.mu.Lock()
 		a.calls = append(a.calls, name)
-		err, held := a.failing[name], a.held
+		err := a.failing[name]
+		held := a.held
 		a.mu.Unlock()
 		if held != nil {
 			held <- struct{}{}
@@ -60,7 +61,8 @@ func (a *agency) step(name string) func() error {
 func (a *agency) fail(failing map[string]error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.failing, a.calls = failing, nil
+	a.failing = failing
+	a.calls = nil
 }
 
 func (a *agency) called(name string) bool {
@@ -90,7 +92,8 @@ func TestAnOperatorResolvesAStepOfASaga(t *testing.T) {
 	c, err := client.Open(t.Context(), client.Config{Addresses: []string{h.server.address}, ApplicationID: "agency"})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, c.Close(context.Background())) }()
-	full, broken := errors.New("no seat"), errors.New("the hotel does not answer")
+	full := errors.New("no seat")
+	broken := errors.New("the hotel does not answer")
 	engine, err := saga.Open(t.Context(), saga.Config{Store: sagalog.NewMemory(), Coordinator: c.Saga(), ErrorNames: map[string]error{"Full": full}})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, engine.Close(context.Background())) }()

@@ -96,16 +96,19 @@ func TestTransfersThatTheStoreHasLostAreFoundAndUndone(t *testing.T) {
 		t.Run(driver, func(t *testing.T) {
 			t.Parallel()
 			redis := testenv.Redis(t, "--appendonly", "no")
-			east, west := examine(t, driver, database(t)), examine(t, driver, database(t))
+			east := examine(t, driver, database(t))
+			west := examine(t, driver, database(t))
 			for _, e := range []*examined{east, west} {
 				e.exec("INSERT INTO acct VALUES (1, 1000), (2, 1000), (3, 1000), (4, 1000)")
 			}
 			p := startServerProcess(t, t.TempDir(), redis.StoreFlags()...)
 			office := openBranchOffice(t, p, east, west)
 
-			begun, open := office.book(t, 3), office.book(t, 4, -4)
+			begun := office.book(t, 3)
+			open := office.book(t, 4, -4)
 			redis.Do(t, "SAVE") // it will lose all that follows
-			half, whole := office.book(t, 1, -10), office.book(t, 2, -200, 200)
+			half := office.book(t, 1, -10)
+			whole := office.book(t, 2, -200, 200)
 			_, err := office.dbs[0].ExecContext(xid.NewContext(t.Context(), begun.XID()), "UPDATE acct SET n = n - 30 WHERE id = 3")
 			require.NoError(t, err)
 			p.kill()

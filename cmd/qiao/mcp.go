@@ -32,10 +32,12 @@ which goes into the audit record.`,
   {"mcpServers": {"qiao": {"command": "qiao", "args": ["mcp", "--server", "10.0.0.5:8091"]}}}`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			if err = a.open(cmd.Flags()); err != nil {
+			err = a.open(cmd.Flags())
+			if err != nil {
 				return err
 			}
-			in, out := cmd.InOrStdin(), cmd.OutOrStdout()
+			in := cmd.InOrStdin()
+			out := cmd.OutOrStdout()
 			err = newAssistantServer(a.Client, actions).Run(cmd.Context(), &mcp.IOTransport{Reader: io.NopCloser(in), Writer: unclosed{out}})
 			if errors.Is(err, context.Canceled) {
 				return nil
@@ -141,7 +143,8 @@ func (q *transactionsAsked) ask(ctx context.Context, c *operator.Client) (any, e
 	}
 	if q.OlderThan != "" {
 		var ok bool
-		if f.OlderThan, ok = duration.Parse(q.OlderThan); !ok {
+		f.OlderThan, ok = duration.Parse(q.OlderThan)
+		if !ok {
 			return nil, fmt.Errorf("olderThan: %q is no duration such as 90s or 1h30m", q.OlderThan)
 		}
 	}
@@ -172,7 +175,8 @@ func (q *actionAsked) do(ctx context.Context, c *operator.Client) (any, error) {
 	branch := int64(0)
 	if q.Branch != "" {
 		var err error
-		if branch, err = strconv.ParseInt(q.Branch, 10, 64); err != nil {
+		branch, err = strconv.ParseInt(q.Branch, 10, 64)
+		if err != nil {
 			return nil, fmt.Errorf("branch: %q is no branch's id", q.Branch)
 		}
 	}

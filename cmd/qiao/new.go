@@ -135,7 +135,8 @@ func (f *newServiceFlags) chooseVersion(running build.Info) error {
 	if _, err := os.Stat(filepath.Join(dir, "client", "client.go")); err != nil {
 		return usageError{fmt.Errorf("--replace %s: there is no source of Qiao: %w", f.options.Replace, err)}
 	}
-	f.options.Replace, f.options.Version = dir, "v0.0.0"
+	f.options.Replace = dir
+	f.options.Version = "v0.0.0"
 	return nil
 }
 

@@ -109,7 +109,8 @@ func TestEveryStarterWorks(t *testing.T) {
 	require.NoError(t, err)
 	work := []string{"work", "init", tree, filepath.Join(tree, "client/dubbo")} // which Go has compiled already
 	// go test -vet=all would not find what go vet has cached about the libraries.
-	vet, test := []string{"vet"}, []string{"test", "-vet=off", "-ldflags=-s -w", "-v"}
+	vet := []string{"vet"}
+	test := []string{"test", "-vet=off", "-ldflags=-s -w", "-v"}
 	for i, rpc := range starter.RPCs() {
 		mode := starter.Modes()[i%len(starter.Modes())]
 		dir := filepath.Join(root, rpc)

@@ -42,7 +42,8 @@ func apiCommand(a *apiFlags, cmd *cobra.Command, run func(ctx context.Context, o
 		cmd.Args = noArguments
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		if err = a.open(cmd.Flags()); err != nil {
+		err = a.open(cmd.Flags())
+		if err != nil {
 			return err
 		}
 		return certs.Explain(run(cmd.Context(), cmd.OutOrStdout(), args))
@@ -109,14 +110,16 @@ func collect[T any](limit int, cursor string, progress io.Writer, ask func(limit
 	if limit < 1 {
 		return all, usageError{fmt.Errorf("--limit %d: want 1 or more", limit)}
 	}
-	all.Items, all.Next = []T{}, cursor
+	all.Items = []T{}
+	all.Next = cursor
 	told := time.Now()
 	for {
 		page, err := ask(min(limit-len(all.Items), operator.MaxPage), all.Next)
 		if err != nil {
 			return all, err
 		}
-		all.Items, all.Next = append(all.Items, page.Items...), page.Next
+		all.Items = append(all.Items, page.Items...)
+		all.Next = page.Next
 		if page.Next == "" || len(all.Items) >= limit {
 			return all, nil
 		}

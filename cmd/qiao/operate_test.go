@@ -236,7 +236,8 @@ func TestDoctorNamesProblems(t *testing.T) {
 	}
 	require.NoError(t, json.Unmarshal([]byte(out), &report))
 	require.False(t, report.Healthy)
-	problems, remedies := map[string]string{}, map[string]string{}
+	problems := map[string]string{}
+	remedies := map[string]string{}
 	for _, f := range report.Findings {
 		if !f.OK {
 			require.NotEmpty(t, f.Remedy, f.Check)

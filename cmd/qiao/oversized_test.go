@@ -43,7 +43,8 @@ func TestOversizedInputIsRefused(t *testing.T) {
 		t.Run(line, func(t *testing.T) {
 			file := hugeFile(t)
 			cmd := exec.CommandContext(t.Context(), program(), strings.Fields(line)...)
-			cmd.Dir, cmd.Stdin = filepath.Dir(file.Name()), file
+			cmd.Dir = filepath.Dir(file.Name())
+			cmd.Stdin = file
 			cmd.Env = append(os.Environ(), "QIAO_SERVER="+testenv.FreeAddress(t))
 			out, err := cmd.CombinedOutput()
 			require.Error(t, err)

@@ -137,7 +137,8 @@ func (r *repair) code() func() string {
 }
 
 func (r *repair) flow(f func(*saga.Context, string) (receipt, error), others ...saga.Registrable) func() string {
-	e, order := r.engine(), saga.Code("order", "1", f)
+	e := r.engine()
+	order := saga.Code("order", "1", f)
 	require.NoError(r.T, e.Register(r.Context(), append(others, order)...))
 	return func() string {
 		s, err := order.Start(r.Context(), e, "order-17", saga.StartOptions{})
@@ -182,7 +183,8 @@ func (r *repair) global(phaseOne func(context.Context, string) error) func() str
 	return func() (x string) {
 		_ = r.client.TM().Run(r.Context(), tm.Options{Name: "order"}, func(ctx context.Context) error {
 			require.NoError(r.T, phaseOne(ctx, "order-17"))
-			if x = xid.FromContext(ctx); r.back {
+			x = xid.FromContext(ctx)
+			if r.back {
 				return errNoCourier
 			}
 			return nil

@@ -33,8 +33,10 @@ func (p *provider) call(name, key string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if name == p.broken {
-		err, gate := errProviderDown, p.gate
-		p.key, p.gate = key, nil
+		err := errProviderDown
+		gate := p.gate
+		p.key = key
+		p.gate = nil
 		if gate != nil {
 			p.mu.Unlock()
 			err = <-gate

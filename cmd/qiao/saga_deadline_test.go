@@ -49,7 +49,8 @@ func TestALongTimeoutSurvivesACrashAndABackup(t *testing.T) {
 	}
 	server.kill()
 	server = startServerProcess(t, data)
-	file, restored := filepath.Join(t.TempDir(), "backup"), filepath.Join(t.TempDir(), "restored")
+	file := filepath.Join(t.TempDir(), "backup")
+	restored := filepath.Join(t.TempDir(), "restored")
 	_, err := storeCommand(t, "backup", "--server", server.address, file)
 	require.NoError(t, err)
 	_, err = storeCommand(t, "restore", file, restored)
@@ -94,7 +95,8 @@ func TestALongTimeoutIsCopied(t *testing.T) {
 	t.Parallel()
 	for name, to := range copiedTo {
 		t.Run(name, func(t *testing.T) {
-			place, data := to(t), t.TempDir()
+			place := to(t)
+			data := t.TempDir()
 			old := startServerProcess(t, data)
 			copied := beginSaga(t, old, "seata", aYear)
 			old.signal(syscall.SIGTERM)

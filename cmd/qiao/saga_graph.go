@@ -68,7 +68,8 @@ the saga log, and colours each state by its status:
 					return usageError{errors.New("--instance needs the database with the log: give --driver and --dsn")}
 				}
 				var err error
-				if picture, err = drawInstance(cmd.Context(), &db, instance); err != nil {
+				picture, err = drawInstance(cmd.Context(), &db, instance)
+				if err != nil {
 					return err
 				}
 			case instance == "" && len(args) == 1:

@@ -304,7 +304,8 @@ func (f *sagaRunFlags) invoker() (*stubServices, error) {
 			if err != nil || n < 1 {
 				return nil, usageError{fmt.Errorf("--fail %s: want a number of times from 1 after the *", flag)}
 			}
-			failure.class, failure.left = before, n
+			failure.class = before
+			failure.left = n
 		}
 		s.fails[name] = failure
 	}

@@ -71,7 +71,8 @@ func TestSagaRun(t *testing.T) {
 	assert.Equal(t, []any{map[string]any{"amount": 10.0}}, got.States[1].Input)
 
 	dir := t.TempDir()
-	svg, log := filepath.Join(dir, "order.svg"), filepath.Join(dir, "saga.db")
+	svg := filepath.Join(dir, "order.svg")
+	log := filepath.Join(dir, "saga.db")
 	out, err = runSaga("run", orderFile, "--params", `{"count": 2, "price": 5}`, "--fail", "bank.pay=NoMoney", "--svg", svg, "--log", log)
 	assert.ErrorContains(t, err, "the saga ended with UN, compensation SU")
 	for _, line := range []string{"SU  Reserve", "UN  Pay", "SU  Refund", "SU  Release", "NoMoney: as --fail says", "compensation SU"} {

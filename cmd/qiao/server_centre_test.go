@@ -67,7 +67,8 @@ func TestServersAndClientsFollowSettingsInZooKeeper(t *testing.T) {
 		return startServerProcess(t, data, "--advertise", "", "--disk-reserve-mib", "0", "--config-centre", "zookeeper://"+z.Addr(),
 			"--registry-type", "zk", "--registry-zk-server-addr", z.Addr(), "--registry-zk-cluster", cluster, "--registry-wait", "5m", "--registry-leave-wait", "0")
 	}
-	east, west := start(data, "east"), start(t.TempDir(), "west")
+	east := start(data, "east")
+	west := start(t.TempDir(), "west")
 
 	r, err := zookeeper.New(zookeeper.Config{Servers: []string{z.Addr()}, Logger: slog.New(slog.DiscardHandler)})
 	require.NoError(t, err)

@@ -85,7 +85,8 @@ func (c *clusterProcesses) stopAll() {
 func (c *clusterProcesses) leader() (leads string, others []string) {
 	c.t.Helper()
 	require.Eventually(c.t, func() bool {
-		leads, others = "", nil
+		leads = ""
+		others = nil
 		for name, p := range c.all {
 			var s daemon.Standing
 			if answer, err := http.Get("http://" + p.address + "/cluster"); err == nil {
@@ -149,7 +150,8 @@ func TestClusterServesOverAnyNode(t *testing.T) {
 	c.more = []string{"--answer-timeout", "20s"} // a repeated order would go to a client that the test does not read
 	c.startAll()
 	leads, others := c.leader()
-	one, two := c.all[others[0]].client(testDatabase), c.all[others[1]].client(testAction)
+	one := c.all[others[0]].client(testDatabase)
+	two := c.all[others[1]].client(testAction)
 
 	x := one.begin(longAfter)
 	at := one.register(x, protocol.TypeAT, testDatabase, "stock:1")
@@ -168,7 +170,8 @@ func TestClusterServesOverAnyNode(t *testing.T) {
 	require.Equal(t, at.BranchID, one.commitBranch())
 	require.Equal(t, protocol.StatusCommitted, <-decided)
 
-	open, rolling := one.begin(longAfter), two.begin(longAfter)
+	open := one.begin(longAfter)
+	rolling := two.begin(longAfter)
 	kept := one.register(open, protocol.TypeAT, testDatabase, "stock:1")
 	require.Equal(t, protocol.ResultSuccess, kept.Code)
 	branch := two.register(rolling, protocol.TypeAT, testDatabase, "stock:2")
@@ -220,7 +223,8 @@ func TestClusterLeaderStops(t *testing.T) {
 	c := startCluster(t)
 	for began := time.Now(); ; {
 		leads, others := c.leader()
-		old, other := c.all[leads].client(testDatabase), c.all[others[0]].client(testDatabase)
+		old := c.all[leads].client(testDatabase)
+		other := c.all[others[0]].client(testDatabase)
 		x := old.begin(longAfter)
 		c.all[leads].signal(syscall.SIGTERM)
 		require.Equal(t, 0, c.all[leads].exitCode(), "%s", c.all[leads].stderr)

@@ -81,7 +81,8 @@ func (c *serverClient) becomes(x string, s protocol.GlobalStatus) {
 func TestServersRelayOrders(t *testing.T) {
 	t.Parallel()
 	a, b := startNodes(t)
-	rm, onB := a.client(testDatabase), b.client("elsewhere")
+	rm := a.client(testDatabase)
+	onB := b.client("elsewhere")
 	b.shows(t, "qiao_resource_managers_remote", 1)
 	open := func() (string, int64) {
 		x := onB.begin(time.Hour)

@@ -28,7 +28,8 @@ func TestAnOperatorAsksEitherServer(t *testing.T) {
 				return startServerProcess(t, t.TempDir(), append(flags, "--listen", address, "--advertise", address)...)
 			}
 			c := &colleagues{T: t, near: start(), far: start()}
-			c.here, c.there = &operator.Client{Server: c.near.address}, &operator.Client{Server: c.far.address}
+			c.here = &operator.Client{Server: c.near.address}
+			c.there = &operator.Client{Server: c.far.address}
 			c.seen("the servers do not find each other", func(o operator.Overview) bool {
 				return len(o.Nodes) == 2 && o.Nodes[0].Problem+o.Nodes[1].Problem == ""
 			})

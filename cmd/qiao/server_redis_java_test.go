@@ -99,7 +99,8 @@ func finishThree(t *testing.T, c *serverClient, left threeLeft) {
 		r := c.register(other, protocol.TypeAT, testDatabase, "stock:"+left.row+row)
 		require.Equal(t, protocol.ResultFailed, r.Code, "the lock of the open transaction holds")
 	}
-	committed, rolledBack := map[string]int{}, map[string]int{}
+	committed := map[string]int{}
+	rolledBack := map[string]int{}
 	answer := func(until func() bool) {
 		t.Helper()
 		patience := time.After(serverPatience)

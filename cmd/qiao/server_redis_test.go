@@ -30,7 +30,8 @@ func testServersShareAStore(t *testing.T, flags []string) {
 	t.Helper()
 	one := startServerProcess(t, t.TempDir(), append(flags, "--advertise", "one.test:8091")...)
 	two := startServerProcess(t, t.TempDir(), append(flags, "--advertise", "two.test:8091")...)
-	onOne, onTwo := one.client(testDatabase), two.client(testDatabase)
+	onOne := one.client(testDatabase)
+	onTwo := two.client(testDatabase)
 
 	x := onOne.begin(longAfter)
 	require.Equal(t, protocol.ResultSuccess, onOne.register(x, protocol.TypeAT, testDatabase, "stock:1").Code)

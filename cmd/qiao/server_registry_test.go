@@ -76,7 +76,8 @@ func TestClientsFollowServersInEtcd(t *testing.T) {
 	t.Parallel()
 	e := testenv.Etcd(t)
 	r := etcdRegistry(t, e)
-	leaving, staying := startListedServer(t, e, "--registry-leave-wait", "5s"), startListedServer(t, e)
+	leaving := startListedServer(t, e, "--registry-leave-wait", "5s")
+	staying := startListedServer(t, e)
 	awaitListing(t, r, leaving.address, staying.address)
 	c, err := client.Open(t.Context(), client.Config{
 		Resolver: r, ResolveEvery: time.Second, ApplicationID: "order", Logger: slog.New(slog.DiscardHandler),

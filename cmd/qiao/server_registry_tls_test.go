@@ -21,11 +21,14 @@ import (
 // with the setting to change.
 func TestRegistriesWithTLS(t *testing.T) {
 	t.Parallel()
-	a, stranger := testenv.NewAuthority(t), testenv.NewAuthority(t)
+	a := testenv.NewAuthority(t)
+	stranger := testenv.NewAuthority(t)
 	a.Issue("registry")
 	a.Issue("qiao")
 	stranger.Issue("qiao")
-	crt, key, ca := a.Path("registry.crt"), a.Path("registry.key"), a.Path("ca.crt")
+	crt := a.Path("registry.crt")
+	key := a.Path("registry.key")
+	ca := a.Path("ca.crt")
 	for kind, start := range map[string]func(t *testing.T) (address string){
 		"etcd3": func(t *testing.T) string {
 			return testenv.Etcd(t, "--cert-file="+crt, "--key-file="+key, "--trusted-ca-file="+ca, "--client-cert-auth").Endpoint()

@@ -176,7 +176,8 @@ func (m *storeMove) run(ctx context.Context) error {
 		report.Content, err = move.Look(ctx, m.from, began.UnixMilli(), progress)
 		stop()
 	} else {
-		report.To, report.Copied = m.to.name(), true
+		report.To = m.to.name()
+		report.Copied = true
 		report.Content, err = m.copy(ctx, began)
 	}
 	if err != nil {
@@ -209,7 +210,8 @@ const progressPeriod = time.Second
 // reportProgress calls step periodically and writes a progress line to log, until stop is called. After stop returns,
 // nothing more is written.
 func reportProgress(log io.Writer, step func() move.Step) (stop func()) {
-	done, ended := make(chan struct{}), make(chan struct{})
+	done := make(chan struct{})
+	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
 		tick := time.NewTicker(progressPeriod)

@@ -50,7 +50,8 @@ of that database or of Redis.`,
 		}
 		report := backupReport{File: args[0]}
 		var err error
-		if report.Head, report.Bytes, err = writeBackup(args[0], write); err != nil {
+		report.Head, report.Bytes, err = writeBackup(args[0], write)
+		if err != nil {
 			return err
 		}
 		report.Seconds = time.Since(began).Seconds()
@@ -92,7 +93,8 @@ func writeBackup(path string, write func(io.Writer) error) (head backup.Head, by
 	if err := errors.Join(write(disk.Paced(file)), file.Sync(), file.Close()); err != nil {
 		return head, 0, err
 	}
-	if head, err = backup.Check(part, nil); err != nil {
+	head, err = backup.Check(part, nil)
+	if err != nil {
 		return head, 0, err
 	}
 	info, err := os.Stat(part)

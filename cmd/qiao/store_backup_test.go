@@ -28,7 +28,9 @@ func TestAServerIsRestored(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
 	dir := t.TempDir()
-	old, file, restored := filepath.Join(dir, "old"), filepath.Join(dir, "backup"), filepath.Join(dir, "new")
+	old := filepath.Join(dir, "old")
+	file := filepath.Join(dir, "backup")
+	restored := filepath.Join(dir, "new")
 	const resource = "jdbc:mysql://db/stock"
 	server := startServerProcess(t, old)
 	c := server.client(resource)
@@ -122,7 +124,8 @@ func TestADamagedDirectoryIsExplained(t *testing.T) {
 // Half a copy is nowhere taken for a store: a backup of it could not be restored.
 func TestAnUnfinishedCopyIsNoWholeStore(t *testing.T) {
 	t.Parallel()
-	dir, file := filepath.Join(t.TempDir(), "data"), filepath.Join(t.TempDir(), "backup")
+	dir := filepath.Join(t.TempDir(), "data")
+	file := filepath.Join(t.TempDir(), "backup")
 	store, err := replica.Open(replica.Config{Dir: dir, ReserveBytes: -1})
 	require.NoError(t, err)
 	require.NoError(t, store.PutNote(t.Context(), storage.Note{Kind: storage.NoteMove, Key: "dir:/old", Value: "begun"}))

@@ -116,7 +116,8 @@ func (m *member) awaitLead(ctx context.Context, log io.Writer) error {
 		_, err := m.Lead(ctx)
 		led <- err
 	})
-	said, told := "", time.Now()
+	said := ""
+	told := time.Now()
 	tick := time.NewTicker(quietFor)
 	defer tick.Stop()
 	for {
@@ -127,7 +128,8 @@ func (m *member) awaitLead(ctx context.Context, log io.Writer) error {
 			return m.Err()
 		case now := <-tick.C:
 			if missing := m.missing(); missing != said || now.Sub(told) >= remindEvery {
-				said, told = missing, now
+				said = missing
+				told = now
 				fmt.Fprint(log, missing)
 			}
 		}

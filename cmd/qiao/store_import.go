@@ -72,7 +72,8 @@ func newStoreImportCommand() *cobra.Command {
 			}
 			o.Namespace, o.Cluster = config.Default().Namespace, config.Default().NamingCluster
 			if to.text != "" {
-				o.Namespace, o.Cluster = to.cfg.Namespace, to.cfg.NamingCluster
+				o.Namespace = to.cfg.Namespace
+				o.Cluster = to.cfg.NamingCluster
 			}
 			m := storeMove{source: "java:" + path, to: &to, dryRun: dryRun, asJSON: asJSON, log: cmd.ErrOrStderr(), out: cmd.OutOrStdout()}
 			return m.importFrom(cmd.Context(), dir, o)
@@ -102,7 +103,8 @@ func (m *storeMove) importFrom(ctx context.Context, dir string, o javafile.Optio
 	if report.GroupsFile != "" {
 		fmt.Fprintf(m.log, "%s: %d transaction groups, as of cluster %s in namespace %s\n", report.GroupsFile, report.Groups, o.Cluster, o.Namespace)
 	}
-	m.from, m.extra = store, &report
+	m.from = store
+	m.extra = &report
 	return m.run(ctx)
 }
 

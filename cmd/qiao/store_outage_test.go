@@ -155,7 +155,8 @@ func (s *shop) sound() {
 	require.Zero(s.t, s.server.figure("qiao_store_branches"))
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	committed, kinds := 0, make(map[string]int)
+	committed := 0
+	kinds := make(map[string]int)
 	for n, err := range s.told {
 		require.False(s.t, s.confirmed[n] && s.cancelled[n], "%d: both", n)
 		switch {
@@ -285,7 +286,8 @@ func TestRedisIsFull(t *testing.T) {
 			redis.Do(t, "CONFIG SET appendfsync always")
 			p := startServerProcess(t, t.TempDir(), append(flags, fastRetryFlags...)...)
 			s := openShop(t, p)
-			open, decided := make(chan struct{}), make(chan error, 1)
+			open := make(chan struct{})
+			decided := make(chan error, 1)
 			go func() { decided <- s.buyWithin(longAfter, func() { <-open }) }()
 			require.Eventually(t, func() bool { return p.figure("qiao_store_branches") == 2 }, serverPatience, 10*time.Millisecond)
 			if disk != nil {
@@ -331,7 +333,8 @@ func TestServerExplainsItsStore(t *testing.T) {
 		require.NoError(t, err)
 	}
 	defer func() { _, _ = admin.ExecContext(context.Background(), "DROP USER "+reader) }()
-	secret, wrong := filepath.Join(t.TempDir(), "secret"), filepath.Join(t.TempDir(), "wrong")
+	secret := filepath.Join(t.TempDir(), "secret")
+	wrong := filepath.Join(t.TempDir(), "wrong")
 	require.NoError(t, os.WriteFile(secret, []byte("secret"), 0o600))
 	require.NoError(t, os.WriteFile(wrong, []byte("wrong"), 0o600))
 	db := func(kind, at, user, password string) []string {
@@ -340,7 +343,9 @@ func TestServerExplainsItsStore(t *testing.T) {
 	onRedis := func(port string, more ...string) []string {
 		return append([]string{"--store-mode", "redis", "--store-redis-single-host", "127.0.0.1", "--store-redis-single-port", port}, more...)
 	}
-	atMariaDB, atPostgreSQL, user := mariadb.Addr+"/"+mariadb.DBName, postgresql.Host+postgresql.Path, mariadb.User
+	atMariaDB := mariadb.Addr + "/" + mariadb.DBName
+	atPostgreSQL := postgresql.Host + postgresql.Path
+	user := mariadb.User
 	_, mariadbPort, err := net.SplitHostPort(mariadb.Addr)
 	require.NoError(t, err)
 	for _, test := range []struct {

@@ -46,7 +46,8 @@ type storeForm struct {
 
 var storeForms = []storeForm{
 	{"dir:", "dir:/var/lib/qiao", "the data directory of a server with the embedded log", func(cfg *config.Config, p *storePlace) error {
-		cfg.StoreMode, cfg.Data = "raft", strings.TrimPrefix(p.text, "dir:")
+		cfg.StoreMode = "raft"
+		cfg.Data = strings.TrimPrefix(p.text, "dir:")
 		return p.noUser()
 	}},
 	{"jdbc:mysql:", "jdbc:mysql://host:3306/seata", "MySQL", onDatabaseOf("mysql")},
@@ -64,7 +65,8 @@ func onRedisAt(cfg *config.Config, p *storePlace) error {
 		return wrong // do not quote the URL, which may contain a password
 	}
 	r := &cfg.Redis
-	port, database := cmp.Or(u.Port(), strconv.Itoa(r.Port)), cmp.Or(strings.Trim(u.Path, "/"), strconv.Itoa(r.Database))
+	port := cmp.Or(u.Port(), strconv.Itoa(r.Port))
+	database := cmp.Or(strings.Trim(u.Path, "/"), strconv.Itoa(r.Database))
 	var err1, err2 error
 	r.Port, err1 = strconv.Atoi(port)
 	r.Database, err2 = strconv.Atoi(database)
@@ -79,8 +81,11 @@ func onRedisAt(cfg *config.Config, p *storePlace) error {
 // onDatabaseOf returns the configure function for JDBC URLs of the given database type.
 func onDatabaseOf(kind string) func(cfg *config.Config, p *storePlace) error {
 	return func(cfg *config.Config, p *storePlace) error {
-		cfg.StoreMode, cfg.DB.Type, cfg.DB.URL = "db", kind, p.text
-		cfg.DB.User, cfg.DB.PasswordFile = p.user, p.passwordFile
+		cfg.StoreMode = "db"
+		cfg.DB.Type = kind
+		cfg.DB.URL = p.text
+		cfg.DB.User = p.user
+		cfg.DB.PasswordFile = p.passwordFile
 		return nil
 	}
 }
@@ -132,7 +137,8 @@ func (p *storePlace) parse(flag string) error {
 	p.cfg = loaded.Config
 	if p.cfg.Cluster.Nodes != "" {
 		p.cfg.Cluster.Node = cmp.Or(p.node, p.cfg.Cluster.Node)
-		if p.cfg, err = daemon.ForCluster(p.cfg, slog.New(slog.DiscardHandler)); err != nil {
+		p.cfg, err = daemon.ForCluster(p.cfg, slog.New(slog.DiscardHandler))
+		if err != nil {
 			return fmt.Errorf("%s: %s: %w, or with %s-node", flag, p.text, err, flag)
 		}
 	} else if p.node != "" {

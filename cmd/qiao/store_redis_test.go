@@ -22,7 +22,8 @@ func TestStoreCopyThroughRedis(t *testing.T) {
 	t.Parallel()
 	const n = 500 // two whole pages of what Redis is asked for at once, and a part
 	dir := t.TempDir()
-	first, last := filepath.Join(dir, "first"), filepath.Join(dir, "last")
+	first := filepath.Join(dir, "first")
+	last := filepath.Join(dir, "last")
 	fillRaft(t, first, n)
 	log, err := replica.Open(replica.Config{Dir: first, ReserveBytes: -1})
 	require.NoError(t, err)

@@ -55,7 +55,8 @@ func onPostgreSQL(t *testing.T) (address, user, passwordFile string) {
 	password, _ := u.User.Password()
 	passwordFile = filepath.Join(t.TempDir(), "password")
 	require.NoError(t, os.WriteFile(passwordFile, []byte(password), 0o600))
-	u.User, u.Scheme = nil, "postgresql"
+	u.User = nil
+	u.Scheme = "postgresql"
 	return "jdbc:" + u.String(), user, passwordFile
 }
 
@@ -85,7 +86,8 @@ func fillRaft(t *testing.T, dir string, n int) {
 				})
 			}
 			if i >= n {
-				b.Add, b.Finish = nil, &storage.Tombstone{Outcome: protocol.StatusCommitted, ExpiresAt: now + 3_600_000}
+				b.Add = nil
+				b.Finish = &storage.Tombstone{Outcome: protocol.StatusCommitted, ExpiresAt: now + 3_600_000}
 			}
 			if err := store.Apply(context.Background(), b); err != nil {
 				panic(err)
@@ -109,10 +111,13 @@ func TestStoreCopyThroughAllStores(t *testing.T) {
 		n, err = strconv.Atoi(text)
 		require.NoError(t, err)
 	}
-	first, last := "dir:"+filepath.Join(t.TempDir(), "first"), "dir:"+filepath.Join(t.TempDir(), "last")
+	first := "dir:" + filepath.Join(t.TempDir(), "first")
+	last := "dir:" + filepath.Join(t.TempDir(), "last")
 	fillRaft(t, first[len("dir:"):], n)
 	flags := onDatabase(t)
-	mariadb, mariadbUser, mariadbPassword := flags[5], flags[7], flags[9]
+	mariadb := flags[5]
+	mariadbUser := flags[7]
+	mariadbPassword := flags[9]
 	postgresql, postgresqlUser, postgresqlPassword := onPostgreSQL(t)
 
 	text, err := storeCommand(t, "copy", "--from", first, "--dry-run", "--json")
@@ -146,7 +151,8 @@ func TestStoreCopyThroughAllStores(t *testing.T) {
 // and begins nothing.
 func TestStoreCopyOfADamagedTransaction(t *testing.T) {
 	t.Parallel()
-	first, last := "dir:"+filepath.Join(t.TempDir(), "first"), "dir:"+filepath.Join(t.TempDir(), "last")
+	first := "dir:" + filepath.Join(t.TempDir(), "first")
+	last := "dir:" + filepath.Join(t.TempDir(), "last")
 	fillRaft(t, first[len("dir:"):], 10)
 	_, server := onRedis(t)
 	redis := "redis://" + server.Addr() + "/0"
@@ -230,10 +236,13 @@ func TestServerFinishesWhatWasCopied(t *testing.T) {
 }
 
 func testServerFinishesWhatWasCopied(t *testing.T, place copyPlace) {
-	data, flags := t.TempDir(), place.flags
+	data := t.TempDir()
+	flags := place.flags
 	old := startServerProcess(t, data, "--answer-timeout", "1s") // which is when the new one asks again
 	c := old.client(testDatabase)
-	done, open, rolling := c.begin(longAfter), c.begin(longAfter), c.begin(longAfter)
+	done := c.begin(longAfter)
+	open := c.begin(longAfter)
+	rolling := c.begin(longAfter)
 	require.Equal(t, protocol.StatusCommitted, call[*protocol.GlobalCommitResult](c, &protocol.GlobalCommit{Global: protocol.Global{XID: done}}).Status)
 	kept := c.register(open, protocol.TypeAT, testDatabase, "stock:1")
 	left := c.register(rolling, protocol.TypeAT, testDatabase, "stock:2")
@@ -374,7 +383,8 @@ func killedCopy(t *testing.T, to func(*testing.T) copyPlace, n int) (place copyP
 	t.Helper()
 	place = to(t)
 	data := t.TempDir()
-	from, file = filepath.Join(data, "from"), filepath.Join(data, "new.yaml")
+	from = filepath.Join(data, "from")
+	file = filepath.Join(data, "new.yaml")
 	fillRaft(t, from, n)
 	require.NoError(t, os.WriteFile(file, []byte(fileOf(place.flags)), 0o600))
 	cmd := exec.Command(program(), "store", "copy", "--from", "dir:"+from, "--to", file)
@@ -455,7 +465,9 @@ func TestStoreImportTakesTheGroups(t *testing.T) {
 	t.Parallel()
 	left := filepath.Join("..", "..", "storage", "javafile", "testdata", "2.3.0")
 	dir := t.TempDir()
-	data, file, damaged := filepath.Join(dir, "data"), filepath.Join(dir, "qiao.yaml"), filepath.Join(dir, "groups.json")
+	data := filepath.Join(dir, "data")
+	file := filepath.Join(dir, "qiao.yaml")
+	damaged := filepath.Join(dir, "groups.json")
 	require.NoError(t, os.WriteFile(file, []byte("data: "+data+"\nregistry.namingserver.cluster: west\n"), 0o600))
 	require.NoError(t, os.WriteFile(damaged, []byte(`{"a":"u`), 0o600))
 	_, err := storeCommand(t, "import", "--from-java-file", left, "--java-groups", damaged, "--to", file)

@@ -61,13 +61,16 @@ func keptToken(servers string) (string, error) {
 
 // keepToken saves the token for a server, in a file that only the current user can read.
 func keepToken(server, token string) (path string, err error) {
-	if path, err = keptToken(server); err != nil {
+	path, err = keptToken(server)
+	if err != nil {
 		return "", err
 	}
-	if err = os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+	err = os.MkdirAll(filepath.Dir(path), 0o700)
+	if err != nil {
 		return "", fmt.Errorf("keep the access token: %w", err)
 	}
-	if err = os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	err = os.Remove(path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", fmt.Errorf("keep the access token: %w", err)
 	}
 	return path, os.WriteFile(path, []byte(token+"\n"), 0o600)

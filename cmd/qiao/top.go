@@ -150,7 +150,8 @@ func narrowed(line string, columns int) string {
 		case width.EastAsianWide, width.EastAsianFullwidth:
 			used++
 		}
-		if used++; used > columns {
+		used++
+		if used > columns {
 			return line[:i]
 		}
 	}

@@ -40,7 +40,8 @@ func TestTwoNamesShareRowLocks(t *testing.T) {
 		t.Run(driver, func(t *testing.T) {
 			plain, direct, proxied := prepareStock(t, driver, dsn(t))
 			p := startServerProcess(t, t.TempDir())
-			one, two := startSeller(t, p, direct), startSeller(t, p, proxied)
+			one := startSeller(t, p, direct)
+			two := startSeller(t, p, proxied)
 			first, err := one.c.TM().Begin(t.Context(), tm.Options{Name: "first"})
 			require.NoError(t, err)
 			_, err = one.db.ExecContext(xid.NewContext(t.Context(), first.XID()), "UPDATE stock SET n = n - 3 WHERE id = 1")
@@ -83,7 +84,8 @@ func TestTwoNamesShareRowLocksAcrossNodes(t *testing.T) {
 	_, direct, proxied := prepareStock(t, "pgx", testenv.PostgreSQL(t))
 	c := startCluster(t)
 	leads, others := c.leader()
-	one, two := startSeller(t, c.all[others[0]], direct), startSeller(t, c.all[others[1]], proxied)
+	one := startSeller(t, c.all[others[0]], direct)
+	two := startSeller(t, c.all[others[1]], proxied)
 	require.Eventually(t, func() bool {
 		return strings.Contains(c.all[leads].stderr.String(), "two resource ids are one database")
 	}, serverPatience, 10*time.Millisecond)

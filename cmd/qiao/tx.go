@@ -154,7 +154,8 @@ func (a *apiFlags) follow(ctx context.Context, out io.Writer, xid string, seen u
 		case err != nil:
 			return last, err
 		default:
-			last, told = d, false
+			last = d
+			told = false
 			if d.Revision != seen {
 				seen = d.Revision
 				if err := a.print(out, d, func(out io.Writer) { printChange(out, &d) }); err != nil {
@@ -252,7 +253,8 @@ func (t transactionAction) command() *cobra.Command {
 	var reason, result string
 	var wait time.Duration
 	var bulk bulkAction
-	use, names := string(t.kind)+" XID", []string{"XID"}
+	use := string(t.kind) + " XID"
+	names := []string{"XID"}
 	example := "  qiao tx " + string(t.kind) + " 10.0.0.5:8091:612345678901"
 	if t.kind == operator.Resolve {
 		use, names, example = use+" BRANCH", append(names, "BRANCH"), example+" 612345678902"
@@ -273,7 +275,8 @@ func (t transactionAction) command() *cobra.Command {
 		}
 		if t.kind == operator.Resolve {
 			var err error
-			if action.Branch, err = strconv.ParseInt(args[1], 10, 64); err != nil {
+			action.Branch, err = strconv.ParseInt(args[1], 10, 64)
+			if err != nil {
 				return usageError{fmt.Errorf("branch %q: want the number that qiao tx show lists", args[1])}
 			}
 		}

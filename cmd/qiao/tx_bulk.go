@@ -139,7 +139,8 @@ func (b *bulkAction) run(ctx context.Context, out io.Writer, action operator.Act
 	err = b.each(ctx, r, string(action.Kind), func(ctx context.Context, item *bulkItem) error {
 		return b.apply(ctx, item, action, wait)
 	})
-	switch err = errors.Join(err, b.api.print(out, r, r.printSummary)); {
+	err = errors.Join(err, b.api.print(out, r, r.printSummary))
+	switch {
 	case err != nil:
 		return err
 	case r.Counts[outcomeDone] < len(r.Items):
@@ -160,12 +161,14 @@ func (b *bulkAction) preview(ctx context.Context, kind operator.Kind) (*bulkRepo
 		// Fetch only as many transactions as the confirmed preview had, to exclude newer transactions that have begun
 		// to match since.
 		count, _, _ := strings.Cut(b.confirm, "-")
-		if limit, _ = strconv.Atoi(count); limit < 1 || limit > operator.MaxBulk {
+		limit, _ = strconv.Atoi(count)
+		if limit < 1 || limit > operator.MaxBulk {
 			return nil, usageError{fmt.Errorf("--confirm %q: want the code that the preview printed", b.confirm)}
 		}
 	}
 	page, err := collect(limit, "", b.cmd.ErrOrStderr(), func(limit int, cursor string) (operator.Page[operator.Transaction], error) {
-		b.filter.Limit, b.filter.Cursor = limit, cursor
+		b.filter.Limit = limit
+		b.filter.Cursor = cursor
 		return b.api.Transactions(ctx, b.filter)
 	})
 	if err != nil {
@@ -182,7 +185,8 @@ func (b *bulkAction) preview(ctx context.Context, kind operator.Kind) (*bulkRepo
 	for _, item := range r.Items {
 		fmt.Fprintln(sum, item.XID, item.revision, item.Offer.Kind, item.Offer.Branch)
 	}
-	if r.Confirm = fmt.Sprintf("%d-%.6x", len(r.Items), sum.Sum(nil)); b.confirm != "" && b.confirm != r.Confirm {
+	r.Confirm = fmt.Sprintf("%d-%.6x", len(r.Items), sum.Sum(nil))
+	if b.confirm != "" && b.confirm != r.Confirm {
 		return nil, errors.New("nothing was done: the transactions have changed since that preview; look again, without --confirm")
 	}
 	return r, nil
@@ -198,13 +202,18 @@ func (b *bulkAction) plan(ctx context.Context, item *bulkItem, kind operator.Kin
 	offers := slices.DeleteFunc(d.Actions, func(o operator.Offer) bool { return o.Kind != kind })
 	switch {
 	case d.Status != item.Status:
-		item.Outcome, item.Error = outcomeSkipped, "it has moved on"
+		item.Outcome = outcomeSkipped
+		item.Error = "it has moved on"
 	case len(offers) == 0:
-		item.Outcome, item.Error = outcomeSkipped, string(kind)+" is not offered for it"
+		item.Outcome = outcomeSkipped
+		item.Error = string(kind) + " is not offered for it"
 	case len(offers) > 1 || offers[0].Work != nil && offers[0].Work.Result != "":
-		item.Outcome, item.Error = outcomeSkipped, "it needs a command of its own, with a branch or a result"
+		item.Outcome = outcomeSkipped
+		item.Error = "it needs a command of its own, with a branch or a result"
 	default:
-		item.Offer, item.revision, item.dirty = offers[0], d.Revision, d.Differences != nil
+		item.Offer = offers[0]
+		item.revision = d.Revision
+		item.dirty = d.Differences != nil
 	}
 	return nil
 }
@@ -233,7 +242,8 @@ func (b *bulkAction) ask(ctx context.Context) bool {
 // apply applies the action to one transaction, and records the outcome in item. It returns an error only if the
 // remaining transactions would fail in the same way, which stops the bulk action.
 func (b *bulkAction) apply(ctx context.Context, item *bulkItem, action operator.Action, wait time.Duration) error {
-	action.Branch, action.Revision = item.Offer.Branch, item.revision
+	action.Branch = item.Offer.Branch
+	action.Revision = item.revision
 	d, err := b.api.Act(ctx, item.XID, action)
 	// Act waits for only one round of phase two, but a rollback needs one round per branch. Poll until phase two ends
 	// or fails.
@@ -243,7 +253,8 @@ func (b *bulkAction) apply(ctx context.Context, item *bulkItem, action operator.
 	}
 	switch {
 	case isGone(err) || hasCode(err, operator.CodeConflict):
-		item.Outcome, item.Error = outcomeSkipped, "it has moved on"
+		item.Outcome = outcomeSkipped
+		item.Error = "it has moved on"
 	case err != nil:
 		item.Outcome, item.Error = outcomeFailed, err.Error()
 		if !hasCode(err, operator.CodeRefused) && !isUnavailable(err) {
@@ -252,7 +263,9 @@ func (b *bulkAction) apply(ctx context.Context, item *bulkItem, action operator.
 	case d.Phase == operator.Ended || action.Kind == operator.Stop:
 		item.Outcome, item.Status = outcomeDone, d.Status
 	default:
-		item.Outcome, item.Status, item.Error = outcomeFailed, d.Status, strings.TrimSuffix("it has not ended: "+d.Reason, ": ")
+		item.Outcome = outcomeFailed
+		item.Status = d.Status
+		item.Error = strings.TrimSuffix("it has not ended: "+d.Reason, ": ")
 	}
 	return nil
 }

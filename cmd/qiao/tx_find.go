@@ -86,7 +86,8 @@ func findToShow(ctx context.Context, c *operator.Client, text string) (operator.
 		return details, err
 	}
 	for time.Since(began) < electionTime && sleep.For(ctx, electionTime/20) == nil {
-		if details, err = findTransaction(ctx, c, text); !isUnavailable(err) {
+		details, err = findTransaction(ctx, c, text)
+		if !isUnavailable(err) {
 			return details, err
 		}
 	}
@@ -123,7 +124,8 @@ func withKey(ctx context.Context, c *operator.Client, key string) ([]operator.Tr
 // searchOpen requests pages of open transactions until it has f.Limit matches or there are no more pages.
 func searchOpen(ctx context.Context, c *operator.Client, f operator.Filter, progress io.Writer) (operator.Page[operator.Transaction], error) {
 	return collect(f.Limit, f.Cursor, progress, func(limit int, cursor string) (operator.Page[operator.Transaction], error) {
-		f.Limit, f.Cursor = limit, cursor
+		f.Limit = limit
+		f.Cursor = cursor
 		return c.Transactions(ctx, f)
 	})
 }
@@ -172,7 +174,8 @@ func (a *apiFlags) listTransactions(ctx context.Context, f operator.Filter, out,
 		operator.Page[operator.Transaction]
 		Finished *operator.History `json:"finished,omitempty"`
 	}
-	if all.Page, err = searchOpen(ctx, a.Client, f, notes); err != nil {
+	all.Page, err = searchOpen(ctx, a.Client, f, notes)
+	if err != nil {
 		return err
 	}
 	if asked, ok := forHistory(&f); ok {

@@ -107,7 +107,8 @@ func timeSetter(at *time.Time) func(string) error {
 			return nil
 		}
 		for _, layout := range []string{time.RFC3339, zonedTime, time.DateTime, "2006-01-02 15:04", time.DateOnly} {
-			if *at, err = time.ParseInLocation(layout, text, time.Local); err == nil {
+			*at, err = time.ParseInLocation(layout, text, time.Local)
+			if err == nil {
 				return nil
 			}
 		}
@@ -119,7 +120,8 @@ func timeSetter(at *time.Time) func(string) error {
 func searchHistory(ctx context.Context, c *operator.Client, f operator.HistoryFilter, progress io.Writer) (operator.History, error) {
 	var coverage operator.Coverage
 	all, err := collect(f.Limit, f.Cursor, progress, func(limit int, cursor string) (operator.Page[operator.Finished], error) {
-		f.Limit, f.Cursor = limit, cursor
+		f.Limit = limit
+		f.Cursor = cursor
 		page, err := c.History(ctx, f)
 		updateCoverage(&coverage, page.Coverage)
 		return operator.Page[operator.Finished]{Items: page.Items, Next: page.Next}, err
@@ -156,7 +158,9 @@ func exportHistory(ctx context.Context, c *operator.Client, f operator.HistoryFi
 		if err != nil {
 			return fmt.Errorf("the export is incomplete after %d transactions: %w", count, err)
 		}
-		if count, f.Cursor = count+len(page.Items), page.Next; page.Next == "" {
+		count = count + len(page.Items)
+		f.Cursor = page.Next
+		if page.Next == "" {
 			fmt.Fprintf(progress, "exported: %d\n%s\n", count, describeCoverage(&coverage))
 			return nil
 		}

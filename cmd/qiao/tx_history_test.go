@@ -39,7 +39,8 @@ func rolledBackOrder(t *testing.T, p *serverProcess) (x string) {
 		require.NoError(t, c.RM().RegisterResource(t.Context(), cancellable{}))
 		services = append(services, c)
 	}
-	soldOut, opts := errors.New("sold out"), tm.Options{Name: "buy", BusinessKey: "order-4711", Timeout: time.Hour}
+	soldOut := errors.New("sold out")
+	opts := tm.Options{Name: "buy", BusinessKey: "order-4711", Timeout: time.Hour}
 	require.ErrorIs(t, services[0].TM().Run(t.Context(), opts, func(ctx context.Context) error {
 		x = xid.FromContext(ctx)
 		for _, c := range services[1:] {
@@ -133,12 +134,14 @@ func TestHistoryNamesTimeoutsOperatorsAndRestores(t *testing.T) {
 	h := &hanging{T: t, server: startServerProcess(t, t.TempDir())}
 	c := h.server.client("db")
 	eventuallyPrints(t, "timeout: it was not committed within 1ms", "tx", "show", c.begin(time.Millisecond), "--server", h.server.address)
-	undecided, unwanted := c.begin(time.Hour), c.begin(time.Hour)
+	undecided := c.begin(time.Hour)
+	unwanted := c.begin(time.Hour)
 	eventuallyPrints(t, "Begin", "tx", "show", unwanted, "--server", h.server.address)
 	h.run("tx", "rollback", unwanted, "--reason", "a duplicate")
 	require.Contains(t, h.run("tx", "history"), "rolled back by an operator: a duplicate")
 
-	file, dir := filepath.Join(t.TempDir(), "backup"), t.TempDir()
+	file := filepath.Join(t.TempDir(), "backup")
+	dir := t.TempDir()
 	h.run("store", "backup", file)
 	_, err := storeCommand(t, "restore", file, dir)
 	require.NoError(t, err)

@@ -156,7 +156,8 @@ func in(at time.Time) string {
 func printBranch(out io.Writer, b *operator.Branch, reason string) {
 	fmt.Fprintf(out, "\nbranch %d\t%s, %s\n", b.ID, display.Escape(b.Type), display.Escape(b.Status))
 	fmt.Fprintf(out, "  resource\t%s\n", display.Escape(b.Resource))
-	service, connected := b.Client, "no service is connected that can commit or roll it back"
+	service := b.Client
+	connected := "no service is connected that can commit or roll it back"
 	switch {
 	case protocol.IsHTTPClient(b.Client):
 		connected = "the server calls its URLs"

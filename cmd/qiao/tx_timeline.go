@@ -38,7 +38,9 @@ func printTimeline(out io.Writer, d *operator.Details) {
 }
 
 func printEvent(out io.Writer, e *operator.Event) {
-	at, attempts, what := "unknown", "-", strings.TrimSpace(e.Type+" "+e.Resource)
+	at := "unknown"
+	attempts := "-"
+	what := strings.TrimSpace(e.Type + " " + e.Resource)
 	if !e.At.IsZero() {
 		at = e.At.Local().Format("2006-01-02 15:04:05.000-07:00")
 	}

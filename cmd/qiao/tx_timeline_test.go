@@ -132,7 +132,8 @@ func TestATimelineSurvivesTheLeaderAndNeedsNone(t *testing.T) {
 	leader, others := c.leader()
 	x, _ := halfCancelled(t, c.all[leader])
 	c.all[leader].kill()
-	h, other := &hanging{T: t, server: c.all[others[0]]}, c.all[others[1]]
+	h := &hanging{T: t, server: c.all[others[0]]}
+	other := c.all[others[1]]
 	eventuallyPrints(t, "RollbackRetrying", "tx", "show", x, "--server", other.address)
 	shop, err := client.Open(t.Context(), client.Config{Addresses: []string{other.address}, ApplicationID: "shop"})
 	require.NoError(t, err)

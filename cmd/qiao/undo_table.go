@@ -95,7 +95,8 @@ undo table; see qiao undo-table.`,
   qiao outbox-table --driver pgx --print     # print the SQL, for a migration tool`,
 		PreRun: func(*cobra.Command, []string) {
 			if delayed {
-				f.script, f.create = outbox.DelayedDDL, outbox.CreateDelayedTables
+				f.script = outbox.DelayedDDL
+				f.create = outbox.CreateDelayedTables
 			}
 		},
 	})

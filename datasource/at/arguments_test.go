@@ -118,7 +118,8 @@ func TestArgumentsMeanWhatTheyDoOnTheBareDriver(t *testing.T) {
 				for i, session := range sessions {
 					e.run("SET " + session)
 					e.exec(t.Context(), "SET "+session)
-					uses, args := textUses, textArguments
+					uses := textUses
+					args := textArguments
 					if i < 2 {
 						uses, args = slices.Concat(uses, otherUses), slices.Concat(args, otherArguments)
 					}

@@ -82,7 +82,8 @@ func (c *innerConn) Unpark(ctx context.Context, xid string) error {
 		_, p = p.close(), nil
 	}
 	if p == nil {
-		if p, err = c.dial(ctx); err != nil {
+		p, err = c.dial(ctx)
+		if err != nil {
 			c.res.conns.put(nil)
 			return err
 		}

@@ -127,7 +127,8 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (_ driver.Stmt,
 		return nil, err
 	}
 	s := &stmt{conn: c, query: query}
-	if s.parsed, err = c.exec.Prepare(ctx, query); c.revive(ctx, err, c.inner.statements) {
+	s.parsed, err = c.exec.Prepare(ctx, query)
+	if c.revive(ctx, err, c.inner.statements) {
 		s.parsed, err = c.exec.Prepare(ctx, query)
 	}
 	if err != nil {

@@ -44,9 +44,16 @@ func newCoordinator(t testing.TB) *coordinator {
 func (c *coordinator) forget() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.locks, c.branches, c.keys = map[string]string{}, map[string][]rm.Branch{}, map[int64]string{}
-	c.reports, c.asked, c.failFast, c.nextID = nil, nil, false, 0
-	c.registering, c.registered, c.checking = nil, nil, nil
+	c.locks = map[string]string{}
+	c.branches = map[string][]rm.Branch{}
+	c.keys = map[int64]string{}
+	c.reports = nil
+	c.asked = nil
+	c.failFast = false
+	c.nextID = 0
+	c.registering = nil
+	c.registered = nil
+	c.checking = nil
 }
 
 func (c *coordinator) RegisterResource(_ context.Context, r rm.Resource) error {

@@ -149,7 +149,8 @@ func TestRoundTrips(t *testing.T) {
 			var wires sync.Map // by database
 			s.dsn = func(c *mysql.Config) {
 				w := new(wire)
-				c.InterpolateParams, c.DialFunc = interpolate, w.dial
+				c.InterpolateParams = interpolate
+				c.DialFunc = w.dial
 				wires.Store(c.DBName, w)
 			}
 			onMySQL(t, s, costTable(schema.MySQL), func(t *testing.T, e *env) {
@@ -188,7 +189,8 @@ func BenchmarkCost(b *testing.B) {
 			cfg, err := mysql.ParseDSN(testenv.MariaDB(b))
 			require.NoError(b, err)
 			var w wire
-			cfg.InterpolateParams, cfg.DialFunc = interpolate, w.dial
+			cfg.InterpolateParams = interpolate
+			cfg.DialFunc = w.dial
 			plain, err := mysql.NewConnector(cfg)
 			require.NoError(b, err)
 			connector, err := at.NewMySQL(cfg)

@@ -88,7 +88,8 @@ func (c *groupedConn) ExecContext(ctx context.Context, query string, args []driv
 		c.group.waited.Store(true)
 	}
 	if before, _, found := strings.Cut(query, "group_replication_consistency = "); found { // which the server does not know
-		c.waits, query = true, strings.TrimSuffix(before, ", ")
+		c.waits = true
+		query = strings.TrimSuffix(before, ", ")
 		if query == "SET " {
 			query = "DO 1"
 		}

@@ -25,7 +25,8 @@ func (e *env) countedUser(privileges string) (driver.Connector, *wire) {
 	if e.dialect == schema.PostgreSQL {
 		cfg, err := pgx.ParseConfig(e.dsn)
 		require.NoError(e.t, err)
-		cfg.DialFunc, cfg.Password = dial, "secret"
+		cfg.DialFunc = dial
+		cfg.Password = "secret"
 		cfg.User = e.createUser("ALTER ROLE USER LOGIN PASSWORD 'secret'",
 			"GRANT "+privileges+" ON ALL TABLES IN SCHEMA public TO USER", "GRANT USAGE ON ALL SEQUENCES IN SCHEMA public TO USER")
 		return stdlib.GetConnector(*cfg), w
@@ -47,7 +48,8 @@ func TestRoundTripsOfTheFirstTransaction(t *testing.T) {
 		`CREATE TABLE reviews (id INT PRIMARY KEY, goods INT, orders INT,
 			FOREIGN KEY (goods) REFERENCES goods (id) ON DELETE SET NULL, FOREIGN KEY (orders) REFERENCES orders (id) ON DELETE CASCADE)`,
 	}, func(t *testing.T, e *env) {
-		arg, serial := map[schema.Dialect]string{schema.MySQL: "?", schema.PostgreSQL: "$1"}[e.dialect], 0
+		arg := map[schema.Dialect]string{schema.MySQL: "?", schema.PostgreSQL: "$1"}[e.dialect]
+		serial := 0
 		for _, privileges := range []string{"ALL", "SELECT, INSERT, UPDATE, DELETE"} {
 			connector, w := e.countedUser(privileges)
 			for _, statement := range []string{"UPDATE goods SET n = " + arg + " WHERE id = 1", "INSERT INTO orders VALUES (" + arg + ", 1)"} {

@@ -155,7 +155,8 @@ func TestForeignKeysThatChangePrimaryKeys(t *testing.T) {
 	s := settings{config: hurried.config, dsnSuffix: "&_pragma=foreign_keys(1)"}
 	onEachDatabase(t, s, ddl, func(t *testing.T, e *env) {
 		e.run("CREATE VIEW shown AS SELECT id, code FROM parent")
-		change, upsert := "UPDATE parent SET code = 'b' WHERE id = 1", "INSERT INTO parent VALUES (1, 'b') ON CONFLICT (id) DO UPDATE SET code = 'b'"
+		change := "UPDATE parent SET code = 'b' WHERE id = 1"
+		upsert := "INSERT INTO parent VALUES (1, 'b') ON CONFLICT (id) DO UPDATE SET code = 'b'"
 		if _, err := e.plain.Exec(change); wrap.MySQLNumber(err) == 1452 {
 			return // MySQL 9.6.0 does not follow such keys
 		}

@@ -155,7 +155,8 @@ func TestAStatementThatAlsoChangesATableWithAKeyNeedsGlobalLocks(t *testing.T) {
 
 func TestScopesOfLocalTransactions(t *testing.T) {
 	e := onSQLite(t, hurried, stock...)
-	respecting, ignoring := at.WithGlobalLocks(t.Context()), at.WithoutGlobalLocks(t.Context())
+	respecting := at.WithGlobalLocks(t.Context())
+	ignoring := at.WithoutGlobalLocks(t.Context())
 	global, x := e.global()
 
 	tx, err := e.db.BeginTx(t.Context(), nil)

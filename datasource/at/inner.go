@@ -39,7 +39,8 @@ var _ exec.Driver = (*innerConn)(nil)
 func values(args []driver.NamedValue) []any {
 	plain := make([]any, len(args))
 	for i, arg := range args {
-		if plain[i] = arg.Value; arg.Name != "" {
+		plain[i] = arg.Value
+		if arg.Name != "" {
 			plain[i] = sql.Named(arg.Name, arg.Value)
 		}
 	}
@@ -51,7 +52,8 @@ func namedValues(args []any) []driver.NamedValue {
 	for i, arg := range args {
 		named[i] = driver.NamedValue{Ordinal: i + 1, Value: arg}
 		if n, ok := arg.(sql.NamedArg); ok {
-			named[i].Name, named[i].Value = n.Name, n.Value
+			named[i].Name = n.Name
+			named[i].Value = n.Value
 		}
 	}
 	return named
@@ -119,7 +121,8 @@ func (c *innerConn) Run(ctx context.Context, cmd exec.Command) (result exec.Resu
 		rows = &boundedRows{&wrap.OwnedRows{Rows: rows}, cmd.MaxRows}
 	}
 	var buffered bufferedRows
-	if buffered.KeptRows, result.Extra, err = wrap.Keep(rows, cmd.Extra); err == nil && len(buffered.Columns())+cmd.Extra > 0 {
+	buffered.KeptRows, result.Extra, err = wrap.Keep(rows, cmd.Extra)
+	if err == nil && len(buffered.Columns())+cmd.Extra > 0 {
 		result.Rows = buffered
 	}
 	return result, err

@@ -181,7 +181,8 @@ func TestRowsWithoutAKeyAreComparedExactly(t *testing.T) {
 	}
 	onEachServer(t, settings{}, nil, func(t *testing.T, e *env) {
 		for i, declared := range slices.Sorted(maps.Keys(columns[e.dialect])) {
-			table, values := fmt.Sprint("t", i), columns[e.dialect][declared]
+			table := fmt.Sprint("t", i)
+			values := columns[e.dialect][declared]
 			e.run("CREATE TABLE " + table + " (v " + declared + ")")
 			all := "INSERT INTO " + table + " VALUES (" + strings.Join(values, "), (") + ")"
 			e.undone(table, all)

@@ -205,7 +205,8 @@ func TestCancellation(t *testing.T) {
 			assert.Equal(t, before, e.dump(allStock))
 			assert.Equal(t, "0", e.undoRows())
 
-			e.tc.registering, e.tc.registered = nil, nil
+			e.tc.registering = nil
+			e.tc.registered = nil
 			e.tc.release("other")
 			again, y := e.global()
 			e.tc.release(x)

@@ -31,7 +31,9 @@ func TestRoundTripsWithEachKindOfArgument(t *testing.T) {
 		}
 	}
 	check := func(t *testing.T, e *env, w *wire) {
-		note, token, now := "it's \"?\"; 订单\\😀", []byte("\xff\\\x00'"), time.Now()
+		note := "it's \"?\"; 订单\\😀"
+		token := []byte("\xff\\\x00'")
+		now := time.Now()
 		for statement, args := range map[string][]any{
 			"UPDATE buyer SET balance = balance - ?, seen = ? WHERE id = ? AND balance >= ?": {"0.10", now, 1, 0.1},
 			"UPDATE sale SET note = ?, paid = ?, token = ? WHERE id IN (?, ?);":              {note, true, token, -1, -2},
@@ -76,7 +78,9 @@ func TestRoundTripsWithEachKindOfArgument(t *testing.T) {
 			var wires sync.Map // by database
 			onMySQL(t, settings{dsn: func(c *mysql.Config) {
 				w := new(wire)
-				c.InterpolateParams, c.ParseTime, c.DialFunc = interpolate, interpolate, w.dial
+				c.InterpolateParams = interpolate
+				c.ParseTime = interpolate
+				c.DialFunc = w.dial
 				wires.Store(c.DBName, w)
 			}}, ddl("INT AUTO_INCREMENT", "BLOB", "DATETIME(6)"), func(t *testing.T, e *env) {
 				w, _ := wires.Load(strings.TrimSpace(e.dump("SELECT DATABASE()")))

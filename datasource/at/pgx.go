@@ -44,7 +44,8 @@ options:
 		}
 	}
 	if rewriter != nil {
-		if r.SQL, r.Args, err = rewriter.RewriteQuery(ctx, c.pgx, r.SQL, r.Args); err != nil {
+		r.SQL, r.Args, err = rewriter.RewriteQuery(ctx, c.pgx, r.SQL, r.Args)
+		if err != nil {
 			return fmt.Errorf("rewrite query failed: %w", err)
 		}
 	}

@@ -61,7 +61,8 @@ func (*exhaustible) CountsFound() bool { return false }
 
 func TestAnUpsertProvesItsNewRowsWithoutASecondConnection(t *testing.T) {
 	onMySQL(t, settings{wrap: exhaustibleServer}, stock, func(t *testing.T, e *env) {
-		before, due := e.dump(allStock), make(chan struct{}, 1)
+		before := e.dump(allStock)
+		due := make(chan struct{}, 1)
 		f := e.inner.(*exhaustible).faulty
 		f.executing = func(query string) {
 			if strings.Contains(query, " stock ") && len(due) > 0 { // AT quotes the name

@@ -103,7 +103,8 @@ func (p *connPool) get(ctx context.Context, xid string, holdsRows bool) (*physic
 		}
 		return found, nil
 	}
-	turn, queue := make(chan *physical, 1), &p.others
+	turn := make(chan *physical, 1)
+	queue := &p.others
 	if holdsRows {
 		queue = &p.urgent
 	}
@@ -163,7 +164,8 @@ func (p *connPool) put(c *physical) {
 			return
 		}
 	}
-	if p.inUse--; c != nil {
+	p.inUse--
+	if c != nil {
 		p.idle = append(p.idle, c)
 	}
 }

@@ -47,7 +47,8 @@ func (c *pooled) Read(p []byte) (int, error) {
 	c.told = true
 	ready := []byte{'Z', 0, 0, 0, 5, 'I'}
 	for answers := bytes.Clone(p[:n]); !bytes.HasSuffix(answers, ready); answers = append(answers, p[:n]...) {
-		if n, err = c.Conn.Read(p); err != nil {
+		n, err = c.Conn.Read(p)
+		if err != nil {
 			return 0, err
 		}
 	}

@@ -134,7 +134,8 @@ func (r *Resource) open(ctx context.Context) error {
 
 // prepare does the part of open that needs the database.
 func (r *Resource) prepare(ctx context.Context) (err error) {
-	s, cfg := r.source, r.cfg
+	s := r.source
+	cfg := r.cfg
 	if err := r.probe(ctx); err != nil {
 		return err
 	}
@@ -146,16 +147,18 @@ func (r *Resource) prepare(ctx context.Context) (err error) {
 	}
 	if cfg.MaxConns > 0 {
 		s.Watch.MaxConns, r.conns = cfg.MaxConns, &connPool{limit: cfg.MaxConns}
-		if r.sample, err = r.budget.Displacing(r.connector).Connect(ctx); err != nil {
+		r.sample, err = r.budget.Displacing(r.connector).Connect(ctx)
+		if err != nil {
 			return err
 		}
 		_ = r.sample.Close()
 	}
-	if s.UndoLog, err = undolog.Open(ctx, r.pool, s.Dialect, undolog.Options{
+	s.UndoLog, err = undolog.Open(ctx, r.pool, s.Dialect, undolog.Options{
 		Zone: cfg.JavaZone, JavaPackage: cfg.JavaPackage, Compressor: cfg.UndoCompressor, Threshold: cfg.UndoThreshold,
 		KeepRecords: (capability.Safeguards(cfg.Coordinator) &^ cfg.Without).Has(preset.KeptUndoRecords),
 		Warnings:    s.Warnings.With("resource", protocol.HideCredentials(r.ID())),
-	}); err != nil {
+	})
+	if err != nil {
 		return err
 	}
 	// Check the privileges once now, so that the first callers do not each have to. The error is ignored, because the
@@ -190,7 +193,8 @@ func (r *Resource) probe(ctx context.Context) error {
 			return nil
 		}
 		err = s.Raw(func(conn any) error { return pipeline.Check(ctx, conn) })
-		if r.source.Pipelining = err == nil; err != nil {
+		r.source.Pipelining = err == nil
+		if err != nil {
 			s.Discard() // The connection may still be inside of the transaction that the test query began.
 			r.cfg.Log.Warn("a query of two statements failed, as it does behind some proxies; AT sends its statements one at a time",
 				"resource", protocol.HideCredentials(r.ID()), "err", err)
@@ -242,7 +246,8 @@ func (r *Resource) connect(ctx context.Context) (_ *conn, err error) {
 	}
 	r.source.Watch.Open.Add(1)
 	if r.conns == nil {
-		if inner.physical, err = inner.dial(ctx); err != nil {
+		inner.physical, err = inner.dial(ctx)
+		if err != nil {
 			r.source.Watch.Open.Add(-1)
 			return nil, err
 		}

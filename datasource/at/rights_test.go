@@ -41,10 +41,12 @@ func (e *env) createUser(grants ...string) string {
 	e.t.Helper()
 	user := "u" + strings.ToLower(rand.Text()[:12])
 	name := "'" + user + "'@'%'"
-	create, drop := "CREATE USER "+name+" IDENTIFIED BY 'secret'", "DROP USER "+name
+	create := "CREATE USER " + name + " IDENTIFIED BY 'secret'"
+	drop := "DROP USER " + name
 	if e.dialect == schema.PostgreSQL {
 		name = user
-		create, drop = "CREATE ROLE "+name, "DROP OWNED BY "+name+"; DROP ROLE "+name
+		create = "CREATE ROLE " + name
+		drop = "DROP OWNED BY " + name + "; DROP ROLE " + name
 	}
 	e.run(create)
 	e.t.Cleanup(func() { e.run(drop) })
@@ -57,7 +59,9 @@ func (e *env) createUser(grants ...string) string {
 // login returns the settings with which a user of createUser connects to MySQL.
 func (e *env) login(user string) *mysql.Config {
 	cfg := mysql.NewConfig()
-	cfg.User, cfg.Passwd, cfg.Net = user, "secret", "tcp"
+	cfg.User = user
+	cfg.Passwd = "secret"
+	cfg.Net = "tcp"
 	cfg.Addr = "127.0.0.1:" + strings.TrimSpace(e.dump("SELECT @@port"))
 	cfg.DBName = strings.TrimSpace(e.dump("SELECT DATABASE()"))
 	return cfg

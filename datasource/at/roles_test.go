@@ -31,7 +31,8 @@ type tenancy struct {
 func newTenancy(t *testing.T) *tenancy {
 	e := onPostgres(t, settings{})
 	const grant = "ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO USER"
-	ann, bob := e.createUser(grant), e.createUser(grant)
+	ann := e.createUser(grant)
+	bob := e.createUser(grant)
 	login := e.createUser(grant, "ALTER ROLE USER LOGIN NOINHERIT PASSWORD 'secret'", "GRANT "+ann+", "+bob+" TO USER",
 		"GRANT ALL ON undo_log TO USER", "GRANT USAGE ON ALL SEQUENCES IN SCHEMA public TO USER")
 	cfg, err := pgx.ParseConfig(e.dsn)
@@ -114,7 +115,8 @@ func TestRollbackHasTheSessionOfEachStatement(t *testing.T) {
 			if c.earlier != "" {
 				y.exec(t.Context(), y.names.Replace(c.earlier))
 			}
-			if y.hook = c.hook; c.hook != "" {
+			y.hook = c.hook
+			if c.hook != "" {
 				ctx = context.WithValue(ctx, y, true)
 			}
 			require.NoError(t, y.transact(ctx, y.split(c.script)...))

@@ -37,7 +37,8 @@ func (e *env) updateInOrder(ids ...int) rm.Branch {
 // A rollback that waits for the last row of its branch has the first one, as any writer would.
 func TestARollbackLocksRowsInTheOrderOfPhaseOne(t *testing.T) {
 	parts := partsOnEach(settings{}, stock, func(t *testing.T, e *env) {
-		before, branch := e.dump(allStock), e.updateInOrder(2, 1)
+		before := e.dump(allStock)
+		branch := e.updateInOrder(2, 1)
 		writer, err := e.plain.Begin()
 		require.NoError(t, err)
 		defer writer.Rollback()

@@ -127,9 +127,11 @@ func TestRollbackAfterAMigration(t *testing.T) {
 }
 
 func (c migrationCase) check(t *testing.T, e *env, table string) {
-	retype, action := "ALTER TABLE acct MODIFY $1", "BEGIN UPDATE tally SET n = n + 1; END"
+	retype := "ALTER TABLE acct MODIFY $1"
+	action := "BEGIN UPDATE tally SET n = n + 1; END"
 	if e.dialect == schema.PostgreSQL {
-		retype, action = "ALTER TABLE acct ALTER $1 TYPE", "EXECUTE FUNCTION counts()"
+		retype = "ALTER TABLE acct ALTER $1 TYPE"
+		action = "EXECUTE FUNCTION counts()"
 	}
 	run := func(script string) {
 		for s := range strings.SplitSeq(script, "; ") {
@@ -163,7 +165,8 @@ func (c migrationCase) check(t *testing.T, e *env, table string) {
 
 // Phase one does not always search the other databases of a server for new foreign keys.
 func TestACascadeThatPhaseOneMayHaveMissed(t *testing.T) {
-	e, other := onMariaDB(t, settings{}, stock), onMariaDB(t, settings{}, nil)
+	e := onMariaDB(t, settings{}, stock)
+	other := onMariaDB(t, settings{}, nil)
 	ctx, x := e.global()
 	e.exec(ctx, "DELETE FROM stock WHERE id = 1")
 	other.run("CREATE TABLE line LIKE " + strings.TrimSpace(e.dump("SELECT DATABASE()")) + ".stock")

@@ -254,7 +254,8 @@ func (e *env) dump(query string, args ...any) string {
 	require.NoError(e.t, err)
 	var b strings.Builder
 	for rows.Next() {
-		row, into := make([]any, len(columns)), make([]any, len(columns))
+		row := make([]any, len(columns))
+		into := make([]any, len(columns))
 		for i := range row {
 			into[i] = &row[i]
 		}

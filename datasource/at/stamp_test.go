@@ -203,7 +203,8 @@ func TestDeletesFromStampedTables(t *testing.T) {
 // TRIGGER shows that there is one.
 func TestStampedColumnsThatTheUserMayNotWrite(t *testing.T) {
 	onStamped(t, settings{}, func(t *testing.T, e *env) {
-		undoLog, item := "GRANT SELECT, INSERT, UPDATE, DELETE ON undo_log TO USER", "GRANT SELECT, INSERT, DELETE, UPDATE (v) ON item TO USER"
+		undoLog := "GRANT SELECT, INSERT, UPDATE, DELETE ON undo_log TO USER"
+		item := "GRANT SELECT, INSERT, DELETE, UPDATE (v) ON item TO USER"
 		if e.dialect == schema.PostgreSQL {
 			undoLog += "; GRANT USAGE ON ALL SEQUENCES IN SCHEMA public TO USER"
 		} else {

@@ -46,7 +46,8 @@ func (s *stmt) bind(ctx context.Context) (err error) {
 	c := s.conn.inner
 	inner, cached := c.prepared.Take(s.cacheKey())
 	if !cached {
-		if inner, err = wrap.Prepare(ctx, c.conn, s.text()); err != nil {
+		inner, err = wrap.Prepare(ctx, c.conn, s.text())
+		if err != nil {
 			return err
 		}
 	}
@@ -126,7 +127,8 @@ func (s *stmt) attempt(ctx context.Context, scope exec.Scope, args []driver.Name
 	if s.parsed == nil || s.inner == nil {
 		// If inner is nil, the statement will be prepared under the session's current settings, so it must be parsed
 		// under them too.
-		if s.parsed, err = s.conn.exec.Parse(ctx, s.query); err != nil {
+		s.parsed, err = s.conn.exec.Parse(ctx, s.query)
+		if err != nil {
 			return exec.Result{}, err
 		}
 	}

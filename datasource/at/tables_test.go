@@ -32,7 +32,8 @@ func checkTables(t *testing.T, cases []onTable) {
 			if !c.isFor(server) {
 				continue
 			}
-			item, twin := fmt.Sprint("item", i), fmt.Sprint("twin", i)
+			item := fmt.Sprint("item", i)
+			twin := fmt.Sprint("twin", i)
 			for _, table := range []string{item, twin} {
 				e.run("CREATE TABLE " + table + " " + c.ddl)
 				if c.rows != "" {
@@ -90,7 +91,8 @@ func TestUpsertsOfTheRowZero(t *testing.T) {
 
 // ORMs write new rows beside those that exist, to save a list of both. The database may generate a part of the key only.
 func TestUpsertsWithAGeneratedPartOfTheKey(t *testing.T) {
-	key, rows := "(id INTEGER AUTO_INCREMENT, locale VARCHAR(9), n INTEGER, PRIMARY KEY (id, locale))", "(1, 'en', 1), (2, 'en', 2)"
+	key := "(id INTEGER AUTO_INCREMENT, locale VARCHAR(9), n INTEGER, PRIMARY KEY (id, locale))"
+	rows := "(1, 'en', 1), (2, 'en', 2)"
 	checkTables(t, []onTable{
 		{key, rows, everyday{"INSERT INTO item (locale, n, id) VALUES ('en', 7, 1), ('en', 8, DEFAULT), ('de', 9, DEFAULT) ON DUPLICATE KEY UPDATE id = id", nil, "MySQL MariaDB"}},
 		{key, rows, everyday{"INSERT INTO item (n, id, locale) VALUES (?, ?, ?), (?, ?, ?) ON DUPLICATE KEY UPDATE n = VALUES(n)", []any{7, nil, "de", 8, 2, "en"}, "MySQL MariaDB"}},
@@ -101,13 +103,16 @@ func TestUpsertsWithAGeneratedPartOfTheKey(t *testing.T) {
 // another key.
 func TestUpsertsThatWriteAKey(t *testing.T) {
 	onEachDatabase(t, settings{}, nil, func(t *testing.T, e *env) {
-		key, update := "VARCHAR(9) COLLATE utf8mb4_general_ci", " ON DUPLICATE KEY UPDATE k = VALUES(k), v = VALUES(v)"
+		key := "VARCHAR(9) COLLATE utf8mb4_general_ci"
+		update := " ON DUPLICATE KEY UPDATE k = VALUES(k), v = VALUES(v)"
 		switch e.dialect {
 		case schema.SQLite:
-			key, update = "TEXT COLLATE NOCASE", " ON CONFLICT (k) DO UPDATE SET k = excluded.k, v = excluded.v"
+			key = "TEXT COLLATE NOCASE"
+			update = " ON CONFLICT (k) DO UPDATE SET k = excluded.k, v = excluded.v"
 		case schema.PostgreSQL:
 			e.run("CREATE EXTENSION citext")
-			key, update = "citext", " ON CONFLICT (k) DO UPDATE SET k = excluded.k, v = excluded.v"
+			key = "citext"
+			update = " ON CONFLICT (k) DO UPDATE SET k = excluded.k, v = excluded.v"
 		}
 		e.run("CREATE TABLE t (k " + key + " PRIMARY KEY, v INTEGER UNIQUE)")
 		e.run("INSERT INTO t VALUES ('Ann', 1), ('Bob', 2)")

@@ -88,7 +88,8 @@ func checkTriggers(t *testing.T, e, service *env, hidden bool) {
 				require.NoError(t, failed)
 				_, failed = tx.Exec("UPDATE tally SET n = n + 5")
 				_, err = tx.Exec(c.statement)
-				if failed = errors.Join(failed, tx.Commit()); !hidden {
+				failed = errors.Join(failed, tx.Commit())
+				if !hidden {
 					require.NoError(t, failed, "%s: the transaction goes on", c.name)
 				}
 			} else {

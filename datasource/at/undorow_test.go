@@ -20,7 +20,8 @@ func noise(n int) string {
 	r := rand.New(rand.NewPCG(1, 2))
 	b := make([]byte, n)
 	for i := range b {
-		if b[i] = 'x'; i&128 == 0 {
+		b[i] = 'x'
+		if i&128 == 0 {
 			b[i] = `"\abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789`[r.IntN(64)]
 		}
 	}
@@ -105,7 +106,8 @@ func TestSettingsOfRecordsThatAreRefused(t *testing.T) {
 		"UndoThreshold is -1":             {UndoThreshold: -1},
 		`JavaPackage is "com.alibaba"`:    {JavaPackage: "com.alibaba"},
 	} {
-		c.Dialect, c.Coordinator = e.dialect, e.tc
+		c.Dialect = e.dialect
+		c.Coordinator = e.tc
 		_, err := at.Open(t.Context(), sqliteConnector{"unused"}, c)
 		require.ErrorContains(t, err, want)
 	}

@@ -21,7 +21,8 @@ func hotPaths() map[string]func() {
 	was, _ := FromRow(schema.MySQL, t, t.Columns, values)
 	is, _ := FromRow(schema.MySQL, t, t.Columns, values)
 	is[2].Value = int64(1)
-	before, after := Image{Rows: []Row{was}}, Image{Rows: []Row{is}}
+	before := Image{Rows: []Row{was}}
+	after := Image{Rows: []Row{is}}
 	return map[string]func(){
 		"Columns":    func() { Columns(t) },
 		"SelectList": func() { SelectList(schema.MySQL, "", t.Columns) },

@@ -45,7 +45,8 @@ func (l *Locks) Add(t *schema.Table, img Image) error {
 	}
 	keys := make([]string, 0, 4)
 	for _, row := range img.Rows {
-		if keys, err = l.appendKeys(keys, t, row); err != nil {
+		keys, err = l.appendKeys(keys, t, row)
+		if err != nil {
 			return err
 		}
 		if t.KeyIndex != "" {
@@ -210,7 +211,8 @@ func (l *Locks) String() string {
 		text = append(text, t.name...)
 		separator := byte(':')
 		for _, key := range t.keys {
-			text, separator = append(append(text, separator), key...), ','
+			text = append(append(text, separator), key...)
+			separator = ','
 		}
 	}
 	return string(text)
@@ -231,7 +233,8 @@ func (l *Locks) appendKeys(keys []string, t *schema.Table, row Row) ([]string, e
 		return nil, err
 	}
 	key = javaOrder(key)
-	exact, folded := make([]string, len(key)), make([]string, len(key))
+	exact := make([]string, len(key))
+	folded := make([]string, len(key))
 	for i, f := range key {
 		c, _ := t.Column(f.Name)
 		value := asJavaLocks(c, f.Value)

@@ -135,7 +135,8 @@ func (m mysqlDatabase) whereListed(t *schema.Table, keys [][]any) (string, []any
 }
 
 func (m mysqlDatabase) whereExactly(c schema.Column, v any, _ int) (string, []any) {
-	name, arg := schema.MySQL.Quote(c.Name), m.keyArg(c, v)
+	name := schema.MySQL.Quote(c.Name)
+	arg := m.keyArg(c, v)
 	projected := strings.Join(m.projection(c), name)
 	switch base := baseType(c.DatabaseType); base {
 	case "float", "double": // without +0e0, a column with a scale is compared with a tolerance

@@ -112,7 +112,8 @@ func (postgresDatabase) asStored(c schema.Column, v any, n int) (string, any) {
 // whereExactly compares the values as text. Some types have no equality operator, and others treat different values as
 // equal, such as 1.0 and 1.00, or one day and 24 hours.
 func (p postgresDatabase) whereExactly(c schema.Column, v any, n int) (string, []any) {
-	name, place := schema.PostgreSQL.Quote(c.Name), p.placeholder(c, n)
+	name := schema.PostgreSQL.Quote(c.Name)
+	place := p.placeholder(c, n)
 	where := "(" + postgresSelect(c, name) + `) COLLATE "C" = (` + postgresSelect(c, place) + ")"
 	switch c.DatabaseType {
 	case "int2", "int4", "int8", "uuid", "bool", "date", "timestamp", "timestamptz":

@@ -14,7 +14,8 @@ import (
 // first is the number of the first placeholder. The callback value supplies each cell. Use Member to refer to a column
 // of the result.
 func RowSet(columns []schema.Column, rows, first int, value func(row, column int) any) (from string, args []any) {
-	arrays, names := make([]string, len(columns)), make([]string, len(columns))
+	arrays := make([]string, len(columns))
+	names := make([]string, len(columns))
 	for i, c := range columns {
 		var b strings.Builder
 		for row := range rows {
@@ -54,7 +55,9 @@ func writeElement(b *strings.Builder, v any) {
 }
 
 func (postgresDatabase) whereMany(_ string, t *schema.Table, keys [][]any, first int) (string, []any) {
-	columns, names, members := make([]schema.Column, len(t.PrimaryKey)), make([]string, len(t.PrimaryKey)), make([]string, len(t.PrimaryKey))
+	columns := make([]schema.Column, len(t.PrimaryKey))
+	names := make([]string, len(t.PrimaryKey))
+	members := make([]string, len(t.PrimaryKey))
 	for i, name := range t.PrimaryKey {
 		columns[i], _ = t.Column(name)
 		names[i], members[i] = schema.PostgreSQL.Quote(name), Member(columns[i], i)

@@ -58,7 +58,8 @@ func appendQuoted(b []byte, d schema.Dialect, name string) []byte {
 	quote := databases[d].quote()
 	b = append(b, quote)
 	for _, c := range []byte(name) {
-		if b = append(b, c); c == quote {
+		b = append(b, c)
+		if c == quote {
 			b = append(b, c)
 		}
 	}
@@ -165,7 +166,8 @@ func WhereRow(d schema.Dialect, t *schema.Table, row Row, first int) (where stri
 	conditions := make([]string, len(row))
 	for i, f := range row {
 		c, _ := t.Column(f.Name)
-		if conditions[i] = d.Quote(c.Name) + " IS NULL"; f.Value != nil {
+		conditions[i] = d.Quote(c.Name) + " IS NULL"
+		if f.Value != nil {
 			condition, more := databases[d].whereExactly(c, f.Value, first+len(args))
 			conditions[i], args = condition, append(args, more...)
 		}

@@ -39,7 +39,8 @@ func Split(t *schema.Table, img, other Image) (shared, own Image, err error) {
 
 // Altered returns the before and after images of a change, reduced to the rows that differ between them.
 func Altered(t *schema.Table, before, after Image) (was, is Image, err error) {
-	if before, err = Matching(t, before, after); err != nil {
+	before, err = Matching(t, before, after)
+	if err != nil {
 		return was, is, err
 	}
 	was.Table, is.Table = before.Table, after.Table

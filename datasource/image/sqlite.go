@@ -42,7 +42,8 @@ func (sqliteDatabase) whereMany(qualifier string, t *schema.Table, keys [][]any,
 
 // whereExactly compares in binary, and also with the column's own collation so that SQLite can use an index.
 func (sqliteDatabase) whereExactly(c schema.Column, v any, _ int) (string, []any) {
-	name, arg := schema.SQLite.Quote(c.Name), driverValue(c, v)
+	name := schema.SQLite.Quote(c.Name)
+	arg := driverValue(c, v)
 	where := name + " = ? AND " + name + " = ? COLLATE BINARY"
 	if IsBinary(c) || c.DatabaseType == "any" { // only a column without an affinity can hold both 1 and 1.0
 		return "(" + where + " AND typeof(" + name + ") = typeof(?))", []any{arg, arg, arg}

@@ -21,7 +21,8 @@ const (
 // the database.
 func Story(t *schema.Table, before, after, found Image) ([]string, error) {
 	var images [3]map[string]Row
-	names, order := make(map[string]string), []string(nil)
+	names := make(map[string]string)
+	order := []string(nil)
 	for i, img := range []Image{before, after, found} {
 		images[i] = make(map[string]Row, len(img.Rows))
 		for _, row := range img.Rows {
@@ -40,7 +41,9 @@ func Story(t *schema.Table, before, after, found Image) ([]string, error) {
 	var lines []string
 	size := 0
 	for _, id := range order {
-		was, left, is := images[0][id], images[1][id], images[2][id]
+		was := images[0][id]
+		left := images[1][id]
+		is := images[2][id]
 		if sameRow(t, left, is) {
 			continue
 		}

@@ -36,7 +36,8 @@ func (l *Locks) AddUnique(t *schema.Table, before, after Image) error {
 		return err
 	}
 	if len(before.Rows) > 0 && len(after.Rows) > 0 {
-		if after, err = Matching(t, after, before); err != nil {
+		after, err = Matching(t, after, before)
+		if err != nil {
 			return err
 		}
 	}
@@ -49,7 +50,8 @@ func (l *Locks) AddUnique(t *schema.Table, before, after Image) error {
 			is = after.Rows[i]
 		}
 		for _, key := range unique {
-			old, now := uniqueKey(t, key, was), uniqueKey(t, key, is)
+			old := uniqueKey(t, key, was)
+			now := uniqueKey(t, key, is)
 			if old == now && !entersOrLeaves(t, key, was, is) {
 				continue
 			}

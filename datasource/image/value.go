@@ -209,13 +209,15 @@ const maxExponent = 400
 // plainDecimal formats a decimal number without an exponent, superfluous zeros, or a sign on zero. It returns s
 // unchanged if s is not a decimal number.
 func plainDecimal(s string) string {
-	mantissa, exponent := s, 0
+	mantissa := s
+	exponent := 0
 	if i := strings.IndexAny(s, "eE"); i >= 0 {
 		n, err := strconv.Atoi(s[i+1:])
 		if err != nil || n < -maxExponent || n > maxExponent {
 			return s
 		}
-		mantissa, exponent = s[:i], n
+		mantissa = s[:i]
+		exponent = n
 	}
 	sign := ""
 	switch {
@@ -231,7 +233,8 @@ func plainDecimal(s string) string {
 	}
 	point := len(whole) + exponent
 	if point < 0 {
-		digits, point = strings.Repeat("0", -point)+digits, 0
+		digits = strings.Repeat("0", -point) + digits
+		point = 0
 	}
 	if point > len(digits) {
 		digits += strings.Repeat("0", point-len(digits))

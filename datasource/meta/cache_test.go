@@ -67,7 +67,8 @@ func (c *catalogue) readsOf(table string) int {
 // A DELETE has to know foreign keys that are new.
 func TestCacheReadsAgainForADelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cache, source := meta.New(schema.SQLite), &catalogue{}
+		cache := meta.New(schema.SQLite)
+		source := &catalogue{}
 		for _, reads := range []int{1, 1, 2} {
 			_, err := cache.RecentIn(t.Context(), source, "", "", "t")
 			require.NoError(t, err)
@@ -83,7 +84,8 @@ func TestCacheReadsAgainForADelete(t *testing.T) {
 // On a server with thousands of tables it may take a second to read a schema.
 func TestASlowCatalogueIsReadSeldom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cache, source := meta.New(schema.SQLite), &catalogue{before: func(context.Context) error { time.Sleep(50 * time.Millisecond); return nil }}
+		cache := meta.New(schema.SQLite)
+		source := &catalogue{before: func(context.Context) error { time.Sleep(50 * time.Millisecond); return nil }}
 		for _, reads := range []int{1, 1, 2} {
 			_, err := cache.RecentIn(t.Context(), source, "", "", "t")
 			require.NoError(t, err)
@@ -96,7 +98,8 @@ func TestASlowCatalogueIsReadSeldom(t *testing.T) {
 // A program gives each statement half a second, and the catalogue takes a whole one.
 func TestASlowCatalogueAndHastyCallers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cache, source := meta.New(schema.SQLite), &catalogue{before: func(ctx context.Context) error {
+		cache := meta.New(schema.SQLite)
+		source := &catalogue{before: func(ctx context.Context) error {
 			select {
 			case <-time.After(time.Second):
 				return nil
@@ -117,7 +120,8 @@ func TestASlowCatalogueAndHastyCallers(t *testing.T) {
 // A DELETE whose connection breaks while it reads the schema again does not take away what others know.
 func TestAFailedReadForgetsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cache, source := meta.New(schema.SQLite), &catalogue{}
+		cache := meta.New(schema.SQLite)
+		source := &catalogue{}
 		known, err := cache.Table(t.Context(), source, "", "t")
 		require.NoError(t, err)
 		time.Sleep(time.Minute)
@@ -133,7 +137,8 @@ func TestAFailedReadForgetsNothing(t *testing.T) {
 // A migration waits for a transaction that uses the table, and whoever reads the schema then waits for the migration.
 func TestATransactionDoesNotWaitForWhoWaitsForIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cache, ended := meta.New(schema.SQLite), make(chan struct{})
+		cache := meta.New(schema.SQLite)
+		ended := make(chan struct{})
 		behind := &catalogue{before: func(context.Context) error { <-ended; return nil }}
 		go func() { _, _ = cache.Table(t.Context(), behind, "", "t") }()
 		synctest.Wait()
@@ -148,7 +153,8 @@ func TestATransactionDoesNotWaitForWhoWaitsForIt(t *testing.T) {
 // Other statements go on with the schema that they know while a DELETE reads it again.
 func TestNobodyElseWaitsForADelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cache, source := meta.New(schema.SQLite), &catalogue{}
+		cache := meta.New(schema.SQLite)
+		source := &catalogue{}
 		known, err := cache.Table(t.Context(), source, "", "t")
 		require.NoError(t, err)
 		time.Sleep(time.Minute)
@@ -177,7 +183,8 @@ func TestNobodyElseWaitsForADelete(t *testing.T) {
 
 func TestCacheReadsAgainAfterItsTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cache, source := meta.New(schema.SQLite), &catalogue{}
+		cache := meta.New(schema.SQLite)
+		source := &catalogue{}
 		get := func() {
 			_, err := cache.Table(t.Context(), source, "", "t")
 			require.NoError(t, err)
@@ -200,7 +207,8 @@ func TestCacheReadsAgainAfterItsTime(t *testing.T) {
 
 func TestConcurrentMissesReadOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cache, gate := meta.New(schema.SQLite), make(chan struct{})
+		cache := meta.New(schema.SQLite)
+		gate := make(chan struct{})
 		source := &catalogue{before: func(context.Context) error { <-gate; return nil }}
 		var group sync.WaitGroup
 		tables := make([]*schema.Table, 8)
@@ -225,7 +233,8 @@ func TestConcurrentMissesReadOnce(t *testing.T) {
 // it is not kept, so a table created now is found.
 func TestConcurrentMissesOfNoTable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cache, gate := meta.New(schema.SQLite), make(chan struct{})
+		cache := meta.New(schema.SQLite)
+		gate := make(chan struct{})
 		source := &catalogue{before: func(context.Context) error { <-gate; return nil }}
 		var group sync.WaitGroup
 		for range 8 {
@@ -248,7 +257,8 @@ func TestConcurrentMissesOfNoTable(t *testing.T) {
 // it when it fails.
 func TestFailureOfAnInvalidatedRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cache, gate := meta.New(schema.SQLite), make(chan struct{})
+		cache := meta.New(schema.SQLite)
+		gate := make(chan struct{})
 		failing := &catalogue{before: func(context.Context) error { <-gate; return errors.New("connection lost") }}
 		healthy := &catalogue{}
 		var group sync.WaitGroup
@@ -276,7 +286,8 @@ func TestWaitersOutliveAFailedReader(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				cache, gate := meta.New(schema.SQLite), make(chan struct{})
+				cache := meta.New(schema.SQLite)
+				gate := make(chan struct{})
 				failing := &catalogue{before: func(ctx context.Context) error { <-gate; return before(ctx) }}
 				healthy := &catalogue{}
 				var group sync.WaitGroup
@@ -303,7 +314,8 @@ func TestWaitersOutliveAFailedReader(t *testing.T) {
 
 func TestWaiterLeavesWhenItsContextEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cache, gate := meta.New(schema.SQLite), make(chan struct{})
+		cache := meta.New(schema.SQLite)
+		gate := make(chan struct{})
 		source := &catalogue{before: func(context.Context) error { <-gate; return nil }}
 		var group sync.WaitGroup
 		group.Go(func() {
@@ -322,7 +334,8 @@ func TestWaiterLeavesWhenItsContextEnds(t *testing.T) {
 
 func TestCacheForgetsTheOldestTable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cache, source := meta.New(schema.SQLite), &catalogue{}
+		cache := meta.New(schema.SQLite)
+		source := &catalogue{}
 		get := func(name string) {
 			_, err := cache.Table(t.Context(), source, "", name)
 			require.NoError(t, err)

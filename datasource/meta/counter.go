@@ -14,7 +14,8 @@ import (
 // DeclareCounters makes the cache fill in [schema.Table.Counters] from a comma-separated list of "table.column" and
 // "table.column up". It must be called before the cache is used.
 func (c *Cache) DeclareCounters(list string) error {
-	c.counters, c.rising = map[string][]string{}, map[string][]string{}
+	c.counters = map[string][]string{}
+	c.rising = map[string][]string{}
 	for item := range strings.SplitSeq(list, ",") {
 		words := strings.Fields(item)
 		if len(words) == 0 {
@@ -25,11 +26,13 @@ func (c *Cache) DeclareCounters(list string) error {
 		if dot <= 0 || dot == len(name)-1 || strings.ContainsAny(name, ";\"`") || len(words) > 1 && !up {
 			return fmt.Errorf(`Config.Counters has %q; write "table.column, table.column up", without quotes`, strings.TrimSpace(item))
 		}
-		table, column := strings.ToLower(name[:dot]), name[dot+1:]
+		table := strings.ToLower(name[:dot])
+		column := name[dot+1:]
 		if named(c.counters[table], column) && named(c.rising[table], column) != up {
 			return fmt.Errorf(`Config.Counters has %s with and without "up"; keep the direction in which it changes more often`, name)
 		}
-		if c.counters[table] = append(c.counters[table], column); up {
+		c.counters[table] = append(c.counters[table], column)
+		if up {
 			c.rising[table] = append(c.rising[table], strings.ToLower(column))
 		}
 	}
@@ -39,7 +42,8 @@ func (c *Cache) DeclareCounters(list string) error {
 // markCounters sets the counter fields of a table that has just been read, according to DeclareCounters. If the table's
 // definition rules out shared locks for debits, it stores the reason in t.Unshared.
 func (c *Cache) markCounters(ctx context.Context, conn Queryer, n name, t *schema.Table) error {
-	bare, qualified := strings.ToLower(t.Name), strings.ToLower(t.Schema+"."+t.Name)
+	bare := strings.ToLower(t.Name)
+	qualified := strings.ToLower(t.Schema + "." + t.Name)
 	t.Counters = slices.Concat(c.counters[bare], c.counters[qualified])
 	if len(t.Counters) == 0 {
 		return nil
@@ -47,7 +51,8 @@ func (c *Cache) markCounters(ctx context.Context, conn Queryer, n name, t *schem
 	t.Rising = slices.Concat(c.rising[bare], c.rising[qualified])
 	slices.Sort(t.Rising)
 	t.Rising = slices.Compact(t.Rising)
-	if t.Unshared = unsharedTable(t); t.Unshared != "" {
+	t.Unshared = unsharedTable(t)
+	if t.Unshared != "" {
 		return nil
 	}
 	rows, err := c.catalogue.definitions(ctx, conn, n, t)

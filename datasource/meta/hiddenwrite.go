@@ -92,7 +92,9 @@ func writingFunctions(ctx context.Context, conn Queryer, d schema.Dialect, withR
 	calledBy := map[string][]string{}
 	for _, row := range rows {
 		r := record{values: row}
-		name, mayWrite, declared := strings.ToLower(r.text(0)), r.number(1) == 1, r.number(2) == 1
+		name := strings.ToLower(r.text(0))
+		mayWrite := r.number(1) == 1
+		declared := r.number(2) == 1
 		if !mayWrite && !withReaders {
 			continue
 		}

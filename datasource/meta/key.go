@@ -21,7 +21,8 @@ func adoptKey(t *schema.Table, candidates []schema.UniqueKey) {
 	var key schema.UniqueKey
 	for _, index := range candidates {
 		if rank := keyRank(t, index); rank != nil && (best == nil || slices.Compare(rank, best) < 0) {
-			best, key = rank, index
+			best = rank
+			key = index
 		}
 	}
 	t.KeyIndex = key.Name

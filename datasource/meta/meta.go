@@ -251,7 +251,8 @@ func (c *Cache) evict() {
 		select {
 		case <-e.done:
 			if readAt.IsZero() || e.readAt.Before(readAt) {
-				oldest, readAt = n, e.readAt
+				oldest = n
+				readAt = e.readAt
 			}
 		default:
 		}
@@ -291,7 +292,9 @@ func (c *Cache) fill(ctx context.Context, conn Queryer, n name, e *entry) (*sche
 		e.err = fmt.Errorf("read the schema of table %s: %w", n, err)
 		return nil, e.err
 	}
-	e.table, e.watch, e.err = table, w, nil
+	e.table = table
+	e.watch = w
+	e.err = nil
 	return table, nil
 }
 
@@ -303,10 +306,12 @@ func (c *Cache) readWatched(ctx context.Context, session Queryer, n name) (t *sc
 	c.mu.Unlock()
 	if c.catalogue.watch != nil {
 		began := time.Now()
-		if w, err = c.catalogue.watch(ctx, conn, n, readAhead); err != nil {
+		w, err = c.catalogue.watch(ctx, conn, n, readAhead)
+		if err != nil {
 			return nil, nil, err
 		}
-		w.readAt, w.acceptTriggers = began, c.acceptTriggers
+		w.readAt = began
+		w.acceptTriggers = c.acceptTriggers
 		if err := w.start(ctx, conn, c.budgets[:]); err != nil {
 			return nil, nil, err
 		}

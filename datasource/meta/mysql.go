@@ -53,10 +53,12 @@ func (m *mysqlReader) table(ctx context.Context, session Queryer, n name) (*sche
 	if err != nil {
 		return nil, err
 	}
-	if t.PrimaryKey, err = mysqlKey(ctx, conn, n); err != nil {
+	t.PrimaryKey, err = mysqlKey(ctx, conn, n)
+	if err != nil {
 		return nil, err
 	}
-	if t.Columns, t.Defaults, err = mysqlColumns(ctx, conn, n); err != nil {
+	t.Columns, t.Defaults, err = mysqlColumns(ctx, conn, n)
+	if err != nil {
 		return nil, err
 	}
 	for _, c := range t.Columns {
@@ -64,13 +66,15 @@ func (m *mysqlReader) table(ctx context.Context, session Queryer, n name) (*sche
 			t.Hazards = append(t.Hazards, denied("of the data source", "SELECT ("+c.Name+")", t.Quoted(schema.MySQL), afterUpdate+" of the column", schema.Hazard{Update: true, Column: c.Name}))
 		}
 	}
-	if t.Unique, err = uniqueKeys(ctx, conn, mysqlUnique, append(tableArgs(n), tableArgs(n)...)...); err != nil {
+	t.Unique, err = uniqueKeys(ctx, conn, mysqlUnique, append(tableArgs(n), tableArgs(n)...)...)
+	if err != nil {
 		return nil, err
 	}
 	adoptKey(t, t.Unique)
 	keepDefaults(t)
 	var unread []schema.Hazard
-	if t.References, unread, err = m.everywhere.references(ctx, session, n, t); err != nil {
+	t.References, unread, err = m.everywhere.references(ctx, session, n, t)
+	if err != nil {
 		return nil, err
 	}
 	expectRights(prefetching(session), n) // these can share a round trip with the search for hidden triggers
@@ -135,14 +139,17 @@ func mysqlColumns(ctx context.Context, conn unlimited, n name) ([]schema.Column,
 	version := firstRow(rows).text(8)
 	mariaDB := strings.Contains(version, "MariaDB")
 	if strings.Contains(version, "OceanBase") {
-		if definition, err = oceanBaseDefinition(ctx, conn.Queryer, n); err != nil {
+		definition, err = oceanBaseDefinition(ctx, conn.Queryer, n)
+		if err != nil {
 			return nil, nil, err
 		}
 	}
-	columns, defaults := make([]schema.Column, 0, len(rows)), map[string]string{}
+	columns := make([]schema.Column, 0, len(rows))
+	defaults := map[string]string{}
 	for _, row := range rows {
 		r := record{values: row}
-		columnType, extra := strings.ToLower(r.text(2)), strings.ToLower(r.text(4))
+		columnType := strings.ToLower(r.text(2))
+		extra := strings.ToLower(r.text(4))
 		if defaultIsExpression(definition, r.text(0), r.text(7)) {
 			extra += " " + oceanBaseExpression
 		}

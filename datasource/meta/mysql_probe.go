@@ -83,8 +83,10 @@ func (m *mysqlReader) watch(ctx context.Context, conn *prefetcher, n name, readA
 	for _, query := range listings {
 		s := &indicator{need: NeedTable, query: query, digest: digest, locked: true}
 		if inInnoDB {
-			s.query, s.digest = counters, mysqlActivity
-			if s.verify, err = sameAnswer(ctx, conn, query); err != nil {
+			s.query = counters
+			s.digest = mysqlActivity
+			s.verify, err = sameAnswer(ctx, conn, query)
+			if err != nil {
 				return nil, err
 			}
 		}
@@ -117,7 +119,9 @@ func (w *watch) startCounters(ctx context.Context, conn Queryer, counts [][]any)
 			continue
 		}
 		if s.need == NeedTable && mysqlCacheActivity(cacheCounts) != "" {
-			s.query, s.wider, s.digest = mysqlCacheCounters, mysqlCounters, mysqlCacheActivity
+			s.query = mysqlCacheCounters
+			s.wider = mysqlCounters
+			s.digest = mysqlCacheActivity
 		}
 		s.accept(s.digest(counts))
 	}
@@ -162,7 +166,8 @@ func (m *mysqlReader) indirectIndicators(ctx context.Context, conn Queryer, w *w
 	case g.hidesCascades():
 		indicators = append(indicators, unseen)
 	case g.hidesTriggers(n.table):
-		unseen.need, unseen.locked = NeedTable, true
+		unseen.need = NeedTable
+		unseen.locked = true
 		indicators = append(indicators, unseen)
 	}
 	return indicators, err

@@ -89,7 +89,8 @@ func scanStateReads(n name) []request {
 // references reads the foreign keys that reference a table. It uses the shared scan if that is known to be complete,
 // and otherwise scans for this table alone.
 func (r *referrers) references(ctx context.Context, session Queryer, n name, t *schema.Table) ([]schema.Reference, []schema.Hazard, error) {
-	conn, own := prefetching(session), mysqlReferenceReads(n, r.databases)
+	conn := prefetching(session)
+	own := mysqlReferenceReads(n, r.databases)
 	if r.sharing() && !conn.announced(own[0]) {
 		keys, complete, err := r.sharedKeys(ctx, conn, n, t)
 		if unlessRefused(err) != nil {
@@ -223,7 +224,8 @@ func keysOf(ctx context.Context, conn *prefetcher, n name, children []tableID) (
 // explainOpenedTables reports whether a DELETE and an UPDATE of t open only t and the child tables that the actions of
 // the given keys change. Triggers and multi-level cascades open additional tables, so the result is false for them too.
 func explainOpenedTables(ctx context.Context, conn *prefetcher, n name, t *schema.Table, keys []mysqlForeignKey) (bool, error) {
-	onDelete, onUpdate := map[tableID]bool{}, map[tableID]bool{}
+	onDelete := map[tableID]bool{}
+	onUpdate := map[tableID]bool{}
 	for _, key := range keys {
 		if !key.known {
 			return false, nil
@@ -241,7 +243,8 @@ func explainOpenedTables(ctx context.Context, conn *prefetcher, n name, t *schem
 			assignments = append(assignments, schema.MySQL.Quote(c.Name)+" = NULL")
 		}
 	}
-	table, counter := schema.MySQL.QuoteTable(n.schema, n.table), openCounter{conn: conn}
+	table := schema.MySQL.QuoteTable(n.schema, n.table)
+	counter := openCounter{conn: conn}
 	opened := counter.opens(ctx, "DELETE FROM "+table, "UPDATE "+table+" SET "+strings.Join(assignments, ", "))
 	return opened[0] == int64(1+len(onDelete)) && opened[1] == int64(1+len(onUpdate)), counter.err
 }

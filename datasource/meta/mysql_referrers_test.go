@@ -204,7 +204,8 @@ func TestASharedScanHidesNoLaterForeignKey(t *testing.T) {
 }
 
 func TestASharedScanEndsWithNewPrivileges(t *testing.T) {
-	c, other := newCrowded(t), "d"+strings.ToLower(rand.Text())
+	c := newCrowded(t)
+	other := "d" + strings.ToLower(rand.Text())
 	var database, user string
 	require.NoError(t, c.db.QueryRow("SELECT DATABASE(), SUBSTRING_INDEX(USER(), '@', 1)").Scan(&database, &user))
 	c.run("CREATE DATABASE " + other)

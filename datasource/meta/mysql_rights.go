@@ -19,7 +19,8 @@ func mysqlRights(ctx context.Context, conn Queryer, n name) (hazards []schema.Ha
 		return nil, err
 	}
 	r := record{values: rows[0]}
-	user, table := r.text(0), schema.MySQL.QuoteTable(n.schema, n.table)
+	user := r.text(0)
+	table := schema.MySQL.QuoteTable(n.schema, n.table)
 	insert, update := r.text(1), r.text(2)
 	maySelect, mayDelete := rightsTrials(n, r.text(3))
 	if r.err != nil {

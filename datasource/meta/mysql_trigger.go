@@ -82,7 +82,8 @@ func mysqlTrigger(t *schema.Table, name, event string, before bool, text string)
 	r.analyze(b, t, before)
 	r.Local = r.Local && sure && !r.Hidden
 	if stamps := mysqlStamp(text); before && stamps != nil {
-		r.stamps, r.onlyStamps = stamps, true
+		r.stamps = stamps
+		r.onlyStamps = true
 	}
 	return r
 }

@@ -57,7 +57,8 @@ func (p *openCounter) triggers(ctx context.Context, n name, t *schema.Table) []s
 	more := func(i int) bool { return opened[0] > 0 && opened[i] > opened[0] }
 	r := schema.Trigger{Name: schema.Unseen, Hidden: true, Insert: more(1), Update: more(2), Delete: more(3)}
 	if p.countsTriggers && !p.metTriggers {
-		if r.Insert, r.Update = false, false; !r.Delete || len(t.References) > 0 {
+		r.Insert, r.Update = false, false
+		if !r.Delete || len(t.References) > 0 {
 			return nil
 		}
 	}
@@ -66,7 +67,9 @@ func (p *openCounter) triggers(ctx context.Context, n name, t *schema.Table) []s
 		var rows [][]any
 		rows, p.err = unlimited{p.conn}.Query(ctx, "SELECT 1 FROM information_schema.tables"+inTable, n.schema, "_"+t.Name+"_new")
 		if len(rows) > 0 {
-			r.Insert, r.Update, r.Delete = false, false, false
+			r.Insert = false
+			r.Update = false
+			r.Delete = false
 		}
 	}
 	return []schema.Trigger{r}
@@ -88,7 +91,8 @@ func (p *openCounter) cascades(ctx context.Context, n name, t *schema.Table) []s
 	counts := p.opens(ctx, append([]string{"DELETE FROM " + table}, explaining...)...)
 	opened := counts[0]
 	for _, explained := range counts[1:] {
-		if opened -= explained; explained == 0 || opened <= 0 {
+		opened -= explained
+		if explained == 0 || opened <= 0 {
 			return nil
 		}
 	}

@@ -44,16 +44,19 @@ func readPostgres(ctx context.Context, conn Queryer, n name) (*schema.Table, err
 			t.Hazards = append(t.Hazards, unknownType(t, c)...)
 		}
 	}
-	if t.Unique, err = uniqueKeys(ctx, conn, postgresUnique, postgresOID(t)); err != nil {
+	t.Unique, err = uniqueKeys(ctx, conn, postgresUnique, postgresOID(t))
+	if err != nil {
 		return nil, err
 	}
 	if err := postgresAdoptKey(ctx, conn, t); err != nil {
 		return nil, err
 	}
-	if t.References, err = references(ctx, conn, postgresReferences, t, postgresOID(t)); err != nil {
+	t.References, err = references(ctx, conn, postgresReferences, t, postgresOID(t))
+	if err != nil {
 		return nil, err
 	}
-	if t.Unproven, err = postgresUnproven(ctx, conn, t); err != nil {
+	t.Unproven, err = postgresUnproven(ctx, conn, t)
+	if err != nil {
 		return nil, err
 	}
 	if err := postgresPolicies(ctx, conn, t); err != nil {
@@ -178,7 +181,9 @@ func unknownType(t *schema.Table, c schema.Column) []schema.Hazard {
 		return []schema.Hazard{h}
 	}
 	update := h
-	update.Delete, update.Update, update.Column = false, true, c.Name
+	update.Delete = false
+	update.Update = true
+	update.Column = c.Name
 	return []schema.Hazard{h, update}
 }
 
@@ -207,14 +212,16 @@ var postgresTypes = map[string]int{
 func postgresJDBC(c *schema.Column, kind, namespace string) bool {
 	switch {
 	case kind == "e": // an enumeration
-		c.JDBCType, c.DatabaseType = schema.JDBCVarChar, "enum"
+		c.JDBCType = schema.JDBCVarChar
+		c.DatabaseType = "enum"
 		return true
 	case c.DatabaseType == "citext" && kind == "b":
 		c.JDBCType = schema.JDBCVarChar
 		return true
 	}
 	number, known := postgresTypes[c.DatabaseType]
-	if known = known && namespace == "pg_catalog"; !known {
+	known = known && namespace == "pg_catalog"
+	if !known {
 		number = schema.JDBCOther
 	}
 	c.JDBCType = number
@@ -255,7 +262,8 @@ func postgresComposed(ctx context.Context, conn Queryer, t *schema.Table) error 
 		}
 		for i := range t.Columns {
 			if c := &t.Columns[i]; c.Opaque && c.Name == name {
-				c.Opaque, c.DatabaseType = false, schema.Composed
+				c.Opaque = false
+				c.DatabaseType = schema.Composed
 			}
 		}
 	}

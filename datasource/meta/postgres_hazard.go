@@ -88,7 +88,8 @@ func postgresTriggers(ctx context.Context, conn Queryer, t *schema.Table) ([]tri
 	triggers := make([]trigger, len(rows))
 	for i, row := range rows {
 		r := record{values: row}
-		if triggers[i] = postgresTrigger(t, &r); r.err != nil {
+		triggers[i] = postgresTrigger(t, &r)
+		if r.err != nil {
 			return nil, r.err
 		}
 	}
@@ -97,7 +98,11 @@ func postgresTriggers(ctx context.Context, conn Queryer, t *schema.Table) ([]tri
 
 // postgresTrigger analyzes a row of postgresTriggerQuery.
 func postgresTrigger(t *schema.Table, r *record) trigger {
-	kind, when, written, source, args := r.number(1), r.text(3), r.text(4), r.text(5), r.text(7)
+	kind := r.number(1)
+	when := r.text(3)
+	written := r.text(4)
+	source := r.text(5)
+	args := r.text(7)
 	found := trigger{Trigger: schema.Trigger{
 		Name: r.text(0), Insert: kind&triggerInsert != 0, Update: kind&triggerUpdate != 0, Delete: kind&triggerDelete != 0,
 	}}
@@ -109,7 +114,8 @@ func postgresTrigger(t *schema.Table, r *record) trigger {
 		text = source
 	case written == "internal" && strings.HasPrefix(source, "tsvector_update_trigger_by"):
 		column, _, _ := strings.Cut(args, `\000`)
-		text, found.Assigns = "", []string{column}
+		text = ""
+		found.Assigns = []string{column}
 	case written == "internal" && source == "suppress_redundant_updates_trigger":
 		text = ""
 	}
@@ -120,7 +126,8 @@ func postgresTrigger(t *schema.Table, r *record) trigger {
 	// A deferred trigger does not count as row-local, because it runs at COMMIT, where a trial undo cannot test it.
 	found.Local = found.Local && sure && r.text(8) != "true" && r.text(10) != "true"
 	if stamps := stampOf(written, source, r.text(6), args); always && stamps != nil {
-		found.stamps, found.onlyStamps = stamps, true
+		found.stamps = stamps
+		found.onlyStamps = true
 	}
 	return found
 }

@@ -42,7 +42,10 @@ func postgresPolicies(ctx context.Context, conn Queryer, t *schema.Table) error 
 	}
 	for _, row := range rows {
 		r := record{values: row}
-		policy, command, permissive, text := r.text(0), r.text(1), r.text(2) == "true", r.text(3)
+		policy := r.text(0)
+		command := r.text(1)
+		permissive := r.text(2) == "true"
+		text := r.text(3)
 		if r.err != nil {
 			return r.err
 		}

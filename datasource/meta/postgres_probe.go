@@ -82,7 +82,9 @@ func postgresWatch(ctx context.Context, conn *prefetcher, n name, readAhead bool
 		return nil, noTable()
 	}
 	r := record{values: rows[0]}
-	oid, parts, answer := r.text(0), postgresClass, r.text(2)
+	oid := r.text(0)
+	parts := postgresClass
+	answer := r.text(2)
 	var otherParts []string
 	for i, part := range postgresParts {
 		versions := r.text(3 + i)

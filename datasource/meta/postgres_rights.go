@@ -23,7 +23,11 @@ func postgresRights(ctx context.Context, conn Queryer, n name) (hazards []schema
 		return nil, fmt.Errorf("%w: %s", ErrNoTable, table)
 	}
 	r := record{values: rows[0]}
-	user, mayDelete, mayLock, mayRead, insert := r.text(0), r.text(1) == "true", r.text(2) == "true", r.text(3) == "true", r.text(4)
+	user := r.text(0)
+	mayDelete := r.text(1) == "true"
+	mayLock := r.text(2) == "true"
+	mayRead := r.text(3) == "true"
+	insert := r.text(4)
 	if !mayRead { // reading system columns needs the privilege on the whole table
 		hazards = append(hazards, denied(user, "SELECT", table, "any change", schema.Hazard{Insert: true, Update: true, Delete: true}))
 	}

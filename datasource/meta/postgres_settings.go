@@ -58,7 +58,8 @@ func postgresSettings(ctx context.Context, conn Queryer, t *schema.Table) error 
 		if err != nil {
 			return err
 		}
-		if names = settingNames(code); used[t.Name] {
+		names = settingNames(code)
+		if used[t.Name] {
 			// A policy that reads its own table may forbid the inverse of a change because of that change.
 			t.OneWayUpdates, t.OneWayRows = true, true
 		}

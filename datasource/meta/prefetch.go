@@ -88,7 +88,8 @@ func (p *prefetcher) Query(ctx context.Context, query string, args ...any) ([][]
 // result, so that the code which runs the query can handle it.
 func (p *prefetcher) fetch(ctx context.Context) error {
 	batch := p.expected[:min(len(p.expected), maxBatch)]
-	queries, args := make([]string, len(batch)), make([][]any, len(batch))
+	queries := make([]string, len(batch))
+	args := make([][]any, len(batch))
 	for i, r := range batch {
 		queries[i], args[i] = r.sql, r.args
 	}
@@ -103,8 +104,10 @@ func (p *prefetcher) fetch(ctx context.Context) error {
 	for i, rows := range answers {
 		p.fetched = append(p.fetched, response{request: batch[i], rows: rows})
 	}
-	if p.expected = p.expected[len(answers):]; err != nil {
-		p.fetched, p.expected = append(p.fetched, response{request: p.expected[0], err: err}), p.expected[1:]
+	p.expected = p.expected[len(answers):]
+	if err != nil {
+		p.fetched = append(p.fetched, response{request: p.expected[0], err: err})
+		p.expected = p.expected[1:]
 	}
 	return nil
 }
@@ -132,6 +135,7 @@ func (p *prefetcher) announced(r request) bool {
 // barrier are thus never older than results used before it.
 func (p *prefetcher) barrier() {
 	if p.overtaken {
-		p.fetched, p.overtaken = nil, false
+		p.fetched = nil
+		p.overtaken = false
 	}
 }

@@ -45,7 +45,8 @@ func TestBatchesReadTheSameTable(t *testing.T) {
 
 // Without SHOW CREATE TABLE, further indicators are asked for after the batch that has read the columns.
 func TestAMigrationBetweenABatchAndALateIndicator(t *testing.T) {
-	w, migrated := newWatched(t, schema.MySQL, "mysql", testenv.MariaDB(t)), false
+	w := newWatched(t, schema.MySQL, "mysql", testenv.MariaDB(t))
+	migrated := false
 	w.cache.Clear()
 	_, err := w.cache.Lookup(t.Context(), batching{queryFunc(func(ctx context.Context, query string, args ...any) ([][]any, error) {
 		if strings.HasPrefix(query, "SHOW CREATE") {
@@ -62,7 +63,8 @@ func TestAMigrationBetweenABatchAndALateIndicator(t *testing.T) {
 }
 
 func TestAViewIsSearchedForForeignKeysOnlyOnce(t *testing.T) {
-	w, scans := newWatched(t, schema.MySQL, "mysql", testenv.MariaDB(t)), 0
+	w := newWatched(t, schema.MySQL, "mysql", testenv.MariaDB(t))
+	scans := 0
 	w.run("CREATE VIEW v AS SELECT * FROM acct")
 	for range 3 {
 		_, err := w.cache.Lookup(t.Context(), batching{queryFunc(func(ctx context.Context, query string, args ...any) ([][]any, error) {

@@ -131,11 +131,13 @@ func (c *Cache) Confirm(ctx context.Context, conn Queryer, t *schema.Table, p Pr
 		brief, cancel := context.WithTimeout(ctx, longestRead)
 		defer cancel()
 		outside := observation{conn: p.watch.pin(p.Outside, t), need: o.need, at: o.at}
-		if fresh, err = c.confirm(brief, t, p.watch, outside); err == nil {
+		fresh, err = c.confirm(brief, t, p.watch, outside)
+		if err == nil {
 			return fresh, nil
 		}
 	}
-	if fresh, err = c.confirm(ctx, t, p.watch, o); isVerdict(err) {
+	fresh, err = c.confirm(ctx, t, p.watch, o)
+	if isVerdict(err) {
 		return false, nil
 	}
 	return fresh, err
@@ -144,7 +146,8 @@ func (c *Cache) Confirm(ctx context.Context, conn Queryer, t *schema.Table, p Pr
 // confirm reports whether t is current as of the observation o. first is the watch of t. confirm reloads the table
 // until it has a version whose indicators agree with o, or that was read after o. It then compares t with that version.
 func (c *Cache) confirm(ctx context.Context, t *schema.Table, first *watch, o observation) (bool, error) {
-	current, w := t, first
+	current := t
+	w := first
 	for !w.readAt.After(o.at) {
 		agrees, err := w.agrees(ctx, current, o)
 		if err != nil {
@@ -154,7 +157,8 @@ func (c *Cache) confirm(ctx context.Context, t *schema.Table, first *watch, o ob
 			return current == t || reflect.DeepEqual(current, t), nil
 		}
 		w.stale.Store(true)
-		if current, err = c.youngerThan(ctx, o.conn, timeToLive, w.name); err != nil {
+		current, err = c.youngerThan(ctx, o.conn, timeToLive, w.name)
+		if err != nil {
 			return false, err
 		}
 		w = c.Probe(current, o.need).watch
@@ -213,7 +217,8 @@ func (p Probe) send(ctx context.Context, conn Queryer) (answers [][][]any, err e
 	}
 	answers = make([][][]any, len(p.Queries))
 	for i, query := range p.Queries {
-		if answers[i], err = conn.Query(ctx, query); err != nil {
+		answers[i], err = conn.Query(ctx, query)
+		if err != nil {
 			return nil, err
 		}
 	}

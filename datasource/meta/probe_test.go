@@ -274,7 +274,8 @@ func TestSessionsThatDescribeATableDifferently(t *testing.T) {
 
 func TestKnownAnswersNeedNoQuery(t *testing.T) {
 	watchEach(t, func(w *watched) {
-		table, tx := w.cached(), w.begin()
+		table := w.cached()
+		tx := w.begin()
 		p := w.cache.Probe(table, meta.NeedReferences)
 		answers := w.send(tx, p)
 		for _, conn := range []meta.Queryer{tx, nil} { // other tests move MySQL's counters before the first
@@ -348,7 +349,8 @@ func TestAReferringTableThatDDLHasLocked(t *testing.T) {
 	w := newWatched(t, schema.MySQL, "mysql", testenv.MariaDB(t))
 	w.run(w.child("line"))
 	for _, until := range []string{"SHOW WARNINGS", "SHOW CREATE TABLE `line`"} { // the key is new, then known
-		reader, tx := w.begin("SELECT * FROM tally"), w.begin()
+		reader := w.begin("SELECT * FROM tally")
+		tx := w.begin()
 		done := w.blocked("RENAME TABLE line TO u, u TO line, tally TO u, u TO tally")
 		finish := sync.OnceFunc(func() { assert.NoError(t, errors.Join(reader.Commit(), <-done)) })
 		table, err := w.cache.Current(t.Context(), queryFunc(func(ctx context.Context, query string, args ...any) ([][]any, error) {
@@ -372,7 +374,8 @@ func TestSessionsWithOtherPlansShareATable(t *testing.T) {
 // MySQL counts a statement when it starts, so a transaction that it waits for sees the new count with the old schema.
 func TestAMigrationWaitsForTheProbesLock(t *testing.T) {
 	watchEach(t, func(w *watched) {
-		table, tx := w.cached(), w.begin()
+		table := w.cached()
+		tx := w.begin()
 		require.True(w, w.confirm(tx, table, w.cache.Probe(table, meta.NeedReferences)))
 		done := w.blocked(w.trigger("late"))
 		require.True(w, w.confirm(tx, table, w.cache.Probe(table, meta.NeedReferences)))
@@ -395,7 +398,8 @@ func TestAProbeLeavesTheSessionAlone(t *testing.T) {
 
 func TestLockHoldersMakeProbesCheaper(t *testing.T) {
 	watchMySQL(t, func(w *watched) {
-		table, tx := w.cached(), w.begin()
+		table := w.cached()
+		tx := w.begin()
 		full := w.cache.Probe(table, meta.NeedTable)
 		releases := []func(){full.Hold(), full.Hold(), full.Hold()}
 		var short meta.Probe
@@ -498,7 +502,8 @@ func TestASnapshotThatIsOlderThanAMigration(t *testing.T) {
 }
 
 func TestSQLiteNeedsNoProbe(t *testing.T) {
-	db, cache := openSQLite(t, "CREATE TABLE t (id INT PRIMARY KEY)"), meta.New(schema.SQLite)
+	db := openSQLite(t, "CREATE TABLE t (id INT PRIMARY KEY)")
+	cache := meta.New(schema.SQLite)
 	for columns := 1; columns <= 2; columns++ {
 		table, err := cache.Current(t.Context(), db, "", "t", meta.NeedReferences)
 		require.NoError(t, err)

@@ -29,7 +29,8 @@ func postgresSystem(ctx context.Context, conn Queryer, schemaName, table string)
 }
 
 func sqliteSystem(ctx context.Context, conn Queryer, _, table string) (bool, error) {
-	if table = strings.ToLower(table); !strings.HasPrefix(table, "pragma_") {
+	table = strings.ToLower(table)
+	if !strings.HasPrefix(table, "pragma_") {
 		return strings.HasPrefix(table, "sqlite_"), nil
 	}
 	rows, err := conn.Query(ctx, "SELECT 1 FROM sqlite_master WHERE name = ? COLLATE NOCASE", table)

@@ -50,7 +50,9 @@ func references(ctx context.Context, conn Queryer, query string, t *schema.Table
 	last := ""
 	for _, row := range rows {
 		r := record{values: row}
-		id, column, to := r.text(0), r.text(5), r.text(6)
+		id := r.text(0)
+		column := r.text(5)
+		to := r.text(6)
 		key := schema.Reference{Schema: r.text(1), Table: r.text(2), OnDelete: action(r.text(3)), OnUpdate: action(r.text(4))}
 		key.Deferrable = r.text(8) != ""
 		hidden := r.text(7)
@@ -58,14 +60,16 @@ func references(ctx context.Context, conn Queryer, query string, t *schema.Table
 			return nil, r.err
 		}
 		if id != last {
-			keys, last = append(keys, key), id
+			keys = append(keys, key)
+			last = id
 		}
 		k := &keys[len(keys)-1]
 		if to == "" && len(k.To) < len(t.PrimaryKey) {
 			to = t.PrimaryKey[len(k.To)]
 		}
 		k.Columns, k.To = append(k.Columns, column), append(k.To, to)
-		k.Policies, k.Unreadable = k.Policies || hidden == "policies", k.Unreadable || hidden == "privileges"
+		k.Policies = k.Policies || hidden == "policies"
+		k.Unreadable = k.Unreadable || hidden == "privileges"
 	}
 	return keys, nil
 }

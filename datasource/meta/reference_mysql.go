@@ -93,7 +93,8 @@ func mysqlForeignKeys(rows [][]any) (keys []mysqlForeignKey, _ error) {
 	for _, row := range rows {
 		r := record{values: row}
 		if id := [3]string{r.text(0), r.text(1), r.text(2)}; id != last {
-			keys, last = append(keys, mysqlForeignKey{Reference: schema.Reference{Schema: r.text(4), Table: r.text(5)}, name: r.text(3), id: id}), id
+			keys = append(keys, mysqlForeignKey{Reference: schema.Reference{Schema: r.text(4), Table: r.text(5)}, name: r.text(3), id: id})
+			last = id
 		}
 		column, to := r.text(6), r.text(7)
 		if r.err != nil {
@@ -112,7 +113,8 @@ const showWarnings = "SHOW WARNINGS"
 // results. whole is true if every table was included in at least one result.
 func mysqlScan(ctx context.Context, conn Queryer, query string, args ...any) (all [][]any, whole bool, _ error) {
 	const tableSkipped, attempts = "1684", 5
-	seen, skips := map[string]bool{}, map[string]int{}
+	seen := map[string]bool{}
+	skips := map[string]int{}
 	for attempt := 1; ; attempt++ {
 		rows, err := unlimited{conn}.Query(ctx, query, args...)
 		if err != nil {
@@ -186,7 +188,8 @@ func mysqlRules(ctx context.Context, conn *prefetcher, n name, keys []mysqlForei
 		if !k.parseRules(firstRow(rows).text(1)) {
 			return
 		}
-		if k.known = k.OnDelete == schema.NoAction && k.OnUpdate == schema.NoAction; !k.known {
+		k.known = k.OnDelete == schema.NoAction && k.OnUpdate == schema.NoAction
+		if !k.known {
 			acting = append(acting, k)
 		}
 	})

@@ -21,12 +21,14 @@ func readSQLite(ctx context.Context, conn Queryer, n name) (*schema.Table, error
 	if err := sqliteKey(ctx, conn, t); err != nil {
 		return nil, err
 	}
-	if t.Unique, err = sqliteUniqueKeys(ctx, conn, t); err != nil {
+	t.Unique, err = sqliteUniqueKeys(ctx, conn, t)
+	if err != nil {
 		return nil, err
 	}
 	adoptKey(t, t.Unique)
 	keepDefaults(t)
-	if t.References, err = references(ctx, conn, sqliteReferences, t, t.Name); err != nil {
+	t.References, err = references(ctx, conn, sqliteReferences, t, t.Name)
+	if err != nil {
 		return nil, err
 	}
 	t.Hazards, err = sqliteHazards(ctx, conn, t)
@@ -73,7 +75,8 @@ func sqliteColumns(ctx context.Context, conn Queryer, t *schema.Table) error {
 	t.Defaults = map[string]string{}
 	for _, row := range rows {
 		r := record{values: row}
-		declared, hidden := strings.ToLower(r.text(1)), r.number(4)
+		declared := strings.ToLower(r.text(1))
+		hidden := r.number(4)
 		generated := hidden == sqliteVirtualColumn || hidden == sqliteStoredColumn
 		c := schema.Column{
 			Name:         r.text(0),

@@ -61,7 +61,9 @@ func sqliteTrigger(t *schema.Table, name, text string) trigger {
 	if !sure || event < 1 || on < event || slices.Contains(b.rest[:on], "[") {
 		return r
 	}
-	r.Insert, r.Update, r.Delete = b.rest[event] == "insert", b.rest[event] == "update", b.rest[event] == "delete"
+	r.Insert = b.rest[event] == "insert"
+	r.Update = b.rest[event] == "update"
+	r.Delete = b.rest[event] == "delete"
 	written := b.rest[event-1] == "after" && !r.Delete
 	b.rest = b.rest[on+1:]
 	b.takes("main .")
@@ -73,7 +75,8 @@ func sqliteTrigger(t *schema.Table, name, text string) trigger {
 	for len(b.rest) > 0 {
 		ahead = *b
 		if set, ok := ahead.ownUpdate(t); ok && written {
-			tokens, b.rest = append(tokens, set...), ahead.rest
+			tokens = append(tokens, set...)
+			b.rest = ahead.rest
 		} else {
 			tokens = append(tokens, b.next())
 		}
@@ -98,7 +101,8 @@ func (b *body) ownUpdate(t *schema.Table) (tokens []string, ok bool) {
 		if _, found := t.Column(name); found && last != "." && !ahead.take("(") {
 			tokens = append(tokens, "new", ".")
 		}
-		if last = b.next(); last == "" || last == ";" {
+		last = b.next()
+		if last == "" || last == ";" {
 			return nil, false
 		}
 	}
@@ -112,7 +116,8 @@ func (b *body) ownUpdate(t *schema.Table) (tokens []string, ok bool) {
 		if same, _ := b.name(); !strings.EqualFold(column, same) || declared && !t.IsKey(column) {
 			return nil, false
 		}
-		compared, ok = append(compared, column), ok || column == "rowid" && !declared
+		compared = append(compared, column)
+		ok = ok || column == "rowid" && !declared
 	}
 	ok = ok || len(t.PrimaryKey) > 0 && !slices.ContainsFunc(t.PrimaryKey, func(c string) bool { return !named(compared, c) })
 	return append(tokens, ";"), ok && b.take(";")

@@ -32,7 +32,8 @@ func (s survey) Query(ctx context.Context, query string, args ...any) ([][]any, 
 		if !strings.Contains(query, condition) {
 			continue
 		}
-		others, table := args[:len(args)-1], args[len(args)-1]
+		others := args[:len(args)-1]
+		table := args[len(args)-1]
 		id := fmt.Sprint(query, others)
 		if s.answers[id] == nil {
 			all := strings.Replace(strings.Replace(query, condition, "1 = 1", 1), "FROM ", ", "+column+" FROM ", 1)

@@ -43,10 +43,12 @@ var (
 
 // newBody splits a text into tokens, and reports whether the database is certain to split it in the same way.
 func newBody(l *language, text string) (b *body, sure bool) {
-	b, sure = &body{language: l, row: "new"}, true
+	b = &body{language: l, row: "new"}
+	sure = true
 	text = strings.ReplaceAll(text, "\r\n", "\n")
 	for {
-		if text = strings.TrimLeft(text, " \t\n\f\v"); text == "" {
+		text = strings.TrimLeft(text, " \t\n\f\v")
+		if text == "" {
 			b.sure = sure
 			return b, sure
 		}
@@ -62,7 +64,8 @@ func newBody(l *language, text string) (b *body, sure bool) {
 		case !bodyWord.MatchString(token):
 			b.rest = append(b.rest, token)
 		case l.blanksCount && strings.HasPrefix(text, "("):
-			b.rest, text = append(b.rest, strings.ToLower(token)+"("), text[1:]
+			b.rest = append(b.rest, strings.ToLower(token)+"(")
+			text = text[1:]
 		default:
 			b.rest = append(b.rest, strings.ToLower(token))
 		}
@@ -72,7 +75,8 @@ func newBody(l *language, text string) (b *body, sure bool) {
 // next consumes and returns the next token. It returns "" at the end.
 func (b *body) next() (token string) {
 	if len(b.rest) > 0 {
-		token, b.rest = b.rest[0], b.rest[1:]
+		token = b.rest[0]
+		b.rest = b.rest[1:]
 	}
 	return token
 }

@@ -41,7 +41,8 @@ func (r *trigger) analyze(b *body, t *schema.Table, always bool) {
 			if column, ok := ahead.target(); ok {
 				r.Assigns = append(r.Assigns, column)
 				if always && depth == 0 && b.clock(&ahead) && (len(ahead.rest) == 0 || ahead.oneOf(";", ",")) {
-					r.stamps, b.rest = append(r.stamps, column), ahead.rest
+					r.stamps = append(r.stamps, column)
+					b.rest = ahead.rest
 					continue
 				}
 			}
@@ -89,7 +90,8 @@ func (b *body) local(t *schema.Table, variables []string) bool {
 	token := b.next()
 	word, called := token, len(b.rest) > 0 && b.rest[0] == "(" && (token[0] == '"' || bodyWord.MatchString(token))
 	if token != "(" && strings.HasSuffix(token, "(") {
-		word, called = token[:len(token)-1], true
+		word = token[:len(token)-1]
+		called = true
 	}
 	switch {
 	case token[0] == '\'', token[0] == '"' && !strings.Contains(b.quotes, `"`) && !called:

@@ -49,7 +49,8 @@ func (c *Conn) sendBatch(ctx context.Context, b *pgx.Batch) (_ *connBatch, err e
 		results.BatchResults, err = c.executeBatch(ctx, scope, b.QueuedQueries)
 	case begins:
 		results.BatchResults = co.conn.SendBatch(ctx, b)
-		if results.tx, err = c.begin(ctx, exec.TxOptions{Native: results.BatchResults.Tx()}); err == nil {
+		results.tx, err = c.begin(ctx, exec.TxOptions{Native: results.BatchResults.Tx()})
+		if err == nil {
 			// The batch has already run statements without row images. Report that to the executor, so that the local
 			// transaction cannot join a global transaction later.
 			_, err = co.exec.Enter(ctx, "")
@@ -66,7 +67,8 @@ func (c *Conn) executeBatch(ctx context.Context, scope exec.Scope, queued []*pgx
 	co := &c.checkout
 	co.running = make([]exec.Request, len(queued))
 	for i, q := range queued {
-		if co.running[i], err = c.request(ctx, q.SQL, q.Arguments, true); err != nil {
+		co.running[i], err = c.request(ctx, q.SQL, q.Arguments, true)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -123,7 +125,8 @@ func (co *checkout) nextResult(ctx context.Context, answers pgx.BatchResults, cm
 			tracer.TraceQueryEnd(ctx, co.conn, pgx.TraceQueryEndData{CommandTag: rows.CommandTag(), Err: err})
 		}()
 	}
-	if rows, err = answers.Query(); err != nil {
+	rows, err = answers.Query()
+	if err != nil {
 		return exec.Result{}, err
 	}
 	return buffer(rows, cmd)

@@ -51,7 +51,8 @@ func buffer(rows pgx.Rows, cmd exec.Command) (result exec.Result, err error) {
 		}
 		b.rest, result.Extra = append(b.rest, row), append(result.Extra, own)
 	}
-	b.tag, result.Rows = rows.CommandTag(), b
+	b.tag = rows.CommandTag()
+	result.Rows = b
 	return result, rows.Err()
 }
 
@@ -67,7 +68,8 @@ func plainValues(rows pgx.Rows, first int) (values []any, err error) {
 		switch oid := fields[i].DataTypeOID; oid {
 		case pgtype.BoolOID, pgtype.ByteaOID, pgtype.Int2OID, pgtype.Int4OID, pgtype.Int8OID, pgtype.OIDOID:
 			t, _ := types.TypeForOID(oid)
-			if values[i], err = t.Codec.DecodeDatabaseSQLValue(types, oid, fields[i].Format, raw); err != nil {
+			values[i], err = t.Codec.DecodeDatabaseSQLValue(types, oid, fields[i].Format, raw)
+			if err != nil {
 				return nil, err
 			}
 		default:
@@ -141,7 +143,8 @@ func (b *bufferedRows) Next() bool {
 		b.Close()
 		return false
 	}
-	b.current, b.rest = b.rest[0], b.rest[1:]
+	b.current = b.rest[0]
+	b.rest = b.rest[1:]
 	return true
 }
 
@@ -164,7 +167,8 @@ func (b *bufferedRows) Values() (values []any, err error) {
 		switch t, known := b.types.TypeForOID(b.fields[i].DataTypeOID); {
 		case raw == nil:
 		case known:
-			if values[i], err = t.Codec.DecodeValue(b.types, t.OID, b.fields[i].Format, raw); err != nil {
+			values[i], err = t.Codec.DecodeValue(b.types, t.OID, b.fields[i].Format, raw)
+			if err != nil {
 				return nil, b.closeOn(err)
 			}
 		case b.fields[i].Format == pgx.TextFormatCode:

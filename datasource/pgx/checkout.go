@@ -95,7 +95,8 @@ func (co *checkout) acquire(ctx context.Context, xid string) error {
 func (co *checkout) attach(pooled *pgxpool.Conn) {
 	co.pooled, co.conn = pooled, pooled.Conn()
 	data := co.conn.PgConn().CustomData()
-	if co.session, _ = data[sessionKey].(*session); co.session == nil {
+	co.session, _ = data[sessionKey].(*session)
+	if co.session == nil {
 		co.session = &session{prepared: map[string]string{}}
 		data[sessionKey] = co.session
 	}
@@ -110,7 +111,9 @@ func (co *checkout) detach() error {
 	if co.conn != nil {
 		co.exec.Swap(&co.session.cache)
 		co.pooled.Release()
-		co.pooled, co.conn, co.session = nil, nil, nil
+		co.pooled = nil
+		co.conn = nil
+		co.session = nil
 	}
 	return nil
 }

@@ -30,7 +30,8 @@ type Conn struct {
 // Release returns the connection to the pool, and rolls an open transaction back. Further calls do nothing.
 func (c *Conn) Release() {
 	c.reclaim()
-	c.tx, c.tap = nil, nil
+	c.tx = nil
+	c.tap = nil
 	c.checkout.exec.Release()
 	_ = c.checkout.exec.Close(c.checkout.detach) // which cannot fail
 }
@@ -87,7 +88,8 @@ func (c *Conn) enter(ctx context.Context, sql string) (scope exec.Scope, err err
 	}
 	xid, _ := co.exec.BoundXID()
 	strict := co.pool.strict != nil && xid == "" && (c.tx == nil || !c.tx.allowsLocal)
-	if sql, err = co.textOf(ctx, sql, strict); err == nil && strict {
+	sql, err = co.textOf(ctx, sql, strict)
+	if err == nil && strict {
 		err = co.pool.strict.CheckWrite(ctx, sql)
 	}
 	if err != nil {
@@ -98,7 +100,8 @@ func (c *Conn) enter(ctx context.Context, sql string) (scope exec.Scope, err err
 			return scope, err
 		}
 	}
-	if scope, err = co.exec.Enter(ctx, sql); err == nil && scope.Protected() {
+	scope, err = co.exec.Enter(ctx, sql)
+	if err == nil && scope.Protected() {
 		err = c.checkIdle()
 	}
 	return scope, err
@@ -148,11 +151,13 @@ options:
 	}
 	r = exec.Request{SQL: sql, Args: c.bindXID(args), Query: query}
 	if rewriter != nil {
-		if r.SQL, r.Args, err = rewriter.RewriteQuery(ctx, co.conn, sql, r.Args); err != nil {
+		r.SQL, r.Args, err = rewriter.RewriteQuery(ctx, co.conn, sql, r.Args)
+		if err != nil {
 			return r, fmt.Errorf("rewrite query failed: %w", err)
 		}
 	}
-	if r.SQL, err = co.textOf(ctx, r.SQL, true); err == nil && r.SQL != sql {
+	r.SQL, err = co.textOf(ctx, r.SQL, true)
+	if err == nil && r.SQL != sql {
 		_, err = co.exec.Enter(ctx, r.SQL)
 	}
 	if _, prepared := co.session.prepared[sql]; prepared && co.pool.readsText {
@@ -200,7 +205,8 @@ func (c *Conn) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, er
 		rows.Rows, err = c.checkout.conn.Query(ctx, sql, args...)
 	default:
 		var result exec.Result
-		if result, err = c.execute(ctx, scope, sql, args, true); err == nil {
+		result, err = c.execute(ctx, scope, sql, args, true)
+		if err == nil {
 			rows.Rows = c.rowsOf(result)
 		}
 	}

@@ -40,7 +40,8 @@ func (c *Conn) CopyFrom(ctx context.Context, table pgx.Identifier, columns []str
 	if err != nil {
 		return 0, err
 	}
-	co.running, co.callOptions = nil, callOptions{}
+	co.running = nil
+	co.callOptions = callOptions{}
 	for chunk := range slices.Chunk(rows, maxCopyArgs/len(columns)) {
 		// OVERRIDING SYSTEM VALUE mimics COPY, which writes the given values to identity columns too.
 		insert := fmt.Sprintf("INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE VALUES %s", name, list, placeholders(len(chunk), len(columns)))
@@ -91,7 +92,8 @@ func (c *Conn) encodeRows(ctx context.Context, query string, src pgx.CopyFromSou
 
 // placeholders returns the tuples of a VALUES clause, such as "($1, $2), ($3, $4)" for two rows and two columns.
 func placeholders(rows, columns int) string {
-	tuples, tuple := make([]string, rows), make([]string, columns)
+	tuples := make([]string, rows)
+	tuple := make([]string, columns)
 	for i := range tuples {
 		for j := range tuple {
 			tuple[j] = fmt.Sprint("$", i*columns+j+1)

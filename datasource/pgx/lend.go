@@ -38,7 +38,8 @@ var errBypassed = sqlparse.Refuse("a statement on the connection of Tx.Conn, whi
 // Conn returns the underlying pgx connection. In a global transaction, sending anything on that connection makes all
 // later statements and Commit fail.
 func (t *tx) Conn() *pgx.Conn {
-	c, conn := t.conn, t.conn.checkout.conn
+	c := t.conn
+	conn := t.conn.checkout.conn
 	if conn == nil || c.tx == nil || c.tx.inner != t.inner {
 		return nil
 	}
@@ -52,7 +53,8 @@ func (t *tx) Conn() *pgx.Conn {
 	defer c.lend()
 	ctx, cancel := context.WithTimeout(context.Background(), beginWait)
 	defer cancel()
-	if c.checkout.pinned = true; t.inner.Expose(ctx) != nil {
+	c.checkout.pinned = true
+	if t.inner.Expose(ctx) != nil {
 		_ = conn.Close(ctx) // BEGIN failed. Close the connection, or a statement on it would run in autocommit mode.
 	}
 	return conn

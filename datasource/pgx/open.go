@@ -55,13 +55,15 @@ func OpenWithConfig(ctx context.Context, c rm.Coordinator, cfg datasource.Config
 	if err := check(cfg, config); err != nil {
 		return nil, fmt.Errorf("qiaopgx: %w", err)
 	}
-	if config = config.Copy(); cfg.MaxConns > 0 {
+	config = config.Copy()
+	if cfg.MaxConns > 0 {
 		config.MaxConns = int32(min(cfg.MaxConns, math.MaxInt32))
 	}
 	if cfg.DSN == "" && !cfg.SeataGo {
 		cfg.DSN = address(config.ConnConfig)
 	}
-	cfg.Dialect, cfg.MaxConns = datasource.PostgreSQL, 0
+	cfg.Dialect = datasource.PostgreSQL
+	cfg.MaxConns = 0
 	config.ConnConfig.BuildFrontend = tapped(config.ConnConfig.BuildFrontend)
 	inner, err := pgxpool.NewWithConfig(context.WithoutCancel(ctx), config)
 	if err != nil {

@@ -240,7 +240,8 @@ func TestPreparedStatementReturnsAllDigits(t *testing.T) {
 }
 
 func TestSettings(t *testing.T) {
-	s, ctx := newShop(t, datasource.Config{Strict: datasource.StrictRefuse}, nil), t.Context()
+	s := newShop(t, datasource.Config{Strict: datasource.StrictRefuse}, nil)
+	ctx := t.Context()
 	var b pgx.Batch
 	b.Queue(take, 1)
 	write := func(tx pgx.Tx) error { return errOf(tx.Exec(ctx, take, 1)) }

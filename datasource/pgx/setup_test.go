@@ -53,7 +53,8 @@ type shop struct {
 }
 
 func newShop(t *testing.T, cfg datasource.Config, configure func(*pgxpool.Config)) *shop {
-	s, ctx := &shop{T: t}, t.Context()
+	s := &shop{T: t}
+	ctx := t.Context()
 	config, err := pgxpool.ParseConfig(testenv.PostgreSQL(t))
 	require.NoError(t, err)
 	db := stdlib.OpenDB(*config.ConnConfig)
@@ -69,7 +70,8 @@ func newShop(t *testing.T, cfg datasource.Config, configure func(*pgxpool.Config
 	s.client, err = client.Open(ctx, client.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "shop"})
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, s.client.Close(context.Background())) })
-	if cfg.LockWait = cmp.Or(cfg.LockWait, patience); configure != nil {
+	cfg.LockWait = cmp.Or(cfg.LockWait, patience)
+	if configure != nil {
 		configure(config)
 	}
 	s.counted.coordinator = s.client.RM().(coordinator)
@@ -138,7 +140,8 @@ func (s *shop) likePgx(name string, work func(ctx context.Context, db querier, s
 		return append(seen, s.items())
 	}
 	s.reset()
-	before, want := s.items(), run(s.Context(), s.plain)
+	before := s.items()
+	want := run(s.Context(), s.plain)
 	assert.Equal(s, want, run(s.Context(), s.pool), name)
 	for _, outcome := range []error{errRollBack, nil} {
 		err := s.global(func(ctx context.Context) error {

@@ -125,12 +125,14 @@ func (t *tx) end(ctx context.Context, nested string, outermost func() error) (er
 	}
 	c := t.conn
 	c.reclaim()
-	if t.ended = true; t.savepoint != "" {
+	t.ended = true
+	if t.savepoint != "" {
 		_, err = c.Exec(ctx, nested+t.savepoint)
 		return err
 	}
 	defer func() {
-		c.tx, c.checkout.call = nil, nil
+		c.tx = nil
+		c.checkout.call = nil
 		c.finish()
 	}()
 	c.checkout.startCall(ctx)

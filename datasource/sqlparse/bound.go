@@ -75,7 +75,8 @@ func (w *walker) nextGroup(i int) span {
 
 // conditions splits the expression p at its ANDs, and describes each conjunct.
 func (w *walker) conditions(p span) (all []Condition) {
-	if p = w.unwrapped(p); p.empty() {
+	p = w.unwrapped(p)
+	if p.empty() {
 		return nil
 	}
 	conjuncts := w.conjuncts(p)

@@ -12,7 +12,8 @@ func (w *walker) insert() (err error) {
 		return err
 	}
 	if w.punct(w.at, '(') && !w.queryNext(w.at+1) {
-		if w.st.Columns, err = w.targets(); err != nil {
+		w.st.Columns, err = w.targets()
+		if err != nil {
 			return err
 		}
 	}
@@ -34,7 +35,8 @@ func (w *walker) insert() (err error) {
 	_ = w.accept("OVERRIDING", "", "VALUE")
 	switch {
 	case w.accept("DEFAULT", "VALUES"):
-		w.st.Columns, w.st.Rows = []string{}, [][]Value{{}}
+		w.st.Columns = []string{}
+		w.st.Rows = [][]Value{{}}
 	case w.accept("VALUES"):
 		if err := w.values(); err != nil {
 			return err
@@ -109,7 +111,8 @@ func (w *walker) onConflict() error {
 		return nil
 	}
 	for !w.word(w.at, "DO") || w.tokens[w.at].depth > 0 {
-		if w.at++; w.at >= len(w.tokens) {
+		w.at++
+		if w.at >= len(w.tokens) {
 			return w.unexpected("DO")
 		}
 	}
@@ -188,7 +191,8 @@ func (w *walker) values() error {
 func (w *walker) update() error {
 	w.st.Kind = Update
 	w.at++
-	if w.st.Ignores = w.accept("OR", "IGNORE"); w.word(w.at, "OR") && !w.accept("OR", "ABORT") {
+	w.st.Ignores = w.accept("OR", "IGNORE")
+	if w.word(w.at, "OR") && !w.accept("OR", "ABORT") {
 		return Refuse("UPDATE OR "+strings.ToUpper(w.text(min(w.at+1, len(w.tokens)-1)))+", which may change other rows, or leave half of them", remedyPlainOr)
 	}
 	if err := w.table(); err != nil {
@@ -367,7 +371,8 @@ func (w *walker) join(others span, again bool) error {
 // returned parses the RETURNING clause. If there is none and add is true, it sets Statement.Head to the statement with
 // RETURNING appended, so that AT can get the changed rows from the result.
 func (w *walker) returned(found [sectionCount]span, add bool) error {
-	clause, last := found[sectionReturning], len(w.tokens)-1
+	clause := found[sectionReturning]
+	last := len(w.tokens) - 1
 	switch {
 	case clause.from > 0 && clause.empty():
 		w.at = clause.from

@@ -108,7 +108,9 @@ func (s *source) exprWith(p span, added map[int]string) Expr {
 func (s *source) expressions(st *Statement) {
 	s.eachValue(st, func(row, column int, p span) {
 		if v := &st.Rows[row][column]; v.Kind == ValueExpr {
-			v.Expr, v.From, v.To = s.asChanged(p), s.tokens[p.from].start, s.tokens[p.to-1].end
+			v.Expr = s.asChanged(p)
+			v.From = s.tokens[p.from].start
+			v.To = s.tokens[p.to-1].end
 			st.Text = s.sql
 		}
 	})
@@ -216,7 +218,8 @@ func (s *source) asChanged(p span) Expr {
 			if s.word(next, "ALL") || s.word(next, "DISTINCT") {
 				next++
 			}
-			if last.united, last.unlocked = true, s.word(next, "SELECT"); last.unlocked {
+			last.united, last.unlocked = true, s.word(next, "SELECT")
+			if last.unlocked {
 				added[next] = "("
 			}
 		case last.united && (s.word(i, "ORDER", "BY") || s.word(i, "LIMIT")): // these clauses apply to the whole UNION
@@ -247,9 +250,11 @@ func (s *source) rows(st *Statement, found [sectionCount]span, again bool) {
 		s.widen(st, found)
 		return
 	}
-	end, after := len(s.tokens), span{}
+	end := len(s.tokens)
+	after := span{}
 	if returning := found[sectionReturning]; returning.from > 0 {
-		end, after = returning.from-1, span{returning.from - 1, returning.to}
+		end = returning.from - 1
+		after = span{returning.from - 1, returning.to}
 	}
 	for _, which := range []section{sectionWhere, sectionOrder, sectionLimit} {
 		if clause := found[which]; !clause.empty() {

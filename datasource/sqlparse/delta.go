@@ -47,7 +47,8 @@ func (w *walker) splitAt(p span, mark byte) (all []span) {
 	from := p.from
 	for i := p.from; i < p.to; i++ {
 		if w.tokens[i].depth == w.tokens[p.from].depth && w.punct(i, mark) {
-			all, from = append(all, span{from, i}), i+1
+			all = append(all, span{from, i})
+			from = i + 1
 		}
 	}
 	return append(all, span{from, p.to})
@@ -90,10 +91,12 @@ type term struct {
 // terms splits a sum into its operands. Any other expression is a single term. If minus is true, all signs are
 // inverted.
 func (w *walker) terms(p span, minus bool) (all []term) {
-	if p = w.unwrapped(p); !w.isArithmetic(p) {
+	p = w.unwrapped(p)
+	if !w.isArithmetic(p) {
 		return []term{{p, minus}}
 	}
-	from, sign := p.from, minus
+	from := p.from
+	sign := minus
 	for i := p.from + 1; i < p.to; i++ {
 		if w.tokens[i].depth == w.tokens[p.from].depth && (w.punct(i, '+') || w.punct(i, '-')) && w.endsOperand(i-1) {
 			all = append(all, w.terms(span{from, i}, sign)...)

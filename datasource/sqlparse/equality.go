@@ -40,7 +40,8 @@ func (w *walker) readEqualities(condition span) {
 func (s *source) setEqualities(tables ...*Statement) {
 	found, _ := s.sections(0)
 	for _, t := range tables {
-		t.Equalities, t.KeyLists = nil, nil
+		t.Equalities = nil
+		t.KeyLists = nil
 		(&walker{source: s, st: t}).readEqualities(found[sectionWhere])
 	}
 }
@@ -68,7 +69,8 @@ func (w *walker) conjuncts(p span) (all []span) {
 		case w.word(i, "AND") && betweens > 0:
 			betweens--
 		case w.word(i, "AND"):
-			all, from = append(all, span{from, i}), i+1
+			all = append(all, span{from, i})
+			from = i + 1
 		}
 	}
 	return append(all, span{from, p.to})
@@ -109,7 +111,8 @@ func (w *walker) equality(p span) (Equality, bool) {
 
 // compared builds an Equality if column names a column of the statement's table, and list consists of constants.
 func (w *walker) compared(column, list span) (e Equality, ok bool) {
-	if e.Column, ok = w.columnName(w.unwrapped(column)); !ok {
+	e.Column, ok = w.columnName(w.unwrapped(column))
+	if !ok {
 		return e, false
 	}
 	for _, item := range w.items(list) {

@@ -14,7 +14,10 @@ func TestFacts(t *testing.T) {
 	type facts = sqlparse.Facts
 	type lock = sqlparse.Lock
 	all := []schema.Dialect{schema.MySQL, schema.PostgreSQL, schema.SQLite}
-	servers, mysql, postgres, sqlite := all[:2], all[:1], all[1:2], all[2:]
+	servers := all[:2]
+	mysql := all[:1]
+	postgres := all[1:2]
+	sqlite := all[2:]
 	for _, c := range []struct {
 		dialects []schema.Dialect
 		sql      string

@@ -120,7 +120,8 @@ func checkUsable(t *testing.T, d schema.Dialect, st *sqlparse.Statement) {
 // checkJoined asks for the rows of a statement as its image query does.
 func checkJoined(t *testing.T, d schema.Dialect, st *sqlparse.Statement) {
 	t.Helper()
-	text, params := "SELECT 1 FROM "+st.Joined.From.SQL, len(st.Joined.With.Params)+len(st.Joined.From.Params)+len(st.Where.Params)
+	text := "SELECT 1 FROM " + st.Joined.From.SQL
+	params := len(st.Joined.With.Params) + len(st.Joined.From.Params) + len(st.Where.Params)
 	if st.Joined.With.SQL != "" {
 		text = "WITH " + st.Joined.With.SQL + " " + text
 	}

@@ -22,7 +22,8 @@ func TableName(d schema.Dialect, text string) (schemaName, table string, err err
 		return "", table, nil
 	}
 	schemaName = table
-	if table, ok = src.name(2); ok && len(src.tokens) == 3 && src.punct(1, '.') {
+	table, ok = src.name(2)
+	if ok && len(src.tokens) == 3 && src.punct(1, '.') {
 		return schemaName, table, nil
 	}
 	return "", "", fmt.Errorf("%w: %q is no table's name", ErrSyntax, text)

@@ -72,7 +72,8 @@ func parse(d schema.Dialect, mode Mode, sql string, grammar func(*source, *State
 	case st.Table == "":
 		return nil, fmt.Errorf("%w: the table's name is empty", ErrSyntax)
 	case st.Kind == Insert:
-		st.insert, st.rules = sql[:src.tokens[len(src.tokens)-1].end], rules
+		st.insert = sql[:src.tokens[len(src.tokens)-1].end]
+		st.rules = rules
 		if at := src.outerWord(0, "SELECT"); d == schema.MySQL && at >= 0 {
 			st.Listed = walker{source: src, st: st, at: at}.selectList()
 		}
@@ -80,7 +81,8 @@ func parse(d schema.Dialect, mode Mode, sql string, grammar func(*source, *State
 		found, head := src.sections(0)
 		w := &walker{source: src, st: st}
 		w.readEqualities(found[sectionWhere])
-		if st.Deltas = w.deltas(head); st.Kind == Update {
+		st.Deltas = w.deltas(head)
+		if st.Kind == Update {
 			st.Conditions = w.conditions(found[sectionWhere])
 		}
 	case len(st.Joined.Tables) == 0:

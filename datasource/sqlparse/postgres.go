@@ -91,7 +91,8 @@ var continuedString = regexp.MustCompile(`^(?:[ \t\f\v]*(?:--[^\r\n]*)?[\r\n])+[
 // postgresString scans a string with a one-letter prefix, such as E'…' or X'…'. If no quote follows the letter, it
 // scans an ordinary word.
 func postgresString(s *scanner) error {
-	start, letter := s.at, s.sql[s.at]|' '
+	start := s.at
+	letter := s.sql[s.at] | ' '
 	rest := s.sql[s.at+1:]
 	switch {
 	case letter == 'u' && (strings.HasPrefix(rest, `&'`) || strings.HasPrefix(rest, `&"`)):
@@ -104,7 +105,8 @@ func postgresString(s *scanner) error {
 			if gap == "" {
 				break
 			}
-			s.at, s.tokens = s.at+len(gap)-1, s.tokens[:len(s.tokens)-1]
+			s.at = s.at + len(gap) - 1
+			s.tokens = s.tokens[:len(s.tokens)-1]
 			err = s.quoted(tokenString, '\'', start, true)
 		}
 		return err

@@ -67,7 +67,8 @@ func (w *walker) selectForUpdate(found [sectionCount]span) error {
 	if w.word(from-1, "SELECT") {
 		return Refuse("a SELECT … FOR UPDATE without columns", "select the primary key")
 	}
-	if w.at = from + 1; w.at == lock.from {
+	w.at = from + 1
+	if w.at == lock.from {
 		return w.unexpected("a table")
 	}
 	tables, single, err := w.tables(lock)
@@ -78,7 +79,8 @@ func (w *walker) selectForUpdate(found [sectionCount]span) error {
 		w.st.Kind = Read
 		return nil
 	}
-	w.st.Schema, w.st.Table = tables[0].Schema, tables[0].Table
+	w.st.Schema = tables[0].Schema
+	w.st.Table = tables[0].Table
 	if single {
 		w.st.Alias = tables[0].Alias
 	} else {
@@ -115,7 +117,8 @@ func (w *walker) tables(lock span) (all []*Statement, single bool, err error) {
 			if err := one.table(); err != nil {
 				return nil, false, err
 			}
-			w.at, w.own = one.at, one.own
+			w.at = one.at
+			w.own = one.own
 			if len(named) == 0 || slices.Contains(named, one.st.Qualifier()) {
 				all = append(all, one.st)
 			}

@@ -214,7 +214,8 @@ func (r *readFinder) findBlocks() {
 
 // refuseJoin records a refusal if the UPDATE, DELETE or MERGE in the span change joins its table with other tables.
 func (r *readFinder) refuseJoin(change span) {
-	b, list := block{whole: change}, 0
+	b := block{whole: change}
+	list := 0
 	for i := change.from; i <= change.to; i++ {
 		if i < change.to && (r.tokens[i].depth != r.tokens[change.from].depth || r.word(i-1, "DISTINCT") ||
 			!r.anyWord(i, " UPDATE FROM INTO USING SET WHERE WHEN ORDER LIMIT RETURNING ")) {
@@ -223,7 +224,8 @@ func (r *readFinder) refuseJoin(change span) {
 		if list > 0 {
 			r.addItems(&b, span{list, i})
 		}
-		if list = 0; r.anyWord(i, " UPDATE FROM INTO USING ") {
+		list = 0
+		if r.anyWord(i, " UPDATE FROM INTO USING ") {
 			list = i + 1
 		}
 	}
@@ -290,7 +292,8 @@ func (r *readFinder) addItems(b *block, list span) {
 			if r.snapshots && w.st.Alias != "" && w.anyWord(w.at-1, " USE FORCE IGNORE PARTITION STRAIGHT_JOIN ") ||
 				w.st.Alias != "" && w.at > list.to {
 				// The supposed alias is a keyword, such as the start of a subquery's next clause.
-				w.st.Alias, w.at = "", w.at-1
+				w.st.Alias = ""
+				w.at = w.at - 1
 			}
 			b.tables = append(b.tables, w.st)
 		}
@@ -366,7 +369,9 @@ func (r *readFinder) describe(b block, lock span) Select {
 	if b.items > 1 {
 		keys.Joined = &Joined{Tables: b.tables}
 	}
-	if sel.Keys, sel.Inline = &keys, !r.writes && !b.folds && r.tokens[b.whole.from].depth == 0; sel.Inline {
+	sel.Keys = &keys
+	sel.Inline = !r.writes && !b.folds && r.tokens[b.whole.from].depth == 0
+	if sel.Inline {
 		keys.Head, keys.Tail = r.without(span{0, b.matching.from}, lock)+", ", " "+r.without(span{b.matching.from, b.whole.to}, lock)
 		return sel
 	}
@@ -377,7 +382,9 @@ func (r *readFinder) describe(b block, lock span) Select {
 	}
 	r.renumbered = nil
 	matching := r.exprWith(b.matching, r.added)
-	keys.Head, keys.Tail, sel.Params = "SELECT ", " "+matching.SQL, matching.Params
+	keys.Head = "SELECT "
+	keys.Tail = " " + matching.SQL
+	sel.Params = matching.Params
 	return sel
 }
 

@@ -127,7 +127,8 @@ func (st *Statement) WithAssignment(text, assignment string) (string, bool) {
 			end = i
 		}
 	}
-	verb, at := s.tokens[0], s.tokens[end-1].end
+	verb := s.tokens[0]
+	at := s.tokens[end-1].end
 	if s.word(0, "REPLACE") {
 		return text[:verb.start] + "INSERT" + text[verb.end:at] + " ON DUPLICATE KEY UPDATE " + assignment + text[at:], true
 	}

@@ -74,7 +74,8 @@ func (s *Source) Quote(words string) { s.names = words }
 
 // text returns the statement up to token end, rewritten so that the parser can read it.
 func (s *Source) text(end int) string {
-	src, done := s.src, 0
+	src := s.src
+	done := 0
 	var b strings.Builder
 	s.starts = s.starts[:0]
 	for i, t := range src.tokens[:end] {

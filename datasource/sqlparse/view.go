@@ -33,10 +33,12 @@ func ReadView(d schema.Dialect, query string) (v View, ok bool, err error) {
 		begin = end + 1
 	}
 	at := from + 1
-	if v.Table, ok = src.name(at); from < 0 || !ok {
+	v.Table, ok = src.name(at)
+	if from < 0 || !ok {
 		return v, false, nil
 	}
-	if at++; src.punct(at, '.') {
+	at++
+	if src.punct(at, '.') {
 		v.Schema = v.Table
 		v.Table, ok = src.name(at + 1)
 		at += 2

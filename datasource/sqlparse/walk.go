@@ -87,12 +87,14 @@ func (w *walker) table() (err error) {
 	if w.supportsReturning && w.word(w.at, "ONLY") && !w.punct(w.at+1, '.') {
 		w.at++ // ONLY makes no difference, because AT refuses tables that have child tables.
 	}
-	if w.st.Table, err = w.identifier("a table"); err != nil {
+	w.st.Table, err = w.identifier("a table")
+	if err != nil {
 		return err
 	}
 	if w.acceptPunct('.') {
 		w.st.Schema = w.st.Table
-		if w.st.Table, err = w.identifier("a table"); err != nil {
+		w.st.Table, err = w.identifier("a table")
+		if err != nil {
 			return err
 		}
 	}
@@ -101,7 +103,8 @@ func (w *walker) table() (err error) {
 	}
 	w.acceptPunct('*')
 	if w.accept("AS") {
-		if w.st.Alias, err = w.identifier("an alias"); err != nil {
+		w.st.Alias, err = w.identifier("an alias")
+		if err != nil {
 			return err
 		}
 	} else if w.aliasNext() {

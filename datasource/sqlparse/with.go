@@ -25,7 +25,8 @@ func (w *walker) withClause() (ctes []cte, recursive bool, err error) {
 			return nil, false, w.unexpected("AS")
 		}
 		_ = w.accept("MATERIALIZED") || w.accept("NOT", "MATERIALIZED")
-		if c.body = w.parenthesized(); c.body.empty() {
+		c.body = w.parenthesized()
+		if c.body.empty() {
 			return nil, false, w.unexpected("a query in parentheses")
 		}
 		if w.accept("SEARCH", "", "FIRST", "BY", "") {

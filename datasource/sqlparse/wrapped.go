@@ -78,7 +78,9 @@ func wrap(rules *dialect, sql string) (*Statement, error) {
 	st := &Statement{Params: src.params, Calls: src.calls(), Wrapped: all, Returns: main.Changes == nil || main.Changes[0].Returns}
 	for _, q := range all.Queries {
 		if q.Changes != nil {
-			st.Kind, st.Schema, st.Table = q.Changes[0].Kind, q.Changes[0].Schema, q.Changes[0].Table
+			st.Kind = q.Changes[0].Kind
+			st.Schema = q.Changes[0].Schema
+			st.Table = q.Changes[0].Table
 		}
 	}
 	if st.Kind == 0 {
@@ -92,7 +94,8 @@ func wrap(rules *dialect, sql string) (*Statement, error) {
 // query.
 func (w *walker) detachDeletes(all *Wrapped, ctes []cte) {
 	var reads []string
-	with, unusable := "WITH ", map[string]bool{}
+	with := "WITH "
+	unusable := map[string]bool{}
 	if all.Recursive { // with RECURSIVE, a query can refer to later queries
 		with += "RECURSIVE "
 		for _, c := range ctes {
@@ -101,7 +104,8 @@ func (w *walker) detachDeletes(all *Wrapped, ctes []cte) {
 		}
 	}
 	for i, q := range all.Queries {
-		own, body := "", span{w.at, len(w.tokens)}
+		own := ""
+		body := span{w.at, len(w.tokens)}
 		if i < len(ctes) {
 			own, _ = w.name(ctes[i].name.from)
 			body = ctes[i].body
@@ -111,7 +115,8 @@ func (w *walker) detachDeletes(all *Wrapped, ctes []cte) {
 			name, ok := w.name(at)
 			depends = ok && name != own && unusable[name]
 		}
-		if unusable[own] = depends || q.Changes != nil; !unusable[own] {
+		unusable[own] = depends || q.Changes != nil
+		if !unusable[own] {
 			reads = append(reads, q.Text)
 		} else if !depends && w.word(body.from, "DELETE") {
 			text := w.textOf(body.from, body.to)
@@ -145,13 +150,16 @@ func (w *walker) queryOf(from, to int) (q Query, err error) {
 	if err != nil {
 		return q, err
 	}
-	if q.Changes, q.Merges = one.merged, one.merged != nil; q.Changes == nil {
+	q.Changes = one.merged
+	q.Merges = one.merged != nil
+	if q.Changes == nil {
 		q.Changes = []*Statement{one.st}
 		if one.st.Kind != Insert {
 			one.setEqualities(one.st)
 		}
 	}
-	if q.Results, err = one.results(); err != nil && from > 0 && w.tokens[from].depth > 0 {
+	q.Results, err = one.results()
+	if err != nil && from > 0 && w.tokens[from].depth > 0 {
 		return q, err // Only a WITH query needs named results. No other query reads the columns of the main statement.
 	}
 	return q, nil
@@ -190,7 +198,8 @@ func (w *walker) results() (names []string, err error) {
 		case !ok || !(to-from == 1 || to-from == 3 && w.punct(to-2, '.') || w.word(to-2, "AS")):
 			return nil, Refuse("a query of a WITH clause whose result columns have no plain names", remedyResults)
 		}
-		names, from = append(names, name), to+1
+		names = append(names, name)
+		from = to + 1
 	}
 	return names, nil
 }
@@ -276,7 +285,8 @@ func (w *walker) merge() error {
 	if err := w.returned(found, true); err != nil {
 		return err
 	}
-	w.merged[0].Head, w.merged[0].Returns = w.st.Head, w.st.Returns
+	w.merged[0].Head = w.st.Head
+	w.merged[0].Returns = w.st.Returns
 	return nil
 }
 

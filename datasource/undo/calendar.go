@@ -32,7 +32,8 @@ func sqlText(t time.Time, layout string) string {
 	year, month, day := julian(days)
 	era := ""
 	if year <= 0 {
-		year, era = 1-year, " BC"
+		year = 1 - year
+		era = " BC"
 	}
 	_, clock, _ := strings.Cut(t.Format(layout), " ")
 	return strings.TrimSpace(fmt.Sprintf("%04d-%02d-%02d %s", year, month, day, clock)) + era

@@ -41,7 +41,8 @@ type Entry struct {
 // rollback needs.
 func NewEntry(d schema.Dialect, t *schema.Table, kind sqlparse.Kind, before, after image.Image) (_ Entry, err error) {
 	if kind == sqlparse.Update {
-		if before, err = image.Narrow(t, before, after); err != nil {
+		before, err = image.Narrow(t, before, after)
+		if err != nil {
 			return Entry{}, err
 		}
 	}

@@ -126,7 +126,8 @@ func rowsInterfere(t *schema.Table, e Entry) bool {
 // javaHandles reports whether Java handles all values of one image correctly. It checks the before image if use is
 // javaWrites, and the after image if use is javaCompares. All rows of an image have the same columns.
 func (c Codec) javaHandles(types map[string]javaType, t *schema.Table, e Entry, use javaUse) bool {
-	img, inserts := e.After, e.Kind == sqlparse.Delete
+	img := e.After
+	inserts := e.Kind == sqlparse.Delete
 	if use == javaWrites {
 		img = e.Before
 	}
@@ -135,7 +136,8 @@ func (c Codec) javaHandles(types map[string]javaType, t *schema.Table, e Entry, 
 	}
 	for i, f := range img.Rows[0] {
 		column, _ := t.Column(f.Name)
-		known, use := types[typeName(column)], use
+		known := types[typeName(column)]
+		use := use
 		if f.Key {
 			use = javaFindsBy
 		}
@@ -212,7 +214,8 @@ func ordinaryTime(c Codec, v any) bool {
 	case image.Year:
 		return c.Zone != nil && v >= firstAgreed
 	case image.Instant:
-		c.Zone, text = time.UTC, string(v)
+		c.Zone = time.UTC
+		text = string(v)
 	case image.Date:
 		text = string(v) + " 00:00:00"
 	case image.DateTime:

@@ -20,7 +20,8 @@ import (
 // comparison succeeds. If the true value is different, it stores that in w.Exact.
 func (c Codec) mysqlAfter(f image.Field, w wireField) (_ wireField, err error) {
 	read := image.AsJavaReads(f.Type, f.Value)
-	if w.Value, err = c.appendValue(w.Value, f.Type, read); err != nil || image.Equal(read, f.Value) {
+	w.Value, err = c.appendValue(w.Value, f.Type, read)
+	if err != nil || image.Equal(read, f.Value) {
 		return w, err
 	}
 	if t, ok := f.Value.(image.Time); ok {

@@ -102,7 +102,9 @@ func appendInterval(dst []byte, i image.Interval) ([]byte, error) {
 func decimalSeconds(whole, micros int64) string {
 	sign := ""
 	if whole < 0 || micros < 0 {
-		sign, whole, micros = "-", -whole, -micros
+		sign = "-"
+		whole = -whole
+		micros = -micros
 	}
 	fraction := strings.TrimRight(fmt.Sprintf("%06d", micros), "0")
 	if fraction == "" {
@@ -200,7 +202,8 @@ func (c Codec) appendArray(dst []byte, a image.Array) ([]byte, error) {
 	outer := make([]json.RawMessage, len(elements))
 	inner := make([]json.RawMessage, len(elements))
 	for i, e := range elements {
-		if outer[i] = json.RawMessage("null"); e != nil {
+		outer[i] = json.RawMessage("null")
+		if e != nil {
 			value, err := appendElement(nil, of.class, *e)
 			if err != nil {
 				return nil, err
@@ -215,10 +218,12 @@ func (c Codec) appendArray(dst []byte, a image.Array) ([]byte, error) {
 	class := "[L" + of.class + ";"
 	w := wireArray{Class: c.javaPackage() + classPath + arrayClass, BaseType: of.jdbc, BaseName: a.Elements}
 	var err error
-	if w.Elements, err = appendTyped(nil, class, outer); err != nil {
+	w.Elements, err = appendTyped(nil, class, outer)
+	if err != nil {
 		return nil, err
 	}
-	if w.Array, err = appendTyped(nil, class, inner); err != nil {
+	w.Array, err = appendTyped(nil, class, inner)
+	if err != nil {
 		return nil, err
 	}
 	return appendJSON(dst, w)
@@ -278,7 +283,8 @@ func splitArray(text string) (elements []*string, flat bool) {
 			}
 		}
 		value := element.String()
-		if elements = append(elements, &value); !quoted && value == "NULL" {
+		elements = append(elements, &value)
+		if !quoted && value == "NULL" {
 			elements[len(elements)-1] = nil
 		}
 		if i >= len(inner) {
@@ -327,7 +333,8 @@ func (c Codec) arrayText(raw json.RawMessage, class string, dimensions int) (str
 	for i, e := range elements {
 		scalarWithClass := class != classString && bytes.HasPrefix(e, []byte(`["java.`))
 		if e[0] == '[' && !scalarWithClass {
-			if texts[i], err = c.arrayText(e, class, dimensions-1); err != nil {
+			texts[i], err = c.arrayText(e, class, dimensions-1)
+			if err != nil {
 				return "", err
 			}
 			continue

@@ -134,7 +134,8 @@ func TestInverseOnPostgres(t *testing.T) {
 	}
 	const array = "CAST(CAST($%d AS text) AS text[])"
 	set := func(n int) string {
-		arrays, names := make([]string, n), make([]string, n)
+		arrays := make([]string, n)
+		names := make([]string, n)
 		for i := range n {
 			arrays[i], names[i] = fmt.Sprintf(array, i+1), fmt.Sprintf(`"qiao:%d"`, i)
 		}

@@ -178,7 +178,8 @@ func (r reader) field(f *image.Field) error {
 		return err
 	}
 	f.Key = key == keyPrimary
-	if f.Value, err = r.c.decodeValue(*r.value); err != nil {
+	f.Value, err = r.c.decodeValue(*r.value)
+	if err != nil {
 		return fmt.Errorf("column %s: %w", f.Name, err)
 	}
 	if utc != "" {
@@ -194,7 +195,8 @@ func (r reader) any(v any) error {
 		return err
 	}
 	if number, ok := v.(*int); ok {
-		if *number, err = strconv.Atoi(string(raw)); err == nil {
+		*number, err = strconv.Atoi(string(raw))
+		if err == nil {
 			return nil
 		}
 	}

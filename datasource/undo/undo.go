@@ -53,7 +53,8 @@ func (r Record) InUTC() (found bool) {
 		for _, row := range append(slices.Clone(e.Before.Rows), e.After.Rows...) {
 			for i, f := range row {
 				if m, ok := f.Value.(image.Moment); ok {
-					row[i].Value, found = m.UTC, true
+					row[i].Value = m.UTC
+					found = true
 				}
 			}
 		}

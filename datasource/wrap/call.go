@@ -184,7 +184,8 @@ func ScanAll(rows *sql.Rows) ([][]any, error) {
 	}
 	var all [][]any
 	for rows.Next() {
-		row, into := make([]any, len(columns)), make([]any, len(columns))
+		row := make([]any, len(columns))
+		into := make([]any, len(columns))
 		for i := range row {
 			into[i] = &row[i]
 		}

@@ -55,7 +55,8 @@ func Keep(inner driver.Rows, own int) (kept *KeptRows, ours [][]any, err error) 
 	defer func() { err = Also(err, inner.Close()) }()
 	kept, ours, err = keepSet(inner, own)
 	for sets, ok := inner.(driver.RowsNextResultSet); ok && err == nil && sets.HasNextResultSet(); {
-		if err = sets.NextResultSet(); errors.Is(err, io.EOF) {
+		err = sets.NextResultSet()
+		if errors.Is(err, io.EOF) {
 			return kept, ours, nil
 		}
 		if err == nil {

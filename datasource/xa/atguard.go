@@ -98,7 +98,8 @@ func (o *atGuard) check(ctx context.Context, t *localTx) error {
 	}
 	tables = append(tables, o.tables...)
 	slices.Sort(tables)
-	if tables = slices.Compact(tables); len(tables) == 0 {
+	tables = slices.Compact(tables)
+	if len(tables) == 0 {
 		return nil
 	}
 	for end := time.Now().Add(tableWait); ; {

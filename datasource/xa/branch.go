@@ -145,7 +145,8 @@ func (r *registry) hold(b *branch, s *session) bool {
 		return false
 	}
 	r.held++
-	b.held, b.since = s, time.Now()
+	b.held = s
+	b.since = time.Now()
 	return true
 }
 

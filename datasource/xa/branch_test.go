@@ -35,7 +35,8 @@ func TestOnOneDatabase(t *testing.T) {
 		} {
 			t.Run(part.name, func(t *testing.T) {
 				defer func(whole *testing.T) { e.t = whole }(e.t)
-				e.t, e.tc.refuse = t, nil
+				e.t = t
+				e.tc.refuse = nil
 				_, err := e.plain.Exec("UPDATE account SET balance = 100")
 				require.NoError(t, err)
 				part.run(t, e)

@@ -103,7 +103,8 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 		if err != nil {
 			return nil, err
 		}
-		if rows, err = wrap.QueryStmt(ctx, s, args); err != nil {
+		rows, err = wrap.QueryStmt(ctx, s, args)
+		if err != nil {
 			return nil, wrap.Also(err, s.Close())
 		}
 		return wrap.Owned(rows, func(error) error { return s.Close() }), nil

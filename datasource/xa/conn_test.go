@@ -101,7 +101,8 @@ func TestCloseOnABlockedDatabase(t *testing.T) {
 		require.NoError(t, err)
 		_, err = prepared.ExecContext(ctx)
 		require.NoError(t, err)
-		blocked, unblock := make(chan struct{}), make(chan struct{})
+		blocked := make(chan struct{})
+		unblock := make(chan struct{})
 		f.set(func(query string, run func() error) error {
 			if strings.Contains(query, "COMMIT") {
 				close(blocked)

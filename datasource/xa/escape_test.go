@@ -32,7 +32,8 @@ func TestNotifications(t *testing.T) {
 			ctx, x := e.global()
 			if query {
 				var rows *sql.Rows
-				if rows, err = e.db.QueryContext(ctx, statement); err == nil {
+				rows, err = e.db.QueryContext(ctx, statement)
+				if err == nil {
 					for rows.Next() {
 					}
 					err = rows.Err()

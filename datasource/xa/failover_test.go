@@ -142,7 +142,8 @@ func splitting(c driver.Connector) driver.Connector {
 func TestBehindAProxyThatSplitsReads(t *testing.T) {
 	testenv.Together(t, partsOnMySQL(testenv.MySQLServers(), xa.Config{}, func(t *testing.T, e *env) {
 		e.inner = splitting(e.inner)
-		own, other := e.again(xa.Config{}), e.again(xa.Config{})
+		own := e.again(xa.Config{})
+		other := e.again(xa.Config{})
 		ctx, x := own.global()
 		own.change(ctx, 1, 5)
 		own.commit(x)

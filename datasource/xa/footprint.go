@@ -195,7 +195,9 @@ func (s *rowSet) condition(columns [][]any) (condition string, args []any) {
 	for _, row := range s.Rows {
 		operator := " OR "
 		for i, column := range columns {
-			name, key, extra := text(column[0]), text(column[3]), text(column[5])
+			name := text(column[0])
+			key := text(column[3])
+			extra := text(column[5])
 			if key != "PRI" {
 				continue
 			}

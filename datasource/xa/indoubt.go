@@ -35,7 +35,8 @@ func InDoubt(ctx context.Context, db *sql.DB, dialect schema.Dialect) ([]Prepare
 	for i, n := range names {
 		commit, rollback := "XA COMMIT ", "XA ROLLBACK "
 		if dialect == schema.PostgreSQL {
-			commit, rollback = "COMMIT PREPARED ", "ROLLBACK PREPARED "
+			commit = "COMMIT PREPARED "
+			rollback = "ROLLBACK PREPARED "
 		}
 		branches[i] = PreparedBranch{XID: n.xid, ID: n.id, Commit: commit + n.text(dialect), Rollback: rollback + n.text(dialect)}
 	}

@@ -23,7 +23,8 @@ func (t *localTx) track(st *statement) (err error) {
 	if t.op != nil || st == nil || !st.writes && !mayWrite(cfg.Dialect, st.query) {
 		return nil
 	}
-	if t.op, err = t.caller.StartWrite(t.xid, "an XA branch on "+protocol.HideCredentials(cfg.ResourceID)); err != nil {
+	t.op, err = t.caller.StartWrite(t.xid, "an XA branch on "+protocol.HideCredentials(cfg.ResourceID))
+	if err != nil {
 		return fmt.Errorf("%w: %s: %w", rm.ErrNotActive, t.xid, err)
 	}
 	t.op.AbortsWith(t.ctxErr)

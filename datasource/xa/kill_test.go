@@ -85,9 +85,11 @@ func (e *env) addOne(ctx context.Context, id int) error {
 // they obey, but for those of which it was told that they failed.
 func (e *env) decide(x string, commit bool, spare *atomic.Int32) {
 	r := e.connector.Resource()
-	order, done := r.Rollback, protocol.BranchPhaseTwoRollbacked
+	order := r.Rollback
+	done := protocol.BranchPhaseTwoRollbacked
 	if commit {
-		order, done = r.Commit, protocol.BranchPhaseTwoCommitted
+		order = r.Commit
+		done = protocol.BranchPhaseTwoCommitted
 	}
 	for _, b := range e.tc.of(x) {
 		if e.tc.reported(b.ID) == protocol.BranchPhaseOneFailed {

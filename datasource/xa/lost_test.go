@@ -139,7 +139,8 @@ func TestCloseDuringRollback(t *testing.T) {
 // is interrupted there.
 func TestLateInterruption(t *testing.T) {
 	on(t, func(t *testing.T, e *env) {
-		wanted, free := make(chan struct{}), make(chan struct{})
+		wanted := make(chan struct{})
+		free := make(chan struct{})
 		var busy atomic.Bool
 		e.inner = waiting{e.inner, func() {
 			if busy.CompareAndSwap(true, false) {
@@ -157,7 +158,8 @@ func TestLateInterruption(t *testing.T) {
 		_, err = holder.Exec("UPDATE account SET balance = 1 WHERE id = 1")
 		require.NoError(t, err)
 		ctx, x := own.global()
-		failed, ended := make(chan error, 1), make(chan error, 1)
+		failed := make(chan error, 1)
+		ended := make(chan error, 1)
 		go func() {
 			_, err := own.db.ExecContext(ctx, "UPDATE account SET balance = 0")
 			failed <- err

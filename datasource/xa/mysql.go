@@ -95,7 +95,8 @@ func (d *mysqlDatabase) oldest() string {
 // older reports whether version, such as "10.11.6-MariaDB-1", is lower than the version than.
 func older(version, than string) bool {
 	version, _, _ = strings.Cut(version, "-")
-	have, want := strings.Split(version, "."), strings.Split(than, ".")
+	have := strings.Split(version, ".")
+	want := strings.Split(than, ".")
 	for i := range want {
 		h := 0
 		if i < len(have) {
@@ -131,7 +132,8 @@ func (d *mysqlDatabase) locate(ctx context.Context, s querier) (sessionID, error
 		return sessionID{}, errors.New("the server does not report its sessions and its uptime; if there is a proxy that answers for it, connect to the database itself")
 	}
 	p := sessionID{Server: text(rows[0][1]), User: text(rows[0][2]), ReadOnly: text(rows[0][3]) == "1"}
-	if p.Session, err = strconv.ParseInt(text(rows[0][0]), 10, 64); err != nil {
+	p.Session, err = strconv.ParseInt(text(rows[0][0]), 10, 64)
+	if err != nil {
 		return sessionID{}, err
 	}
 	p.Since, err = strconv.ParseInt(text(rows[0][4]), 10, 64)

@@ -56,7 +56,8 @@ func affectsNoRow(st *statement) bool {
 // hasChangedNothing reports whether the branch has certainly changed nothing. It is called before the prepare, and
 // returns false when in doubt.
 func (t *localTx) hasChangedNothing(ctx context.Context) bool {
-	r, s := t.conn.res, t.conn.session
+	r := t.conn.res
+	s := t.conn.session
 	if t.changed || len(t.noOps) == 0 || r.switchesDatabases.Load() {
 		return false
 	}

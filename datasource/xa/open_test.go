@@ -107,7 +107,10 @@ func TestRecoverIsDenied(t *testing.T) {
 	var host string
 	require.NoError(t, e.plain.QueryRow("SELECT CONCAT('127.0.0.1:', @@port)").Scan(&host))
 	cfg := mysql.NewConfig()
-	cfg.User, cfg.Passwd, cfg.Net, cfg.Addr = user, "plain", "tcp", host
+	cfg.User = user
+	cfg.Passwd = "plain"
+	cfg.Net = "tcp"
+	cfg.Addr = host
 	inner, err := mysql.NewConnector(cfg)
 	require.NoError(t, err)
 	_, err = xa.Open(t.Context(), inner, xa.Config{Dialect: schema.MySQL, Coordinator: e.tc, ResourceID: "plain"})

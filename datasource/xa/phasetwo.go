@@ -145,7 +145,8 @@ func (r *Resource) interrupt(ctx context.Context, b *branch) {
 // session executes a statement. It is needed because the application may keep rows open indefinitely, while other
 // transactions wait for the branch's locks.
 func (r *Resource) terminate(ctx context.Context, b *branch) bool {
-	t, s := b.tx, b.tx.conn.session
+	t := b.tx
+	s := b.tx.conn.session
 	if !s.mu.TryLock() {
 		return false
 	}
@@ -157,7 +158,9 @@ func (r *Resource) terminate(ctx context.Context, b *branch) bool {
 		r.cfg.Log.Warn("the session of a branch that rolls back could not be ended", "xid", b.name.xid, "err", err)
 		return false
 	}
-	s.broken, t.ended, t.abortCause = true, true, errDoomed
+	s.broken = true
+	t.ended = true
+	t.abortCause = errDoomed
 	r.branches.fail(b)
 	t.op.Done(errDoomed)
 	return true
@@ -314,7 +317,8 @@ func (r *Resource) finishIfReleased(ctx context.Context, s querier, n name, from
 			return r.listed(ctx, s, n)
 		}
 	}
-	if err = r.db.finish(ctx, s, n, from, commit); !errors.Is(err, errNotFound) {
+	err = r.db.finish(ctx, s, n, from, commit)
+	if !errors.Is(err, errNotFound) {
 		return false, err
 	}
 	return r.listed(ctx, s, n)

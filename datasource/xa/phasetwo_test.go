@@ -582,9 +582,11 @@ func TestOrdersWhileSessionsEnd(t *testing.T) {
 					if !assert.NoError(t, err) {
 						return
 					}
-					end, want := e.connector.Resource().Commit, protocol.BranchPhaseTwoCommitted
+					end := e.connector.Resource().Commit
+					want := protocol.BranchPhaseTwoCommitted
 					if i%2 == 1 {
-						end, want = e.connector.Resource().Rollback, protocol.BranchPhaseTwoRollbacked
+						end = e.connector.Resource().Rollback
+						want = protocol.BranchPhaseTwoRollbacked
 					}
 					status, err := end(t.Context(), e.tc.of(x)[0])
 					if !assert.NoError(t, err) || !assert.Equal(t, want, status) || !assert.Empty(t, e.inDoubt(x)) {

@@ -25,7 +25,8 @@ func (t *localTx) occupy(ctx context.Context, st *statement, work func() error) 
 	running, stop := context.WithCancel(ctx)
 	defer stop()
 	var interrupting sync.WaitGroup
-	failure, started := make(chan error, 1), make(chan struct{})
+	failure := make(chan error, 1)
+	started := make(chan struct{})
 	b := &blockers{tx: t, wanted: footprintOf(st), since: time.Now()}
 	w := &poolwatch.Waiter{
 		XID:       t.xid,

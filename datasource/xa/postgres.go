@@ -54,7 +54,8 @@ func (d *postgresDatabase) locate(ctx context.Context, s querier) (p sessionID, 
 	if len(rows) != 1 {
 		return sessionID{}, errors.New("the server does not report when the session began")
 	}
-	if p.Session, err = strconv.ParseInt(text(rows[0][0]), 10, 64); err != nil {
+	p.Session, err = strconv.ParseInt(text(rows[0][0]), 10, 64)
+	if err != nil {
 		return sessionID{}, err
 	}
 	p.Since, err = strconv.ParseInt(text(rows[0][1]), 10, 64)
@@ -179,7 +180,8 @@ func (d *postgresDatabase) checkInBranch(query string) error {
 	}
 	if verbs[0] == "" || strings.Contains(strings.TrimRight(query, "; \t\r\n"), ";") {
 		var err error
-		if verbs, err = sqlparse.Verbs(schema.PostgreSQL, query); err != nil {
+		verbs, err = sqlparse.Verbs(schema.PostgreSQL, query)
+		if err != nil {
 			return err
 		}
 	}

@@ -289,7 +289,8 @@ const borrowAttempts = 3
 func (r *Resource) borrow(ctx context.Context, work func(querier) error) (err error) {
 	for range borrowAttempts {
 		var c *sql.Conn
-		if c, err = r.pool.Conn(ctx); err != nil {
+		c, err = r.pool.Conn(ctx)
+		if err != nil {
 			return fmt.Errorf("connect to the database: %w", err)
 		}
 		err = work(pooled{c, r.scripts})

@@ -58,7 +58,8 @@ func (t *localTx) execBound(ctx context.Context, st *statement, write pipeline.B
 	}
 	st.result, err = t.conn.scripter.ExecBound(ctx, start, write)
 	unbound := errors.Is(err, errors.ErrUnsupported)
-	if t.open = t.open || err == nil || unbound; unbound {
+	t.open = t.open || err == nil || unbound
+	if unbound {
 		return alone()
 	}
 	return err
@@ -86,7 +87,8 @@ func (d *mysqlDatabase) prepareTogether(ctx context.Context, s *session, n name,
 	var err error
 	if d.replicated {
 		var row []any
-		if row, err = s.scripter.QueryScript(ctx, endStatement(n), prepareStatement(n), readOnlyQuery); err == nil && text(row[0]) != "0" {
+		row, err = s.scripter.QueryScript(ctx, endStatement(n), prepareStatement(n), readOnlyQuery)
+		if err == nil && text(row[0]) != "0" {
 			return preparedOn(at, errReadOnly)
 		}
 	} else {

@@ -43,7 +43,8 @@ type wireConn struct {
 
 func (c *wireConn) Write(p []byte) (int, error) {
 	const comQuery = 3
-	if c.sent = true; len(p) < 5 || p[3] != 0 || p[4] != comQuery {
+	c.sent = true
+	if len(p) < 5 || p[3] != 0 || p[4] != comQuery {
 		return c.Conn.Write(p)
 	}
 	text := (*c.wire.edit.Load())(string(p[5:]))

@@ -68,7 +68,8 @@ func (s *session) Query(ctx context.Context, text string, values ...any) ([][]an
 	if err != nil {
 		return nil, err
 	}
-	if rows, err = wrap.QueryStmt(ctx, stmt, args); err != nil {
+	rows, err = wrap.QueryStmt(ctx, stmt, args)
+	if err != nil {
 		return nil, wrap.Also(err, stmt.Close())
 	}
 	all, err := wrap.ReadAll(rows)

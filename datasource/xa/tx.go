@@ -140,7 +140,9 @@ func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions, first
 	if err != nil {
 		return nil, err
 	}
-	t.guard, t.began, t.open = apart, time.Now(), opened
+	t.guard = apart
+	t.began = time.Now()
+	t.open = opened
 	t.branch = r.branches.begin(t, x, *c.at)
 	id, err := r.cfg.Coordinator.RegisterBranch(ctx, rm.Registration{
 		XID: x, Type: protocol.TypeXA, ResourceID: r.cfg.ResourceID,
@@ -183,7 +185,8 @@ func (t *localTx) start(ctx context.Context) error {
 // run runs one statement inside a global transaction, either in a branch or in a read-only local transaction. work
 // makes the actual driver call.
 func (t *localTx) run(ctx context.Context, st *statement, work func() error) (err error) {
-	r, s := t.conn.res, t.conn.session
+	r := t.conn.res
+	s := t.conn.session
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer func() {
@@ -372,7 +375,8 @@ func (t *localTx) withReason(err error) error {
 // It checks BranchTimeout once more, and rolls the branch back if it was prepared too late. The coordinator may have
 // stopped waiting for the branch by then, and it would stay prepared forever.
 func (t *localTx) prepared(ctx context.Context) error {
-	c, r := t.conn, t.conn.res
+	c := t.conn
+	r := t.conn.res
 	t.ended = true
 	if t.elapsed() > r.cfg.BranchTimeout {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupWait)
@@ -397,7 +401,8 @@ func (t *localTx) prepared(ctx context.Context) error {
 // session. That is safe because the branch has not been reported as prepared. If the rollback cannot be confirmed, it
 // returns ErrOutcomeUnknown.
 func (t *localTx) unanswered(ctx context.Context, cause error) error {
-	c, r := t.conn, t.conn.res
+	c := t.conn
+	r := t.conn.res
 	t.ended = true
 	c.broken = true
 	_ = c.inner.Close()

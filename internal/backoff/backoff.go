@@ -7,7 +7,8 @@ import "time"
 // Delay returns how long to wait after attempt n, counted from 0. The delay is first, doubled n times and capped at
 // limit. For example, first = 1s and limit = 5s give 1s, 2s, 4s, 5s, 5s and so on.
 func Delay(n int, first, limit time.Duration) time.Duration {
-	if n = max(n, 0); first > limit>>n {
+	n = max(n, 0)
+	if first > limit>>n {
 		return limit
 	}
 	return first << n

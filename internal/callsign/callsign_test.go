@@ -11,7 +11,8 @@ import (
 )
 
 func TestSignature(t *testing.T) {
-	now, body := time.Unix(1_700_000_000, 0), []byte("{}")
+	now := time.Unix(1_700_000_000, 0)
+	body := []byte("{}")
 	r := httptest.NewRequest(http.MethodPost, "/tcc?a=b", nil)
 	r.Header = http.Header{"Qiao-Xid": {"a:1:2"}, "Qiao-Branch": {"3"}, "Qiao-Op": {"confirm"}, "Qiao-Action": {"debit"}}
 	Sign(r, body, now, "other", "secret")

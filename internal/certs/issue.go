@@ -63,10 +63,12 @@ func (a *Authority) load() error {
 	if certBlock == nil || keyBlock == nil {
 		return fmt.Errorf("%s and ca.key are not in PEM form", a.Path("ca.crt"))
 	}
-	if a.certificate, err = x509.ParseCertificate(certBlock.Bytes); err != nil {
+	a.certificate, err = x509.ParseCertificate(certBlock.Bytes)
+	if err != nil {
 		return fmt.Errorf("%s: %w", a.Path("ca.crt"), err)
 	}
-	if a.key, err = x509.ParseECPrivateKey(keyBlock.Bytes); err != nil {
+	a.key, err = x509.ParseECPrivateKey(keyBlock.Bytes)
+	if err != nil {
 		return fmt.Errorf("%s: %w; only an authority that qiao cert made can be used", a.Path("ca.key"), err)
 	}
 	return nil
@@ -111,7 +113,8 @@ func (a *Authority) issue(name string, template, parent *x509.Certificate) (*x50
 	}
 	signer := a.key
 	if parent == nil {
-		parent, signer = template, key
+		parent = template
+		signer = key
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, &key.PublicKey, signer)
 	if err != nil {

@@ -60,7 +60,8 @@ func Open(files Files, logger *slog.Logger) (*Source, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.now, s.checked = now, time.Now()
+	s.now = now
+	s.checked = time.Now()
 	return s, nil
 }
 
@@ -138,7 +139,8 @@ func (s *Source) current() content {
 	next, err := s.files.read()
 	switch {
 	case err == nil:
-		s.now, s.failed = next, ""
+		s.now = next
+		s.failed = ""
 		s.logger.Info("the certificates were read again", "certificate", s.files.Cert)
 	case err.Error() != s.failed: // perhaps only one of the files has been replaced so far
 		s.failed = err.Error()
@@ -176,7 +178,8 @@ func (c *content) expiryWarning(now time.Time) string {
 // Ends returns a warning and the expiry time if the certificate has expired or expires soon. Otherwise text is empty.
 func (s *Source) Ends() (text string, at time.Time) {
 	now := s.current()
-	if text = now.expiryWarning(time.Now()); text != "" {
+	text = now.expiryWarning(time.Now())
+	if text != "" {
 		at = now.certificate.Leaf.NotAfter.UTC()
 	}
 	return text, at
@@ -199,7 +202,9 @@ func (s *Source) Server(demand bool) *tls.Config {
 			return nil, nil // use base unchanged
 		}
 		c := base.Clone()
-		c.GetConfigForClient, c.ClientCAs, c.ClientAuth = nil, now.authorities, tls.VerifyClientCertIfGiven
+		c.GetConfigForClient = nil
+		c.ClientCAs = now.authorities
+		c.ClientAuth = tls.VerifyClientCertIfGiven
 		if demand {
 			c.ClientAuth = tls.RequireAndVerifyClientCert
 		}

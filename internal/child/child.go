@@ -87,7 +87,8 @@ func (p *Process) Launch() error {
 	if p.Group {
 		newGroup(p.cmd)
 	}
-	if p.stdin, err = p.cmd.StdinPipe(); err != nil {
+	p.stdin, err = p.cmd.StdinPipe()
+	if err != nil {
 		return err
 	}
 	if err := p.cmd.Start(); err != nil {

@@ -33,11 +33,13 @@ func (p *Ports) hold(host string, port int) (address string, err error) {
 func (p *Ports) Pair(host string, apart int) (address string, err error) {
 	const attempts = 100
 	for range attempts {
-		if address, err = p.Free(host); err != nil {
+		address, err = p.Free(host)
+		if err != nil {
 			return "", err
 		}
 		port := int(netip.MustParseAddrPort(address).Port())
-		if _, err = p.hold(host, port+apart); err == nil {
+		_, err = p.hold(host, port+apart)
+		if err == nil {
 			return address, nil
 		}
 	}

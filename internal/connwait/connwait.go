@@ -132,7 +132,8 @@ type probe struct {
 }
 
 func (p *probe) Done() <-chan struct{} {
-	if p.calls++; p.calls == 2 {
+	p.calls++
+	if p.calls == 2 {
 		waitSite.Store(caller())
 		p.cancel()
 	}

@@ -35,7 +35,8 @@ func Parse(text string) (d time.Duration, ok bool) {
 			return 0, false
 		}
 		d += n * factor
-		if text = text[len(m[0]):]; text == "" {
+		text = text[len(m[0]):]
+		if text == "" {
 			return d, true
 		}
 	}

@@ -152,9 +152,12 @@ func (d *differ) object(given, again map[string]any, t reflect.Type, parent stri
 	if t.Kind() == reflect.Struct {
 		fields = d.fields(t)
 	}
-	had, has, lossy := foldedKeys(given), foldedKeys(again), isLossy(t)
+	had := foldedKeys(given)
+	has := foldedKeys(again)
+	lossy := isLossy(t)
 	for _, key := range slices.Sorted(maps.Keys(given)) {
-		m, folded := Member{parent, key, reflect.TypeOf(given[key]), lossy}, strings.ToLower(key)
+		m := Member{parent, key, reflect.TypeOf(given[key]), lossy}
+		folded := strings.ToLower(key)
 		if name, ok := has[folded]; ok {
 			if _, exact := again[key]; exact {
 				name = key
@@ -198,7 +201,8 @@ func (d *differ) ignores(object map[string]any, key string) bool {
 	delete(object, key)
 	rest, err := json.Marshal(d.root)
 	object[key] = value
-	with, without := reflect.New(d.target).Interface(), reflect.New(d.target).Interface()
+	with := reflect.New(d.target).Interface()
+	without := reflect.New(d.target).Interface()
 	return err == nil && Unmarshal(d.data, with) == nil && Unmarshal(rest, without) == nil && reflect.DeepEqual(with, without)
 }
 
@@ -246,7 +250,8 @@ func visitStructs(t reflect.Type, visit func(t reflect.Type, member string)) {
 		t    reflect.Type
 		name string
 	}
-	f, seen := fitter{}, map[place]bool{}
+	f := fitter{}
+	seen := map[place]bool{}
 	for todo := []place{{t, ""}}; len(todo) > 0; todo = todo[1:] {
 		switch p := todo[0]; {
 		case seen[p]:

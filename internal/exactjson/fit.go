@@ -134,7 +134,8 @@ func (f fitter) fitUnmarshaler(v any, t reflect.Type) any {
 func fitTime(v any) any {
 	text, ok := v.(string)
 	if n, isNumber := v.(json.Number); isNumber {
-		text, ok = n.String(), true
+		text = n.String()
+		ok = true
 	}
 	if !ok {
 		return v

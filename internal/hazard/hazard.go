@@ -94,7 +94,8 @@ func clientsFor(ctx context.Context, xid string) (best []*Client) {
 	highest := 0
 	for _, c := range all {
 		if n := c.Affinity(xid); n > highest {
-			best, highest = []*Client{c}, n
+			best = []*Client{c}
+			highest = n
 		} else if n == highest {
 			best = append(best, c)
 		}

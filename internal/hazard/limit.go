@@ -79,9 +79,11 @@ func (l *Limiter) admit(now time.Time, h Counted) (count int) {
 	}
 	w := l.windows[h.Kind]
 	if !now.Before(w.end) {
-		w.end, w.lines = now.Add(time.Minute), 0
+		w.end = now.Add(time.Minute)
+		w.lines = 0
 	}
-	if w.unlogged += h.Count; w.lines < Examples {
+	w.unlogged += h.Count
+	if w.lines < Examples {
 		count, w.unlogged = w.unlogged, 0
 		w.lines++
 	}
@@ -116,7 +118,8 @@ func (q *Queue) Add(h Counted) {
 		if q.reports[i].Kind != h.Kind {
 			continue
 		}
-		if n++; n == Examples {
+		n++
+		if n == Examples {
 			q.reports[i].Count += h.Count
 			return
 		}

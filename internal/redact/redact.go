@@ -24,7 +24,8 @@ var rules = []rule{changedRow, conversion, mysqlError, postgresError}
 func Text(text string) string {
 	text, _, _ = strings.Cut(text, "\nqiao-rows-v") // the report of package rowdiff
 	text = jsonNumber.ReplaceAllString(text, "$1 "+Mark)
-	first, rest := -1, ""
+	first := -1
+	rest := ""
 	for _, find := range rules {
 		if at, kept := find(text); at >= 0 && (first < 0 || at < first) {
 			first = at

@@ -115,7 +115,8 @@ func readColumns(ctx context.Context, q Querier, query string, names ...string) 
 	if err != nil {
 		return nil, err
 	}
-	values, targets := make([]sql.NullString, len(names)), make([]any, len(columns))
+	values := make([]sql.NullString, len(names))
+	targets := make([]any, len(columns))
 	for i := range targets {
 		targets[i] = new(any)
 	}

@@ -99,7 +99,8 @@ func (b *Branches) Registered(ctx context.Context, branch int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.spans == nil {
-		b.spans, b.oldest = make(map[int64]trace.SpanContext), make([]int64, maxBranches)
+		b.spans = make(map[int64]trace.SpanContext)
+		b.oldest = make([]int64, maxBranches)
 	}
 	delete(b.spans, b.oldest[b.next])
 	b.oldest[b.next] = branch

@@ -136,7 +136,8 @@ func (c *connection) pipe(d Direction, to, from net.Conn) {
 func (c *connection) note(text string) { c.show(Event{Note: text}) }
 
 func (c *connection) show(e Event) {
-	e.At, e.Connection = time.Now(), c.number
+	e.At = time.Now()
+	e.Connection = c.number
 	c.proxy.mu.Lock()
 	defer c.proxy.mu.Unlock()
 	c.proxy.Show(e)

@@ -107,7 +107,8 @@ func (s *Stream) Skip(n int64, emit func(Piece)) {
 		emit(Piece{Offset: s.offset, Err: fmt.Errorf("%w: the bytes after its first %d are missing", ErrTruncated, len(s.buf))})
 	}
 	s.offset += int64(len(s.buf)) + n
-	s.buf, s.state = nil, searching
+	s.buf = nil
+	s.state = searching
 }
 
 // Close ends the stream, and reports an incomplete frame if there is one.
@@ -115,7 +116,8 @@ func (s *Stream) Close(emit func(Piece)) {
 	if len(s.buf) > 0 {
 		emit(Piece{Offset: s.offset, Err: fmt.Errorf("%w: %s", ErrTruncated, shortage(s.buf))})
 	}
-	s.buf, s.state = nil, lost
+	s.buf = nil
+	s.state = lost
 }
 
 // shortage describes how many bytes of an incomplete frame have arrived, for an error message.

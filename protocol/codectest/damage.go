@@ -14,7 +14,8 @@ func Few[Body any, Kind comparable](all []Body, n int, kind func(Body) Kind) []B
 	var few []Body
 	seen := map[Kind]int{}
 	for _, b := range all {
-		if seen[kind(b)]++; seen[kind(b)] <= n {
+		seen[kind(b)]++
+		if seen[kind(b)] <= n {
 			few = append(few, b)
 		}
 	}

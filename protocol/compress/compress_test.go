@@ -410,7 +410,8 @@ func BenchmarkExpand(b *testing.B) {
 			var buf []byte
 			for b.Loop() {
 				var err error
-				if buf, err = pool.Expand(buf, id, packed, limit); err != nil {
+				buf, err = pool.Expand(buf, id, packed, limit)
+				if err != nil {
 					b.Fatal(err)
 				}
 			}

@@ -92,7 +92,8 @@ func (p *Pool) unlz4(buf, packed []byte, limit int) ([]byte, error) {
 func lz4Size(packed []byte) (size uint64, err error) {
 	for {
 		var block lz4Block
-		if block, packed, err = nextLZ4(packed); err != nil {
+		block, packed, err = nextLZ4(packed)
+		if err != nil {
 			return 0, err
 		}
 		size += uint64(block.expanded)
@@ -133,7 +134,8 @@ func (p *Pool) appendLZ4(dst, body []byte) ([]byte, error) {
 		block := body[:min(len(body), lz4BlockLen)]
 		body = body[len(block):]
 		var err error
-		if b, err = appendLZ4Block(c, b, block); err != nil {
+		b, err = appendLZ4Block(c, b, block)
+		if err != nil {
 			return dst, err
 		}
 	}

@@ -38,11 +38,13 @@ func readUnsized(buf []byte, limit int, open func() (io.Reader, error)) ([]byte,
 	if err := checkSize(uint64(size), limit); err != nil || size == n {
 		return buf[:n:n], err
 	}
-	if r, err = open(); err != nil {
+	r, err = open()
+	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	body := make([]byte, size)
-	if _, err = io.ReadFull(r, body); err == nil {
+	_, err = io.ReadFull(r, body)
+	if err == nil {
 		_, err = io.Copy(io.Discard, r) // read to the end, which verifies the checksum
 	}
 	if err != nil {

@@ -22,7 +22,8 @@ func appendBy(writers *sync.Pool, open func(io.Writer) (writer, error), dst, bod
 		w.Reset(out)
 	} else {
 		var err error
-		if w, err = open(out); err != nil {
+		w, err = open(out)
+		if err != nil {
 			return dst, err
 		}
 	}

@@ -73,7 +73,8 @@ func zipContent(packed []byte) ([]byte, error) {
 	if string(packed[:4]) != zipHeaderMagic {
 		return nil, fmt.Errorf("it begins with %x", packed[:4])
 	}
-	flags, method := binary.LittleEndian.Uint16(packed[6:]), binary.LittleEndian.Uint16(packed[8:])
+	flags := binary.LittleEndian.Uint16(packed[6:])
+	method := binary.LittleEndian.Uint16(packed[8:])
 	if flags&^zipNamesAreUTF8 != zipSizesFollow || method != zipDeflated {
 		return nil, fmt.Errorf("flags %#x and method %d, Java writes a deflated entry with its sizes behind it", flags, method)
 	}

@@ -92,7 +92,8 @@ func describeType(t *testing.T, name, doc string, s *ast.StructType) string {
 			continue
 		}
 		tag, goType := reflect.StructTag(strings.Trim(f.Tag.Value, "`")), types.ExprString(f.Type)
-		keys, kind := strings.ReplaceAll(tag.Get("head"), ",", "`, `"), cmp.Or(wireTypes[goType], "text")
+		keys := strings.ReplaceAll(tag.Get("head"), ",", "`, `")
+		kind := cmp.Or(wireTypes[goType], "text")
 		if member, _, _ := strings.Cut(tag.Get("json"), ","); member != "" {
 			keys, kind = member, cmp.Or(jsonTypes[goType], "object")
 		}
@@ -134,14 +135,16 @@ func TestDocumentHasEveryName(t *testing.T) {
 		{"storage/redis", `"(qiao_\w+)"|prefix \+ "(QIAO_\w+)"`},
 		{"script/server/db script/client", `CREATE TABLE.*\b(qiao_\w+)`},
 	} {
-		pattern, found := regexp.MustCompile(source[1]), 0
+		pattern := regexp.MustCompile(source[1])
+		found := 0
 		for _, dir := range strings.Fields(source[0]) {
 			require.NoError(t, fs.WalkDir(os.DirFS(root), dir, func(name string, _ fs.DirEntry, err error) error {
 				if err != nil || path.Ext(name) != ".go" && path.Ext(name) != ".sql" || strings.HasSuffix(name, "_test.go") {
 					return err
 				}
 				for _, match := range pattern.FindAllStringSubmatch(read(t, path.Join(root, name)), -1) {
-					if found++; !strings.Contains(document, "`"+cmp.Or(match[1:]...)+"`") {
+					found++
+					if !strings.Contains(document, "`"+cmp.Or(match[1:]...)+"`") {
 						t.Errorf("%s: describe `%s` in protocol/EXTENSIONS.md", name, cmp.Or(match[1:]...))
 					}
 				}

@@ -70,11 +70,13 @@ func announced(c Capabilities) Capabilities { return c &^ Extended.If(!c.GoSDK()
 
 // ParseChannel decodes h.
 func ParseChannel(h Head) (e Channel, err error) {
-	if e.Number, err = strconv.ParseUint(h[protocol.HeadChannel], 10, 64); err != nil {
+	e.Number, err = strconv.ParseUint(h[protocol.HeadChannel], 10, 64)
+	if err != nil {
 		return e, fmt.Errorf("another node sent the channel number %q, which is invalid; does it run another version?", h[protocol.HeadChannel])
 	}
 	if text := h[protocol.HeadAddress]; text != "" {
-		if e.Address, err = netip.ParseAddrPort(text); err != nil {
+		e.Address, err = netip.ParseAddrPort(text)
+		if err != nil {
 			return e, fmt.Errorf("another node sent the address %q, which is invalid: %w", text, err)
 		}
 	}

@@ -218,7 +218,8 @@ func (r Receipt) encode(room int) string {
 // ParseReceipt decodes text, and reports whether it is a receipt.
 func ParseReceipt(text string) (r Receipt, ok bool) {
 	id, words, _ := strings.Cut(text, " ")
-	if r.Transaction, ok = parseNumber(id, 64); !ok || len(text) > 2*commitRoom {
+	r.Transaction, ok = parseNumber(id, 64)
+	if !ok || len(text) > 2*commitRoom {
 		return Receipt{}, false
 	}
 	for word := range strings.FieldsSeq(words) {

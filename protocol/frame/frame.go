@@ -109,7 +109,8 @@ func AppendHeader(dst []byte, f *Frame) ([]byte, error) {
 	out = binary.BigEndian.AppendUint32(out, uint32(f.ID))
 	if len(f.Head) > 0 {
 		var err error
-		if out, err = appendHead(out, f.Head); err != nil {
+		out, err = appendHead(out, f.Head)
+		if err != nil {
 			return dst, err
 		}
 	}

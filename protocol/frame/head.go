@@ -19,10 +19,12 @@ func appendHead(dst []byte, head map[string]string) ([]byte, error) {
 	slices.Sort(keys)
 	var err error
 	for _, k := range keys {
-		if dst, err = appendText(dst, k); err != nil {
+		dst, err = appendText(dst, k)
+		if err != nil {
 			return nil, err
 		}
-		if dst, err = appendText(dst, head[k]); err != nil {
+		dst, err = appendText(dst, head[k])
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -47,13 +49,15 @@ func decodeHead(b []byte) (map[string]string, error) {
 		var key, value string
 		var isNull bool
 		var err error
-		if key, isNull, rest, err = cutText(rest); err != nil {
+		key, isNull, rest, err = cutText(rest)
+		if err != nil {
 			return nil, err
 		}
 		if isNull {
 			return nil, fmt.Errorf("%w: a null key", ErrHead)
 		}
-		if value, _, rest, err = cutText(rest); err != nil {
+		value, _, rest, err = cutText(rest)
+		if err != nil {
 			return nil, err
 		}
 		head[key] = value

@@ -59,7 +59,8 @@ func Header0(header []byte) (Frame, int, error) {
 		f.Codec = codecSeata
 		return f, 0, nil
 	case flags&flagSeataCodec != 0:
-		f.Codec, f.TypeCode = codecSeata, number
+		f.Codec = codecSeata
+		f.TypeCode = number
 		return f, Unmeasured, nil
 	case number < 0:
 		return Frame{}, 0, fmt.Errorf("%w: a body of %d bytes", ErrLength, number)

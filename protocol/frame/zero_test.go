@@ -64,7 +64,8 @@ func TestGoldenFramesOfVersion0(t *testing.T) {
 			require.NoError(t, err)
 			want, ok := headers[g.Name]
 			require.True(t, ok)
-			want.Codec, want.Body = 1, b[frame.HeaderLen0:]
+			want.Codec = 1
+			want.Body = b[frame.HeaderLen0:]
 			require.Equal(t, want, f)
 
 			back, err := frame.Append(nil, &f)

@@ -193,7 +193,8 @@ func (w *writer) text(s string) {
 		}
 		w.b = append(w.b, tagChunk, byte(n>>8), byte(n))
 		w.units(s[:end])
-		s, units = s[end:], units-n
+		s = s[end:]
+		units = units - n
 	}
 	switch {
 	case units <= maxShortString:

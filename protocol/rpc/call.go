@@ -86,7 +86,8 @@ func (c *Conn) begin(p *call, m protocol.Message, head map[string]string) (int32
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	f.ID, f.Head = c.nextID(), head
+	f.ID = c.nextID()
+	f.Head = head
 	p.start = c.queue.end()
 	if err := c.enqueue(&f, rest, own.names); err != nil {
 		return 0, &Error{Op: "call", Type: p.kind, Err: err}
@@ -98,7 +99,8 @@ func (c *Conn) begin(p *call, m protocol.Message, head map[string]string) (int32
 // nextID returns a positive request id that no pending call uses. The caller must hold c.mu.
 func (c *Conn) nextID() int32 {
 	for {
-		if c.lastID++; c.lastID <= 0 {
+		c.lastID++
+		if c.lastID <= 0 {
 			c.lastID = c.o.IDsAfter + 1
 		}
 		if _, taken := c.pending[c.lastID]; !taken {
@@ -148,7 +150,8 @@ func (c *Conn) deliver(p *call, r Response, err error) {
 		respond(r, err)
 		return
 	}
-	p.result, p.err = r, err
+	p.result = r
+	p.err = err
 	p.answered <- struct{}{}
 }
 
@@ -160,7 +163,9 @@ func (c *Conn) recycle(p *call) {
 // failPending fails all pending calls after the connection has been closed.
 func (c *Conn) failPending() {
 	c.mu.Lock()
-	pending, taken, err := c.pending, c.queue.taken, c.err
+	pending := c.pending
+	taken := c.queue.taken
+	err := c.err
 	c.pending = nil
 	c.mu.Unlock()
 	for _, p := range pending {

@@ -89,7 +89,8 @@ func TestAnswersOutOfOrder(t *testing.T) {
 	const n = 10
 	var asked []Request
 	client, _ := newPair(t, Options{}, Options{Handler: func(c *Conn, r Request) {
-		if asked = append(asked, r); len(asked) < n {
+		asked = append(asked, r)
+		if len(asked) < n {
 			return
 		}
 		for i := n - 1; i >= 0; i-- {
@@ -111,7 +112,8 @@ func TestAnswersOutOfOrder(t *testing.T) {
 func TestABatchAnswersTheCallsThatItNames(t *testing.T) {
 	var asked []Request
 	client, _ := newPair(t, Options{}, Options{Handler: func(c *Conn, r Request) {
-		if asked = append(asked, r); len(asked) < 2 {
+		asked = append(asked, r)
+		if len(asked) < 2 {
 			return
 		}
 		late := int32(99) // answers a request that nobody made

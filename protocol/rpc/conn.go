@@ -230,7 +230,9 @@ func (c *Conn) Reply(r Request, m protocol.Message, head map[string]string) erro
 	if err != nil {
 		return &Error{Op: "reply", Type: m.TypeCode(), Err: err}
 	}
-	f.ID, f.IDHigh, f.Head = r.ID, r.idHigh, head
+	f.ID = r.ID
+	f.IDHigh = r.idHigh
+	f.Head = head
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err := c.enqueue(&f, rest, r.Names); err != nil {

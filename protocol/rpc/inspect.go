@@ -77,7 +77,8 @@ func cut0(b []byte) (int, error) {
 	if err != nil {
 		return 0, &FrameError{headerOffset(err, len(b)), err}
 	}
-	if n += frame.HeaderLen0; n >= frame.HeaderLen0 {
+	n += frame.HeaderLen0
+	if n >= frame.HeaderLen0 {
 		return enough(n, len(b)), nil
 	}
 	n, whole, err := measure0(&f, b)
@@ -152,7 +153,8 @@ func (i *Inspector) Append(dst []byte, h *Header, m protocol.Message) ([]byte, e
 		if f.Version == frame.V0 && f.Codec == CodecSeata {
 			f.TypeCode = int16(m.TypeCode())
 		}
-		if f.Body, err = pack(&i.compressors, f.Version, encoding{f.Codec, f.Compressor, h.Names}, m); err != nil {
+		f.Body, err = pack(&i.compressors, f.Version, encoding{f.Codec, f.Compressor, h.Names}, m)
+		if err != nil {
 			return dst, err
 		}
 	}

@@ -41,7 +41,8 @@ func (c *Conn) readFrame0(r *bufio.Reader) error {
 		case n > r.Size():
 			return c.readLarge0(r, &f, n)
 		}
-		if _, err = r.Peek(n); err == nil {
+		_, err = r.Peek(n)
+		if err == nil {
 			b, err = r.Peek(r.Buffered())
 		}
 	}

@@ -18,7 +18,9 @@ func (c *Conn) tick() {
 	t := time.NewTicker(tickEvery)
 	defer t.Stop()
 	started := time.Now()
-	read, written, pinged := idle{since: started}, idle{since: started}, started
+	read := idle{since: started}
+	written := idle{since: started}
+	pinged := started
 	// unheard is the time since anything was received. owing is the part of that time during which calls have been
 	// pending. Both are counted in ticks instead of by the clock. A process that gets no CPU time misses ticks, so it
 	// does not mistake its own stall for a silent peer.
@@ -30,10 +32,12 @@ func (c *Conn) tick() {
 		case now := <-t.C:
 			waiting := c.failOverdue(now)
 			silent := read.elapsed(&c.bytesRead, now)
-			if unheard += tickEvery; silent == 0 {
+			unheard += tickEvery
+			if silent == 0 {
 				unheard = 0
 			}
-			if owing += tickEvery; silent == 0 || !waiting {
+			owing += tickEvery
+			if silent == 0 || !waiting {
 				owing = 0
 			}
 			c.checkLiveness(silent == 0, owing)
@@ -101,7 +105,8 @@ type idle struct {
 // elapsed returns the time since the counter was last seen to change.
 func (i *idle) elapsed(counter *atomic.Uint64, now time.Time) time.Duration {
 	if n := counter.Load(); n != i.count {
-		i.count, i.since = n, now
+		i.count = n
+		i.since = now
 	}
 	return now.Sub(i.since)
 }

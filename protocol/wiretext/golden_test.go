@@ -145,7 +145,8 @@ func compare(t *testing.T, name string, java, got map[string]any) {
 	for field, value := range got {
 		want, ok := java[field]
 		if field == "globalStatus" && !ok || field == "branchStatus" && !ok {
-			want, ok = java["status"], true
+			want = java["status"]
+			ok = true
 		}
 		require.True(t, ok, "%s: Java has no field %s", name, field)
 		switch value := value.(type) {

@@ -50,7 +50,8 @@ func parseObject(text []byte) (*object, error) {
 	if err != nil {
 		return nil, err
 	}
-	if o.message, err = newMessage(kind); err != nil {
+	o.message, err = newMessage(kind)
+	if err != nil {
 		return nil, err
 	}
 	o.header.MessageType = usualMessageType(kind)
@@ -79,7 +80,8 @@ func parseObject(text []byte) (*object, error) {
 		if err := parse(text, &digits); err != nil {
 			return nil, fmt.Errorf("raw: %w", err)
 		}
-		if o.raw, err = hex.DecodeString(digits); err != nil {
+		o.raw, err = hex.DecodeString(digits)
+		if err != nil {
 			return nil, fmt.Errorf("raw: %w", err)
 		}
 	}

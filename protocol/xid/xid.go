@@ -64,7 +64,8 @@ func Parse(x string) (address string, id int64, err error) {
 	if i <= 0 || strings.IndexByte(x[:i], ':') < 0 {
 		return "", 0, fmt.Errorf("%w %q: want host:port:id", ErrMalformed, x)
 	}
-	if id = ID(x); id == 0 {
+	id = ID(x)
+	if id == 0 {
 		return "", 0, fmt.Errorf("%w %q: the id after the last colon is no positive number", ErrMalformed, x)
 	}
 	return x[:i], id, nil
@@ -73,7 +74,9 @@ func Parse(x string) (address string, id int64, err error) {
 // ID returns the transaction id after the last colon of an XID, or 0 if there is none. Unlike [Parse], it does not
 // validate the rest.
 func ID(x string) (id int64) {
-	n, unit, i := uint64(0), uint64(1), len(x)-1
+	n := uint64(0)
+	unit := uint64(1)
+	i := len(x) - 1
 	for ; i >= 0 && x[i] != ':'; i-- {
 		digit := x[i] - '0'
 		if digit > 9 || len(x)-i > len("9223372036854775807") { // an int64 has at most 19 digits

@@ -213,9 +213,11 @@ func TestRepetition(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				time.Sleep(c.age)
-				begin, calls := time.Now(), 0
+				begin := time.Now()
+				calls := 0
 				err := action.Obey(t.Context(), c.policy, b, func(context.Context, order) error {
-					if calls++; calls <= c.fails {
+					calls++
+					if calls <= c.fails {
 						return c.err
 					}
 					return nil

@@ -175,7 +175,8 @@ func decode[T any](c Context, options phasetwo.Options) (arg T, err error) {
 	}
 	raw := []byte(c)
 	if !takesFields(reflect.TypeFor[T]()) || bytes.Contains(c, []byte(keyArgument)) {
-		if raw, err = c.argument(); err != nil {
+		raw, err = c.argument()
+		if err != nil {
 			return arg, fmt.Errorf("action context of the branch: %w", err)
 		}
 	}

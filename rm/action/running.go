@@ -45,7 +45,8 @@ func (r *Running) Run(ctx context.Context, phaseOne func(context.Context) error)
 	defer func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if r.ends[at] = slices.DeleteFunc(r.ends[at], func(e *context.CancelCauseFunc) bool { return e == &end }); len(r.ends[at]) == 0 {
+		r.ends[at] = slices.DeleteFunc(r.ends[at], func(e *context.CancelCauseFunc) bool { return e == &end })
+		if len(r.ends[at]) == 0 {
 			delete(r.ends, at)
 		}
 	}()

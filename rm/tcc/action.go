@@ -92,7 +92,8 @@ func Register[T any](ctx context.Context, c rm.Coordinator, a Action[T]) (*Handl
 	if err := a.validate(); err != nil {
 		return nil, err
 	}
-	running, tries := new(action.Running), newTries()
+	running := new(action.Running)
+	tries := newTries()
 	if err := c.RegisterResource(ctx, &resource[T]{a, running, tries}); err != nil {
 		return nil, fmt.Errorf("register TCC action %q: %w", a.Name, err)
 	}

@@ -268,7 +268,8 @@ func TestACancelEndsTheContextOfARunningTry(t *testing.T) {
 		Cancel: func(context.Context, string) error { return nil },
 	})
 	require.NoError(t, err)
-	first, second := make(chan error, 1), make(chan error, 1)
+	first := make(chan error, 1)
+	second := make(chan error, 1)
 	other, end := context.WithCancel(xid.NewContext(t.Context(), "tc:8091:43"))
 	go func() { first <- h.Try(xid.NewContext(t.Context(), theXID), "hat") }()
 	<-entered

@@ -21,7 +21,8 @@ import (
 )
 
 func openClient(t *testing.T, cfg client.Config) *client.Client {
-	cfg.Addresses, cfg.ApplicationID = []string{servertest.Start(t)}, "shop"
+	cfg.Addresses = []string{servertest.Start(t)}
+	cfg.ApplicationID = "shop"
 	c, err := client.Open(t.Context(), cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, c.Close(context.Background())) })
@@ -46,7 +47,9 @@ func TestAnActionInAGoroutineThatNobodyWaitsFor(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			qiao := openClient(t, client.Config{})
-			begun, committing, events := make(chan struct{}), make(chan struct{}), make(chan string, 4)
+			begun := make(chan struct{})
+			committing := make(chan struct{})
+			events := make(chan string, 4)
 			note := func(event string) func(context.Context, int) error {
 				return func(context.Context, int) error { events <- event; return nil }
 			}
@@ -95,7 +98,8 @@ func TestCloseLetsARunCommit(t *testing.T) {
 
 func TestFloatNumbers(t *testing.T) {
 	for floats, want := range map[bool]any{false: int64(3), true: 3.0} {
-		c, got := openClient(t, client.Config{FloatNumbers: floats}), make(chan any, 1)
+		c := openClient(t, client.Config{FloatNumbers: floats})
+		got := make(chan any, 1)
 		arg := map[string]any{"amount": 3}
 		confirmWith(t, c, arg, func(_ context.Context, m map[string]any) error { got <- m["amount"]; return nil })
 		assert.Equal(t, want, <-got)

@@ -88,7 +88,8 @@ func RegisterService(ctx context.Context, c rm.Coordinator, service any) (*Servi
 		if err != nil {
 			return nil, fmt.Errorf("register TCC service %T: %w", service, err)
 		}
-		s, takes = tagged, tagged.paramType
+		s = tagged
+		takes = tagged.paramType
 	}
 	handle, err := Register(ctx, c, Action[fields]{
 		Name: s.GetActionName(),
@@ -171,7 +172,8 @@ func taggedFields(params any) (f fields, tagged bool, err error) {
 			continue
 		}
 		tagged = true
-		if f[name], err = exactjson.Marshal(v.Field(i).Interface()); err != nil {
+		f[name], err = exactjson.Marshal(v.Field(i).Interface())
+		if err != nil {
 			return nil, true, fmt.Errorf("field %s of %T: %w", field.Name, params, err)
 		}
 	}

@@ -35,7 +35,9 @@ func TestAConfirmWaitsForItsTry(t *testing.T) {
 		nil: protocol.BranchPhaseTwoCommitted, errSoldOut: protocol.BranchPhaseTwoCommitFailedUnretryable,
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			reg, start, confirmed := &slowRegistry{}, time.Now(), false
+			reg := &slowRegistry{}
+			start := time.Now()
+			confirmed := false
 			h, err := tcc.Register(t.Context(), reg, tcc.Action[int]{
 				Name: "reserve", Cancel: noStep,
 				Try:     func(context.Context, int) error { <-time.After(time.Second); return result },
@@ -62,7 +64,8 @@ func TestTheContextOfATryLastsUntilPhaseTwo(t *testing.T) {
 		h, err := tcc.Register(t.Context(), reg, tcc.Action[int]{
 			Name: "reserve", Confirm: noStep, Cancel: noStep,
 			Try: func(ctx context.Context, n int) error {
-				if contexts = append(contexts, ctx); n < 0 {
+				contexts = append(contexts, ctx)
+				if n < 0 {
 					return errSoldOut
 				}
 				return nil
@@ -89,7 +92,8 @@ func TestTheContextOfATryLastsUntilPhaseTwo(t *testing.T) {
 
 func TestWithATryTimeoutTheContextEndsWithTheTry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		slot, start := make(chan struct{}, 1), time.Now()
+		slot := make(chan struct{}, 1)
+		start := time.Now()
 		h, err := tcc.Register(t.Context(), &registry{}, tcc.Action[int]{
 			Name: "reserve", Confirm: noStep, Cancel: noStep, TryTimeout: time.Hour,
 			Try: func(ctx context.Context, _ int) error {

@@ -82,7 +82,8 @@ func (r *run) runReady() {
 		r.ready = r.ready[1:]
 		r.switchTo(s, true)
 		if g := s.group; s.ended && g != nil {
-			if g.running--; g.running == 0 && g.waiting {
+			g.running--
+			if g.running == 0 && g.waiting {
 				g.waiting = false
 				r.ready = append(r.ready, g.parent)
 			}

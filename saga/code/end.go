@@ -26,7 +26,8 @@ func (r *run) returned(ctx context.Context, err error) error {
 	i.Failure = r.FailureOf(err)
 	var step *StepError
 	if errors.As(err, &step) {
-		i.Failure.Class, i.Failure.Also = step.failure.Class, step.failure.Also
+		i.Failure.Class = step.failure.Class
+		i.Failure.Also = step.failure.Also
 	}
 	if errors.As(err, new(halt)) {
 		i.Status = machine.Unknown
@@ -184,7 +185,8 @@ func (r *run) endUndo(ctx context.Context, cmd *command, row *machine.Row) (fail
 	case errors.As(why, &stopped):
 		return false, stopped.error
 	}
-	row.Status, row.Failure = machine.Succeeded, nil
+	row.Status = machine.Succeeded
+	row.Failure = nil
 	if why != nil {
 		row.Status, row.Failure = machine.Failed, r.FailureOf(why)
 	}
@@ -244,7 +246,8 @@ func (r *run) runInner(ctx context.Context, cmd *command, key, in string) comple
 		}
 		inst := r.e.newInstance(p, sagalog.NewID(time.Now()), in)
 		inst.ParentID = driver.ChildOf(cmd.row)
-		if err = r.Log().Write(ctx, &machine.Batch{Insert: inst}); err == nil {
+		err = r.Log().Write(ctx, &machine.Batch{Insert: inst})
+		if err == nil {
 			inner = r.inner(p, inst, nil)
 			inner.first = true
 			err = inner.run(ctx)
@@ -319,7 +322,8 @@ func (r *run) undoInner(ctx context.Context, cmd *command, key string) error {
 		i.Status = machine.Failed
 	}
 	i.Compensation = machine.Running
-	if inner, err = r.rerun(ctx, inner, restartBatch(i)); err != nil {
+	inner, err = r.rerun(ctx, inner, restartBatch(i))
+	if err != nil {
 		return fatal{err}
 	}
 	if inner.inst.Compensation == machine.Failed {

@@ -280,7 +280,8 @@ func (e *Engine) CompensateExcept(ctx context.Context, id, step string) (*driver
 		}
 		b, err := e.operationBatch(log, p, true)
 		if err == nil && b != nil {
-			undone.Status, undone.Ended = machine.Succeeded, log.Instance.Updated
+			undone.Status = machine.Succeeded
+			undone.Ended = log.Instance.Updated
 			b.Done = append(b.Done, undone)
 		}
 		return b, err
@@ -371,7 +372,8 @@ func (e *Engine) operationBatch(log *machine.Log, p *Program, undo bool) (*machi
 // Updated serves as a fencing token: once the batch is written, the log rejects the writes of any earlier run.
 func restartBatch(i *machine.Instance) *machine.Batch {
 	b := &machine.Batch{Restart: i, Before: i.Updated}
-	i.Updated, i.Live = time.Now().UTC().Truncate(time.Millisecond), true
+	i.Updated = time.Now().UTC().Truncate(time.Millisecond)
+	i.Live = true
 	if !i.Updated.After(b.Before) {
 		i.Updated = b.Before.Add(time.Millisecond)
 	}

@@ -101,7 +101,8 @@ func (r *run) resultForm(row *machine.Row) string {
 // Inquire reports which step of a stopped saga an operator could do or undo by hand. It modifies log in memory, but
 // writes nothing to the store.
 func (e *Engine) Inquire(ctx context.Context, log *machine.Log, d sagalog.Definition) (report ext.Report, err error) {
-	p, h := e.defined(d), history.New(log.Rows)
+	p := e.defined(d)
+	h := history.New(log.Rows)
 	if err := e.checkRegistered(p, log.Instance.ID); err != nil {
 		return report, err
 	}

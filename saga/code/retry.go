@@ -84,7 +84,8 @@ func (s *retryState) allows(end completion) bool {
 
 // scheduleRetry logs a failed attempt, and makes the step wait for the next.
 func (r *run) scheduleRetry(ctx context.Context, end completion) error {
-	cmd, s := end.command, end.command.retry
+	cmd := end.command
+	s := end.command.retry
 	s.next = time.Now().Add(backoff.Delay(s.failed, s.policy.FirstDelay, s.policy.MaxDelay))
 	s.failed++
 	cmd.launched = false

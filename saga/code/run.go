@@ -229,7 +229,8 @@ func (r *run) begin(ctx context.Context) error {
 			return errEndOfLog
 		}
 		r.open[cmd.place.Path], r.all[cmd.place.Path] = cmd, cmd
-		if cmd.row = row; row != nil {
+		cmd.row = row
+		if row != nil {
 			cmd.repeats = !row.Finished()
 			if row.ForUpdate && cmd.undo == nil {
 				r.warn(r.undoIsGone(cmd))
@@ -421,14 +422,16 @@ func (r *run) record(ctx context.Context, end completion) error {
 	if end.fatal != nil {
 		return end.fatal
 	}
-	cmd, row := end.command, end.command.row
+	cmd := end.command
+	row := end.command.row
 	if cmd.place.Kind == history.Child && cmd.repeats && end.status == machine.Succeeded {
 		// The nested saga may have ended in an earlier run, so its result may have been logged by older code.
 		if err := r.checkValue(cmd.place, end.value, cmd.result, nil); err != nil {
 			return err
 		}
 	}
-	row.Status, row.Failure = end.status, end.failure
+	row.Status = end.status
+	row.Failure = end.failure
 	r.h.End(row, time.Now(), end.value)
 	if err := r.Log().Takes(row.Output); err != nil {
 		// The log cannot store the result. Treat the step as in doubt, so that its undo gets the zero value.
@@ -444,7 +447,8 @@ func (r *run) record(ctx context.Context, end completion) error {
 	r.noteReading(cmd)
 	rows := []*machine.Row{row}
 	if s := end.signal; s != nil {
-		s.Status, s.Ended = machine.Succeeded, row.Ended
+		s.Status = machine.Succeeded
+		s.Ended = row.Ended
 		rows = append(rows, s)
 	}
 	if !cmd.repeats || cmd.do == nil || row.Status != machine.Succeeded || r.ReportSuccess {

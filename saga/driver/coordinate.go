@@ -29,11 +29,13 @@ const namePrefix = "$Saga_"
 func (d *Driver) Begin(ctx context.Context, name string, known bool, timeout time.Duration) (id string, life context.Context, err error) {
 	id = sagalog.NewID(time.Now())
 	if d.Coordinator != nil && known {
-		if id, err = d.Coordinator.Begin(ctx, namePrefix+name, timeout); err != nil {
+		id, err = d.Coordinator.Begin(ctx, namePrefix+name, timeout)
+		if err != nil {
 			return "", nil, err
 		}
 	}
-	if life, err = d.Claim(ctx, id); err != nil {
+	life, err = d.Claim(ctx, id)
+	if err != nil {
 		d.abandon(ctx, id, known)
 		return id, nil, err
 	}

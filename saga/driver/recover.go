@@ -81,7 +81,8 @@ func (d *Driver) Recover(ctx context.Context, resume Resume) (int, error) {
 	var ofOwn, ofDead error
 	var all sync.WaitGroup
 	all.Go(func() {
-		if own, ofOwn = d.Store.Interrupted(ctx); ofOwn == nil {
+		own, ofOwn = d.Store.Interrupted(ctx)
+		if ofOwn == nil {
 			ofOwn = d.recoverAll(ctx, own, resume)
 		} else {
 			d.needsRescan.Store(true)
@@ -158,7 +159,8 @@ func (d *Driver) markMissed(id string) {
 // recoverActive resumes a saga that recoverOne has activated. It reloads the saga first, because the listed log may be
 // out of date. It returns when the run has stopped, or when Run.Settled is closed.
 func (d *Driver) recoverActive(life context.Context, log *machine.Log, resume Resume) error {
-	id, listed := log.Instance.ID, log.Instance.Updated
+	id := log.Instance.ID
+	listed := log.Instance.Updated
 	log, definition, err := d.Load(life, id)
 	err = OutageOf(err)
 	if err == nil && (!log.Instance.Live || !log.Instance.Updated.Equal(listed)) {

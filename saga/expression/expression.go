@@ -40,9 +40,11 @@ func Parse(text string) (*Expression, error) {
 		e.tree, err = compile(content)
 		return e, err
 	case kind == "Sequence":
-		e.Kind, e.Argument = Sequence, content
+		e.Kind = Sequence
+		e.Argument = content
 	case strings.EqualFold(kind, "Exception"):
-		e.Kind, e.Argument = Exception, content
+		e.Kind = Exception
+		e.Argument = content
 	default:
 		return nil, fmt.Errorf("%q: there is no kind of expression %q; want $.…, $Sequence.… or $Exception{…}", text, "$"+kind)
 	}

@@ -83,7 +83,8 @@ func TestWork(t *testing.T) {
 // TestLookupsAreCheap: a lookup for each element of a list is linear work, however large the map or list is in which it looks.
 func TestLookupsAreCheap(t *testing.T) {
 	const n = 5000 // its square is beyond the bound
-	ids, prices := make([]any, n), map[string]any{}
+	ids := make([]any, n)
+	prices := map[string]any{}
 	for i := range ids {
 		ids[i], prices[fmt.Sprint(i)] = int64(i), int64(i)
 	}

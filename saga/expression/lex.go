@@ -176,7 +176,8 @@ func (l *lexer) number() (token, error) {
 }
 
 func (l *lexer) exponent(digits func()) {
-	s, mark := l.source, l.at
+	s := l.source
+	mark := l.at
 	if l.at == len(s) || s[l.at]|0x20 != 'e' {
 		return
 	}

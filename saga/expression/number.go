@@ -218,7 +218,8 @@ func countDigits(r *big.Rat) (digits, places int) {
 
 // leadingZeros counts the zeros between the point and the first digit of a fraction.
 func leadingZeros(r *big.Rat) (n int) {
-	ten, rest := big.NewRat(10, 1), new(big.Rat).Abs(r)
+	ten := big.NewRat(10, 1)
+	rest := new(big.Rat).Abs(r)
 	for rest.Mul(rest, ten); rest.Num().Cmp(rest.Denom()) < 0; rest.Mul(rest, ten) {
 		n++
 	}

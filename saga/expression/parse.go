@@ -479,7 +479,8 @@ func (p *parser) collection(closing string) (node, error) {
 		items, err := p.list(closing)
 		return collect(nil, items), err
 	}
-	keys, items := []string{}, []node{}
+	keys := []string{}
+	items := []node{}
 	for !p.accept(closing) {
 		if len(items) > 0 {
 			if err := p.want(","); err != nil {

@@ -69,7 +69,8 @@ func execute(body []statement, variables map[string]any, w *work) (result any, r
 	for _, s := range body {
 		var v any
 		if s.value != nil {
-			if v, err = run(s.value, variables, w); err != nil {
+			v, err = run(s.value, variables, w)
+			if err != nil {
 				return nil, true, err
 			}
 		}
@@ -87,7 +88,8 @@ func execute(body []statement, variables map[string]any, w *work) (result any, r
 			if truth(Plain(v)) {
 				branch = s.yes
 			}
-			if result, returned, err = execute(branch, variables, w); returned || err != nil {
+			result, returned, err = execute(branch, variables, w)
+			if returned || err != nil {
 				return result, returned, err
 			}
 		default:

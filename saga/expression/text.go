@@ -70,7 +70,8 @@ func substring(s []uint16, a []any) (any, error) {
 	to := int64(len(s))
 	if len(a) == 2 {
 		last, isNumber := a[1].(int64)
-		to, ok = last, ok && isNumber
+		to = last
+		ok = ok && isNumber
 	}
 	if !ok || from < 0 || to > int64(len(s)) || from > to {
 		return nil, fmt.Errorf("substring: bounds outside of a string of %d", len(s))

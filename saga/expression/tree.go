@@ -166,7 +166,8 @@ func pick(of node, c condition, form string, cost int) node {
 // collect returns the node for a list literal, or for a map literal if keys is not nil.
 func collect(keys []string, items []node) node {
 	return func(s *scope) (any, error) {
-		values, m := make([]any, len(items)), make(map[string]any, len(keys))
+		values := make([]any, len(items))
+		m := make(map[string]any, len(keys))
 		for i, item := range items {
 			v, err := item(s)
 			if err == nil {

@@ -261,7 +261,8 @@ func (l *layout) place() {
 		height := 0.0
 		for _, n := range layer {
 			height = max(height, n.h)
-			left, right = min(left, n.x-n.w/2), max(right, n.x+n.w/2)
+			left = min(left, n.x-n.w/2)
+			right = max(right, n.x+n.w/2)
 		}
 		for _, n := range layer {
 			n.y = y + height/2
@@ -279,5 +280,6 @@ func (l *layout) place() {
 			backs++
 		}
 	}
-	l.width, l.height = right-left+2*margin+float64(backs)*24, y-gapY+margin
+	l.width = right - left + 2*margin + float64(backs)*24
+	l.height = y - gapY + margin
 }

@@ -238,7 +238,8 @@ func (d *drawing) edge(e *edge, backs int) {
 		fmt.Fprintf(&d.b, "M%.1f %.1fL%.1f %.1f", e.from.x+side*e.from.w/2, e.from.y, e.to.x-side*e.to.w/2, e.to.y)
 	case e.back:
 		// Leave the box at the bottom, pass all boxes on the right, and enter the target from above.
-		x, above := d.width-float64(backs)*24, e.to.y-e.to.h/2-24
+		x := d.width - float64(backs)*24
+		above := e.to.y - e.to.h/2 - 24
 		fmt.Fprintf(&d.b, "M%.1f %.1fv20H%.1fV%.1fH%.1fV%.1f", e.from.x+24, e.from.y+edgeOf(e.from), x, above, e.to.x+24, e.to.y-edgeOf(e.to))
 	default:
 		at := [2]float64{e.from.x, e.from.y + e.from.h/2}

@@ -119,7 +119,8 @@ func wrong(err error) error {
 // callProto calls a method that has a descriptor. text is the request as JSON. If text does not match the request type,
 // fallback from withTexts is tried instead.
 func (i *Invoker) callProto(ctx context.Context, c grpc.ClientConnInterface, method string, m protoreflect.MethodDescriptor, text, fallback []byte) (any, error) {
-	in, out := dynamicpb.NewMessage(m.Input()), dynamicpb.NewMessage(m.Output())
+	in := dynamicpb.NewMessage(m.Input())
+	out := dynamicpb.NewMessage(m.Output())
 	types := dynamicpb.NewTypes(i.files)
 	options := protojson.UnmarshalOptions{Resolver: types}
 	if err := options.Unmarshal(text, in); err != nil && (fallback == nil || options.Unmarshal(fallback, in) != nil) {
@@ -201,7 +202,9 @@ func statusError(method string, err error, reached peer.Peer) error {
 		if strings.HasPrefix(s.Message(), "grpc: ") {
 			// gRPC itself has rejected a message as too long. It may be the response to a successful call, so this must
 			// not look like a refusal by the service.
-			e.Class, e.Also, e.NoAnswer = e.Also[0], nil, true
+			e.Class = e.Also[0]
+			e.Also = nil
+			e.NoAnswer = true
 		}
 	}
 	return e

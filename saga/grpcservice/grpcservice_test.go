@@ -65,7 +65,8 @@ func serve(t *testing.T) (address string, seen *metadata.MD) {
 	}}}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	shop, checks := grpc.NewServer(grpc.ForceServerCodec(codec{})), grpc.NewServer()
+	shop := grpc.NewServer(grpc.ForceServerCodec(codec{}))
+	checks := grpc.NewServer()
 	shop.RegisterService(echo, nil)
 	healthpb.RegisterHealthServer(checks, health.NewServer())
 	second, err := net.Listen("tcp", "127.0.0.1:0")

@@ -337,7 +337,8 @@ func (h *History) Uncovered() (waits []*machine.Row) {
 // parallel reports whether two paths lie in different branches of one group. The parts of a path alternate between the
 // number of an action and that of a branch, so "2.1.4" and "2.3.1" are parallel, but "2.1.4" and "3" are not.
 func parallel(a, b string) bool {
-	first, second := strings.Split(a, "."), strings.Split(b, ".")
+	first := strings.Split(a, ".")
+	second := strings.Split(b, ".")
 	for n := range min(len(first), len(second)) {
 		if first[n] != second[n] {
 			return n%2 == 1

@@ -21,7 +21,8 @@ func row(h *history.History, path string, kind history.Kind, status machine.Stat
 // the clock was put back, and rows are read in any order.
 func TestOrderIsNotThatOfTheClock(t *testing.T) {
 	w := history.New(nil)
-	a, b := row(w, "1.1.1", history.Step, machine.Succeeded), row(w, "1.2.1", history.Step, machine.Succeeded)
+	a := row(w, "1.1.1", history.Step, machine.Succeeded)
+	b := row(w, "1.2.1", history.Step, machine.Succeeded)
 	noon := time.Date(2026, 10, 25, 12, 0, 0, 0, time.UTC)
 	w.End(b, noon, `"b"`)
 	w.End(a, noon.Add(-time.Hour), `"a"`)

@@ -81,7 +81,8 @@ type Invoker struct {
 func New(cfg Config) *Invoker {
 	if cfg.Client == nil {
 		transport := http.DefaultTransport.(*http.Transport).Clone()
-		transport.MaxIdleConns, transport.MaxIdleConnsPerHost = 1024, 256
+		transport.MaxIdleConns = 1024
+		transport.MaxIdleConnsPerHost = 256
 		cfg.Client = &http.Client{Transport: redial.New(transport)}
 	}
 	if cfg.Client.CheckRedirect == nil {
@@ -156,7 +157,8 @@ func (i *Invoker) request(ctx context.Context, r saga.Request) (*http.Request, e
 	}
 	method, path := http.MethodPost, r.Method
 	if verb, rest, found := strings.Cut(r.Method, " "); found {
-		method, path = strings.ToUpper(verb), strings.TrimSpace(rest)
+		method = strings.ToUpper(verb)
+		path = strings.TrimSpace(rest)
 	}
 	relative, query, _ := strings.Cut(path, "?")
 	if relative != "" {

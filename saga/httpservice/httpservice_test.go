@@ -83,7 +83,8 @@ func TestCalls(t *testing.T) {
 	var body string
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		text, _ := io.ReadAll(r.Body)
-		seen, body = r.Clone(t.Context()), string(text)
+		seen = r.Clone(t.Context())
+		body = string(text)
 		shop(w, r)
 	}))
 	defer server.Close()
@@ -123,7 +124,8 @@ func TestCalls(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.service+" "+c.method, func(t *testing.T) {
-			seen, body = nil, ""
+			seen = nil
+			body = ""
 			v, err := i.Invoke(t.Context(), saga.Request{Service: c.service, Method: c.method, Input: c.input,
 				Call: saga.Call{Instance: "i", XID: "127.0.0.1:8091:7", State: "Größe", Key: "i:1", Compensates: "i:0"}})
 			assert.Equal(t, c.result, v)
@@ -190,7 +192,8 @@ func TestARequestThatWasSentIsInDoubt(t *testing.T) {
 func TestCheckRedirectAllowsAReceiptBehind302(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(shop))
 	defer server.Close()
-	client, call := server.Client(), saga.Request{Service: server.URL, Method: "shop/login"}
+	client := server.Client()
+	call := saga.Request{Service: server.URL, Method: "shop/login"}
 	_, err := httpservice.New(httpservice.Config{Client: client}).Invoke(t.Context(), call)
 	require.ErrorContains(t, err, "set CheckRedirect")
 

@@ -64,7 +64,9 @@ func ownNames(f *machine.Failure, frames []any) {
 			f.Also = append(f.Also, name)
 			continue
 		}
-		f.Class, f.Also, f.Expired = name, nil, line > expiredLine
+		f.Class = name
+		f.Also = nil
+		f.Expired = line > expiredLine
 		f.Network = machine.Network(max(line-1, 0) % expiredLine)
 	}
 }

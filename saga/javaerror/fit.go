@@ -44,7 +44,8 @@ func Fit(f *machine.Failure, limit int) *machine.Failure {
 // characters are longer than in Go.
 func truncateEncoded(text string, n int) string {
 	for at, r := range text {
-		if n -= len(toModifiedUTF8(text[at : at+utf8.RuneLen(r)])); n < 0 {
+		n -= len(toModifiedUTF8(text[at : at+utf8.RuneLen(r)]))
+		if n < 0 {
 			return text[:at]
 		}
 	}

@@ -37,7 +37,8 @@ func (w *paying) call(step machine.Step, name string) (c machine.Call, number an
 	require.NotEmpty(w.t, step.Calls)
 	for _, c := range step.Calls {
 		require.Equal(w.t, name, c.State.Name)
-		if w.rows++; c.Row.ID == "" {
+		w.rows++
+		if c.Row.ID == "" {
 			c.Row.ID = fmt.Sprint(w.rows)
 		}
 	}
@@ -103,7 +104,8 @@ func TestWhatMayBePaidKeepsItsNumber(t *testing.T) {
 		}{"a crash": {nil, "no1"}, "no answer": {&machine.Failure{Class: "Late"}, "no1"}, "no connection": {away, "no2"}} {
 			t.Run(fmt.Sprint(name, update), func(t *testing.T) {
 				w := newPaying(t, payment+`"Next": "Undo"}, "Undo": {"Type": "CompensationTrigger"}, `+twice)
-				w.of.RetryUpdate, w.of.CompensateUpdate = update, update
+				w.of.RetryUpdate = update
+				w.of.CompensateUpdate = update
 				pay, _ := w.call(w.x.Begin(time.Now()), "Pay")
 				if again.failure != nil {
 					w.answer(pay, again.failure)

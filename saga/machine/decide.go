@@ -14,7 +14,8 @@ import (
 // decideTask returns a fault if a rule cannot be evaluated, or if the state has rules and none matches a successful
 // result.
 func (x *Execution) decideTask(t *task) *Failure {
-	r, s := t.row, t.state
+	r := t.row
+	s := t.state
 	if s.Type != statelang.ScriptTask && !s.Async {
 		for _, rule := range s.status {
 			holds, err := rule.holds(r)

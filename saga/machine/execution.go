@@ -174,7 +174,10 @@ func (x *Execution) Machine() *statelang.Machine { return x.program.Machine }
 // openStep starts building a new Step at the time now. Each operation calls openStep, adds rows and calls to x.step,
 // and returns the result of closeStep.
 func (x *Execution) openStep(now time.Time) {
-	x.now, x.step, x.passed, x.deferred = now.UTC().Truncate(time.Millisecond), Step{}, 0, false
+	x.now = now.UTC().Truncate(time.Millisecond)
+	x.step = Step{}
+	x.passed = 0
+	x.deferred = false
 	x.before = *x.Instance
 }
 
@@ -199,7 +202,10 @@ func (x *Execution) closeStep() Step {
 func (x *Execution) Begin(now time.Time) Step {
 	x.openStep(now)
 	i := x.Instance
-	i.Started, i.Updated, i.Status, i.Live = x.now, x.now, Running, true
+	i.Started = x.now
+	i.Updated = x.now
+	i.Status = Running
+	i.Live = true
 	if i.BusinessKey != "" {
 		x.vars[VarBusinessKey] = i.BusinessKey
 		i.StartParams = maps.Clone(x.vars)
@@ -222,7 +228,8 @@ func (x *Execution) enter(name string) {
 		}
 		switch s.Type {
 		case statelang.Choice:
-			if name = x.choose(s); name == nothingToRunNext {
+			name = x.choose(s)
+			if name == nothingToRunNext {
 				return
 			}
 		case statelang.Succeed:
@@ -295,7 +302,8 @@ func (x *Execution) detachCalls() {
 	if x.loop != nil {
 		x.noteUnfinished(x.loop)
 	}
-	x.loop, x.asyncs = nil, len(x.tasks)
+	x.loop = nil
+	x.asyncs = len(x.tasks)
 	for _, t := range x.tasks {
 		t.async = true
 	}
@@ -340,7 +348,8 @@ func (x *Execution) finish() {
 	if i.Status == Succeeded {
 		i.Failure = nil
 	}
-	i.Live, i.Ended = false, x.now
+	i.Live = false
+	i.Ended = x.now
 	x.step.Batch.Finish, x.step.Batch.Note = i, nil
 	x.ended = true
 }
@@ -348,7 +357,8 @@ func (x *Execution) finish() {
 // start marks a new row as running and appends it to Rows. Its start time is made later than the previous row's,
 // because Reload orders rows by that time and the tables store only milliseconds.
 func (x *Execution) start(r *Row) {
-	r.Started, r.Status = x.now, Running
+	r.Started = x.now
+	r.Status = Running
 	if n := len(x.Rows); n > 0 {
 		r.Started = x.settings.after(x.Rows[n-1].Started, r.Started)
 	}
@@ -405,7 +415,8 @@ func (x *Execution) Refuse(now time.Time, step Step, f *Failure) Step {
 	x.step = step
 	x.step.Batch.Begun = nil
 	x.Rows = slices.DeleteFunc(x.Rows, func(r *Row) bool { return r.ID == "" || slices.Contains(step.Batch.Begun, r) })
-	x.whenIdle, x.index = nil, nil
+	x.whenIdle = nil
+	x.index = nil
 	begins := func(r *Row) bool { return slices.ContainsFunc(step.Calls, func(c Call) bool { return c.Row == r }) }
 	maps.DeleteFunc(x.tasks, func(r *Row, t *task) bool { return !slices.Contains(x.Rows, r) || !t.async && begins(r) })
 	x.step.Calls = slices.DeleteFunc(x.step.Calls, func(c Call) bool { return x.tasks[c.Row] == nil })

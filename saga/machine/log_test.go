@@ -16,8 +16,10 @@ func TestIsABatchInTheLog(t *testing.T) {
 	instance := func(updated time.Time, live bool) *machine.Instance {
 		return &machine.Instance{ID: "i", Updated: updated, Live: live}
 	}
-	open, ended := &machine.Row{ID: "r", Status: machine.Running}, &machine.Row{ID: "r", Status: machine.Succeeded, Ended: before}
-	mine, other := instance(before, true), instance(before.Add(time.Second), false)
+	open := &machine.Row{ID: "r", Status: machine.Running}
+	ended := &machine.Row{ID: "r", Status: machine.Succeeded, Ended: before}
+	mine := instance(before, true)
+	other := instance(before.Add(time.Second), false)
 	log := func(i *machine.Instance, rows ...*machine.Row) *machine.Log {
 		return &machine.Log{Instance: i, Rows: rows}
 	}

@@ -110,7 +110,8 @@ func (x *Execution) visit(name string) (rows []*Row) {
 			break
 		}
 		repeated[r.Name] = r.RetriedFor
-		if rows = append(rows, r); element <= 0 {
+		rows = append(rows, r)
+		if element <= 0 {
 			begun = len(rows)
 		}
 	}
@@ -137,11 +138,13 @@ func (x *Execution) loopNext() {
 		var n int
 		switch {
 		case len(l.redo) > 0:
-			n, l.redo = l.redo[0], l.redo[1:]
+			n = l.redo[0]
+			l.redo = l.redo[1:]
 		case l.failed || len(l.queue) == 0 || x.loopSatisfied():
 			n = -1
 		default:
-			n, l.queue = l.queue[0], l.queue[1:]
+			n = l.queue[0]
+			l.queue = l.queue[1:]
 		}
 		if n < 0 {
 			break
@@ -203,9 +206,11 @@ func (x *Execution) loopReturned(t *task, caught string, wrong *Failure) {
 	l := x.loop
 	l.active--
 	run := l.runs[t.element]
-	run.failed, run.caught = t.row.Failure, caught
+	run.failed = t.row.Failure
+	run.caught = caught
 	if wrong != nil {
-		run.failed, run.caught = wrong, ""
+		run.failed = wrong
+		run.caught = ""
 	}
 	switch {
 	case wrong != nil, t.row.Status != Succeeded:

@@ -129,7 +129,8 @@ func (w *world) answer(c machine.Call) machine.Result {
 	w.calls = append(w.calls, name)
 	r := machine.Result{Row: c.Row, Output: map[string]any{"of": c.Row.Name}}
 	if class := w.answers[c.Row.Name]; class != "" {
-		r.Output, r.Failure = nil, &machine.Failure{Class: class, Message: "no"}
+		r.Output = nil
+		r.Failure = &machine.Failure{Class: class, Message: "no"}
 	}
 	return r
 }
@@ -258,7 +259,8 @@ func distinct(calls []string) []string {
 
 func TestWaitsBetweenAttempts(t *testing.T) {
 	rules := []statelang.Retry{{Exceptions: []string{"Busy"}, IntervalSeconds: 1, MaxAttempts: 3, BackoffRate: 2}, {IntervalSeconds: 0.5, MaxAttempts: 1}}
-	busy, lost := &machine.Failure{Class: "Busy"}, &machine.Failure{Class: "x", Network: machine.NoAnswer}
+	busy := &machine.Failure{Class: "Busy"}
+	lost := &machine.Failure{Class: "x", Network: machine.NoAnswer}
 	var a machine.Attempts
 	var waits []time.Duration
 	for _, f := range []*machine.Failure{busy, lost, busy, busy, busy} {
@@ -343,13 +345,16 @@ func TestWhatWasUndoneIsDoneAnew(t *testing.T) {
 	p, err := machine.Compile(m)
 	require.NoError(t, err)
 	for _, update := range []bool{false, true} {
-		now, ids, of := time.Now(), 0, machine.Settings{RetryUpdate: update}
+		now := time.Now()
+		ids := 0
+		of := machine.Settings{RetryUpdate: update}
 		x := machine.New(p, of, &machine.Instance{ID: "i"})
 		call := func(step machine.Step, name string, f *machine.Failure) (origin string, next machine.Step) {
 			require.Len(t, step.Calls, 1)
 			c := step.Calls[0]
 			require.Equal(t, name, c.State.Name)
-			if ids++; c.Row.ID == "" {
+			ids++
+			if c.Row.ID == "" {
 				c.Row.ID = fmt.Sprint(ids)
 			}
 			return c.Origin.ID, x.Returned(now, machine.Result{Row: c.Row, Failure: f})

@@ -32,7 +32,8 @@ func (x *Execution) Forward(now time.Time, params map[string]any, skip bool, chi
 	last, err := x.lastForward(child)
 	if r := x.lastRun(); skip && r != nil && r.Type == statelang.SubStateMachine && r.Status == Failed {
 		// A failed nested machine can be skipped even if it has undone itself, although lastForward passes over it.
-		last, err = r, nil
+		last = r
+		err = nil
 	}
 	if err != nil {
 		return Step{}, err
@@ -54,7 +55,8 @@ func (x *Execution) Forward(now time.Time, params map[string]any, skip bool, chi
 	}
 	x.restart(now, Forwarding, params)
 	delete(x.vars, varUnfinished)
-	i.Status, i.Failure = Running, nil
+	i.Status = Running
+	i.Failure = nil
 	if !skip && !done {
 		x.retried[name] = last
 		last.Superseded = element < 0
@@ -120,7 +122,8 @@ func (x *Execution) lastForward(child func(origin *Row) (Status, error)) (*Row, 
 		undone := r.Compensation
 		if r.Type == statelang.SubStateMachine && child != nil {
 			var err error
-			if undone, err = child(x.Origin(r)); err != nil {
+			undone, err = child(x.Origin(r))
+			if err != nil {
 				return nil, fmt.Errorf("forward %s: state %s: %w", x.Instance.ID, r.Name, err)
 			}
 		}
@@ -203,7 +206,8 @@ func (x *Execution) ForwardExcept(now time.Time, id string, child func(origin *R
 		return Step{}, fmt.Errorf("forward %s: %w: the run %s is not the one that has failed last", i.ID, ErrDenied, id)
 	}
 	x.restart(now, Forwarding, nil)
-	i.Status, i.Failure = Running, nil
+	i.Status = Running
+	i.Failure = nil
 	x.resolveManually(last)
 	x.next(s.Next)
 	return x.closeStep(), nil
@@ -212,7 +216,8 @@ func (x *Execution) ForwardExcept(now time.Time, id string, child func(origin *R
 // resolveManually marks a failed run as succeeded, and adds that change to the batch. The row keeps its error, by which
 // resolvedManually recognizes it later.
 func (x *Execution) resolveManually(r *Row) {
-	r.Status, r.Ended = Succeeded, x.now
+	r.Status = Succeeded
+	r.Ended = x.now
 	x.step.Batch.Done = append(x.step.Batch.Done, r)
 }
 
@@ -234,7 +239,8 @@ func (x *Execution) Blocked(child func(origin *Row) (Status, error)) (failed, st
 	}
 	for _, r := range slices.Backward(x.Rows) {
 		if undone := x.Row(r.CompensatedFor); r.IsCompensation() && undone != nil {
-			if step = x.Origin(undone); x.failedUndo(step.ID) == r {
+			step = x.Origin(undone)
+			if x.failedUndo(step.ID) == r {
 				return r, step, x.keyOrigin(r)
 			}
 			break

@@ -30,7 +30,8 @@ func Reload(p *Program, s Settings, log *Log) (*Execution, error) {
 		}
 	}
 	if len(log.Instance.EndParams) > 0 {
-		x.vars, x.snapshot = withoutNull(fromtext.Join(log.Instance.EndParams, log.Instance.EndText)), true
+		x.vars = withoutNull(fromtext.Join(log.Instance.EndParams, log.Instance.EndText))
+		x.snapshot = true
 		// Other engines treat this start parameter as a variable, and so include it in their snapshots.
 		delete(x.vars, VarFields)
 		x.catchUp()
@@ -84,7 +85,9 @@ func (x *Execution) restart(now time.Time, mode Mode, params map[string]any) {
 	if !x.now.After(i.Updated) {
 		x.now = i.Updated.Add(time.Millisecond)
 	}
-	i.Updated, i.Live, i.Ended = x.now, true, time.Time{}
+	i.Updated = x.now
+	i.Live = true
+	i.Ended = time.Time{}
 	x.step.Batch.Restart = i
 }
 
@@ -119,7 +122,8 @@ func (x *Execution) resumeAsyncs() {
 		input, logged := r.Input.([]any)
 		if !logged { // The input was too long for the log, so compute it again.
 			var err error
-			if input, err = x.input(s, x.vars, r); err != nil {
+			input, err = x.input(s, x.vars, r)
+			if err != nil {
 				continue
 			}
 		}

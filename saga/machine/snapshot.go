@@ -53,7 +53,8 @@ func (x *Execution) undoesNextElement(done, next *Row) bool {
 	if !done.IsCompensation() || !next.IsCompensation() || done.Status != Succeeded {
 		return false
 	}
-	first, second := x.Row(done.CompensatedFor), x.Row(next.CompensatedFor)
+	first := x.Row(done.CompensatedFor)
+	second := x.Row(next.CompensatedFor)
 	if first == nil || second == nil { // Their state is not logged.
 		return false
 	}

@@ -44,7 +44,8 @@ func (x *Execution) launch(t *task) *Failure {
 	call := Call{State: s.State, Input: input, Mode: x.mode}
 	switch s.Type {
 	case statelang.ScriptTask:
-		r.Status, r.Started = Running, x.now
+		r.Status = Running
+		r.Started = x.now
 		call.Kind = CallScript
 	case statelang.CompensateSubMachine:
 		call.Kind = CallUndoMachine
@@ -61,7 +62,9 @@ func (x *Execution) launch(t *task) *Failure {
 	if r.BusinessKey != "" && t.element < 0 {
 		x.vars[s.Name+VarBusinessKey] = r.BusinessKey
 	}
-	call.Row, t.row, x.progressed = r, r, true
+	call.Row = r
+	t.row = r
+	x.progressed = true
 	x.tasks[r] = t
 	x.step.Calls = append(x.step.Calls, call)
 	if s.Type == statelang.ServiceTask && s.Async && x.undo == nil && t.element < 0 {
@@ -107,7 +110,8 @@ func (x *Execution) linkToEarlierRun(t *task, r *Row) {
 		before = x.lastCompensationOf(r.CompensatedFor)
 	case t.element >= 0:
 		r.Name += loopMark + strconv.Itoa(t.element)
-		if before = x.lastNamed(r.Name); before != nil && x.forAnotherItem(before, t.element) {
+		before = x.lastNamed(r.Name)
+		if before != nil && x.forAnotherItem(before, t.element) {
 			return
 		}
 	case x.retried[r.Name] != nil:
@@ -210,8 +214,14 @@ func overridden(standard bool, answers ...*bool) bool {
 
 // reuse resets the row used for a new attempt, with the input and business key of r.
 func (x *Execution) reuse(s *state, used, r *Row) *Row {
-	used.Status, used.Ended, used.Failure, used.Output, used.OutputText = Running, time.Time{}, nil, nil, nil
-	used.Input, used.BusinessKey, used.Superseded = r.Input, r.BusinessKey, false
+	used.Status = Running
+	used.Ended = time.Time{}
+	used.Failure = nil
+	used.Output = nil
+	used.OutputText = nil
+	used.Input = r.Input
+	used.BusinessKey = r.BusinessKey
+	used.Superseded = false
 	if used.CompensatedFor != "" {
 		x.Row(used.CompensatedFor).Compensation = Running
 	}
@@ -224,7 +234,8 @@ func (x *Execution) reuse(s *state, used, r *Row) *Row {
 // continueAsync runs the state after an asynchronous call without waiting for it.
 func (x *Execution) continueAsync(t *task) {
 	x.asyncs++
-	if x.passed++; x.passed > len(x.program.states) {
+	x.passed++
+	if x.passed > len(x.program.states) {
 		// No variable has changed within this step, so the cycle would never end.
 		x.fail(fault("asynchronous states form a cycle; the Output of such a state is not waited for"), true)
 		return
@@ -256,7 +267,8 @@ func (x *Execution) Returned(now time.Time, result Result) Step {
 func (x *Execution) asyncReturned(t *task, result Result) {
 	x.asyncs--
 	if t.element < 0 {
-		t.row.Status, t.row.Failure = Succeeded, result.Failure
+		t.row.Status = Succeeded
+		t.row.Failure = result.Failure
 	} else { // The call belongs to a loop that was abandoned. See detachCalls.
 		_ = x.applyResult(t, result)
 	}

@@ -98,7 +98,8 @@ func (x *Execution) undoNext(done *Row) {
 		return
 	}
 	if n := len(u.stack); n > 0 {
-		u.current, u.stack = u.stack[n-1], u.stack[:n-1]
+		u.current = u.stack[n-1]
+		u.stack = u.stack[:n-1]
 		x.undoRow(u.current)
 		return
 	}
@@ -158,7 +159,8 @@ func (x *Execution) varsOf(r *Row, ofSaga map[string]any) map[string]any {
 // elementOf returns the loop's element for which r ran. n is the element's index.
 func (x *Execution) elementOf(r *Row, s *state, n int) (element any, ok bool) {
 	kept, _ := x.vars[VarElements].(map[string]any)
-	if element, ok = kept[r.ID]; ok {
+	element, ok = kept[r.ID]
+	if ok {
 		return element, true
 	}
 	// keepElements has not saved the element: the loop has not ended, or it ran on Seata's engine.

@@ -182,9 +182,11 @@ func (c *connection) transact(ctx context.Context, group []request, epoch int64,
 	if mode == patient {
 		before, after = before[:len(before)-1], before[len(before)-1:]
 	}
-	checks, ifLocked := stages(before), waitForLocks
+	checks := stages(before)
+	ifLocked := waitForLocks
 	if mode == packed && c.store.upsertsRows && len(before) <= maxConditions {
-		checks, ifLocked = [][]condition{before}, skipLocked
+		checks = [][]condition{before}
+		ifLocked = skipLocked
 	}
 	return c.inTransaction(ctx, func(ctx context.Context) error {
 		for _, stage := range checks {

@@ -21,7 +21,8 @@ func (s *SQL) markTexts(encoded string, v, view any) string {
 	if view == nil || encoded == "" {
 		return encoded
 	}
-	if v = fromtext.Join(v, view); s.cfg.Jackson {
+	v = fromtext.Join(v, view)
+	if s.cfg.Jackson {
 		v = withClasses(v)
 	}
 	return s.limits.escaped(marked(v))

@@ -60,7 +60,9 @@ func (s *SQL) readMySQLLimits(ctx context.Context, r *limits, tables []string) e
 		schema, name, ok := strings.Cut(table, ".")
 		where := "table_schema = ? AND table_name = ?"
 		if !ok {
-			schema, name, where = table, table, "table_schema = DATABASE() AND ? = table_name AND ? = table_name"
+			schema = table
+			name = table
+			where = "table_schema = DATABASE() AND ? = table_name AND ? = table_name"
 		}
 		rows, err := s.cfg.DB.QueryContext(ctx, "SELECT LOWER(column_name), LOWER(data_type), character_maximum_length, character_octet_length, "+
 			"COALESCE(character_set_name, 'binary') FROM information_schema.columns WHERE character_octet_length > 0 AND "+where, schema, name)

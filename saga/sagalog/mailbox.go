@@ -71,7 +71,8 @@ func appendEarly(all []Signal, r *machine.Row, tenant string) []Signal {
 // purgeEarlySignals deletes the mailbox rows whose signals were passed on to their sagas before the given time. It
 // keeps a signal whose saga has never started, so that the signal can still be listed.
 func (s *SQL) purgeEarlySignals(ctx context.Context, before time.Time) error {
-	old, args := " AND status <> ? AND gmt_end < ?", []any{string(machine.Running), s.stamp(before)}
+	old := " AND status <> ? AND gmt_end < ?"
+	args := []any{string(machine.Running), s.stamp(before)}
 	mailboxes, err := s.column(ctx, "SELECT DISTINCT machine_inst_id FROM {p}state_inst WHERE "+isMailbox+old, args...)
 	if err != nil {
 		return err

@@ -84,7 +84,8 @@ func (m *Memory) put(r *machine.Row) {
 	}
 	log := m.logOf(r.InstanceID)
 	own := *r
-	own.Superseded, own.Compensation = false, ""
+	own.Superseded = false
+	own.Compensation = ""
 	n, known := m.rows[rowKey{r.InstanceID, r.ID}]
 	if !known {
 		n, log.Rows = len(log.Rows), append(log.Rows, nil)

@@ -114,7 +114,9 @@ func TestOrphansAreFoundAndAdopted(t *testing.T) {
 
 func TestReleasedSagasAreSpreadEvenly(t *testing.T) {
 	inEachDatabase(t, func(t *testing.T, db *sql.DB) {
-		leaving, busy, idle := joinAs(t, db, "leaving"), joinAs(t, db, "busy"), joinAs(t, db, "idle")
+		leaving := joinAs(t, db, "leaving")
+		busy := joinAs(t, db, "busy")
+		idle := joinAs(t, db, "idle")
 		joinAs(t, db, "sender") // which never adopts, and so gets no share
 		start := func(s *sagalog.SQL, prefix string, count int) map[string]time.Time {
 			assert.Empty(t, adopt(t, s))

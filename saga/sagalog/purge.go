@@ -37,7 +37,8 @@ const reportDelay = time.Minute
 // Purge also deletes the nodes that own no saga and whose last heartbeat is both before the given time and more than
 // one day old.
 func (s *SQL) Purge(ctx context.Context, before time.Time) (deleted int, err error) {
-	if deleted, err = s.purgeInstances(ctx, before); err != nil {
+	deleted, err = s.purgeInstances(ctx, before)
+	if err != nil {
 		return deleted, fmt.Errorf("saga log: delete old instances: %w", err)
 	}
 	if err := s.purgeEarlySignals(ctx, before); err != nil {
@@ -235,7 +236,8 @@ func (s *SQL) purgeNodes(ctx context.Context, before time.Time) error {
 		return err
 	}
 	for _, n := range nodes { // Handle the nodes one by one, to avoid locking the row of a live node.
-		statement, args := "DELETE FROM qiao_saga_node", []any{}
+		statement := "DELETE FROM qiao_saga_node"
+		args := []any{}
 		if n.until == takenOver && n.epoch < counts {
 			statement, args = "UPDATE qiao_saga_node SET epoch = ?", []any{now.UnixMilli()}
 		}

@@ -101,9 +101,12 @@ func TestPurgeDeletesNodesThatAreGone(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			db := database(t)
 			node := func(name string) *sagalog.SQL { return join(t, sagalog.Config{DB: db, Node: name, Lease: time.Hour}) }
-			s, paused, replaced := node("kept-alive"), node("paused"), node("replaced")
+			s := node("kept-alive")
+			paused := node("paused")
+			replaced := node("replaced")
 			require.NoError(t, node("kept-owner").Write(t.Context(), &machine.Batch{Insert: instance("a")}))
-			long, lately := time.Now().AddDate(0, 0, -90).UnixMilli(), time.Now().Add(-time.Hour).UnixMilli()
+			long := time.Now().AddDate(0, 0, -90).UnixMilli()
+			lately := time.Now().Add(-time.Hour).UnixMilli()
 			mustExec(t, db, "UPDATE qiao_saga_node SET alive_until = %d WHERE node <> 'kept-alive'", long)
 			mustExec(t, db, "INSERT INTO qiao_saga_node VALUES ('gone', 1, %d), ('taken-over', %[1]d, 0), "+
 				"('kept-cut-off', 1, %d), ('kept-taken-over', %[2]d, 0), ('kept-undated', 2, 0)", long, lately)

@@ -118,7 +118,8 @@ func (s *SQL) loadAll(ctx context.Context, ids []string, partly bool) ([]*machin
 		if err != nil {
 			return nil, fmt.Errorf("saga log: read instances: %w", err)
 		}
-		all, ids = append(all, chunk...), ids[n:]
+		all = append(all, chunk...)
+		ids = ids[n:]
 	}
 	return all, nil
 }
@@ -224,7 +225,8 @@ func (s *SQL) scanRecords(rows *sql.Rows, f func(r *record) error) error {
 		return err
 	}
 	r := &record{columns: make(map[string]any, len(names)), location: s.cfg.Location}
-	values, pointers := make([]any, len(names)), make([]any, len(names))
+	values := make([]any, len(names))
+	pointers := make([]any, len(names))
 	for i := range values {
 		pointers[i] = &values[i]
 	}
@@ -236,7 +238,8 @@ func (s *SQL) scanRecords(rows *sql.Rows, f func(r *record) error) error {
 			r.columns[strings.ToLower(name)] = values[i]
 		}
 		err := f(r)
-		if err = errors.Join(err, r.err); err != nil {
+		err = errors.Join(err, r.err)
+		if err != nil {
 			return fmt.Errorf("row %v: %w", r.columns["id"], err)
 		}
 	}
@@ -373,7 +376,8 @@ func (s *SQL) Define(ctx context.Context, d Definition) (Definition, error) {
 	table := s.cfg.TablePrefix + "state_machine_def."
 	l.add(insertDefinition, d.ID, d.Tenant, s.limits.fitLabel(table+"app_name", d.App), d.Name, "AC", s.stamp(d.Created), d.Version, d.Type,
 		d.Content, null(d.RecoverStrategy), null(s.limits.fitLabel(table+"comment_", d.Comment)))
-	if err = l.err; err == nil {
+	err = l.err
+	if err == nil {
 		err = s.submit(ctx, l.request)
 	}
 	if err != nil {

@@ -118,13 +118,19 @@ func testRoundTrip(t *testing.T, s sagalog.Store) {
 	write(machine.Batch{Insert: i, Begun: []*machine.Row{row}})
 	check()
 	row.Status, row.Ended, row.Failure = machine.Unknown, began.Add(time.Second), failure()
-	i.Status, i.Compensation, i.EndParams = machine.Unknown, machine.Running, map[string]any{"_is_compensating_": "Undo"}
+	i.Status = machine.Unknown
+	i.Compensation = machine.Running
+	i.EndParams = map[string]any{"_is_compensating_": "Undo"}
 	write(machine.Batch{Done: []*machine.Row{row}, Begun: []*machine.Row{second, third}, Note: i})
 	check()
 	write(machine.Batch{Note: i}) // again the same
-	row.Status, row.Ended, row.Failure, row.Input = machine.Running, time.Time{}, nil, []any{"again"}
+	row.Status = machine.Running
+	row.Ended = time.Time{}
+	row.Failure = nil
+	row.Input = []any{"again"}
 	before := i.Updated
-	i.Updated, i.Live = began.Add(5*time.Second), true
+	i.Updated = began.Add(5 * time.Second)
+	i.Live = true
 	write(machine.Batch{Restart: i, Before: before, Again: []*machine.Row{row}})
 	check()
 	row.Status, row.Ended, row.Output = machine.Succeeded, began.Add(6*time.Second), map[string]any{"ok": true}
@@ -414,7 +420,8 @@ func testPurge(t *testing.T, db *sql.DB, s *sagalog.SQL) {
 	require.Zero(t, deleted)
 	log, err = s.Load(t.Context(), "kept-running")
 	require.NoError(t, err)
-	log.Instance.Live, log.Instance.Ended = false, began
+	log.Instance.Live = false
+	log.Instance.Ended = began
 	require.NoError(t, s.Write(t.Context(), &machine.Batch{Finish: log.Instance}))
 }
 

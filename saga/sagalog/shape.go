@@ -44,9 +44,11 @@ func (s *SQL) tableName(table string) string {
 func (s *SQL) hasStandardKeys(ctx context.Context) (bool, error) {
 	for _, kind := range []changeKind{finishInstance, updateRow, deleteOwner} { // one kind of change for each table
 		t := templates[kind]
-		where, args := "table_schema = DATABASE() AND table_name = ?", []any{s.tableName(t.table)}
+		where := "table_schema = DATABASE() AND table_name = ?"
+		args := []any{s.tableName(t.table)}
 		if schema, name, ok := strings.Cut(s.tableName(t.table), "."); ok {
-			where, args = "table_schema = ? AND table_name = ?", []any{schema, name}
+			where = "table_schema = ? AND table_name = ?"
+			args = []any{schema, name}
 		}
 		key, err := s.column(ctx, "SELECT LOWER(column_name) FROM information_schema.statistics WHERE index_name = 'PRIMARY' AND "+where+
 			" ORDER BY seq_in_index", args...)

@@ -146,7 +146,8 @@ func OpenSQL(ctx context.Context, cfg Config) (*SQL, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.limits, err = s.readLimits(ctx); err != nil {
+	s.limits, err = s.readLimits(ctx)
+	if err != nil {
 		return nil, err
 	}
 	s.session = s.chooseSession(ctx)
@@ -207,7 +208,8 @@ func (s *SQL) Close() error {
 // probe detects the kind of database, and checks that the tables exist.
 func (s *SQL) probe(ctx context.Context) error {
 	var err error
-	if s.dialect, err = dialectOf(ctx, s.cfg.DB); err != nil {
+	s.dialect, err = dialectOf(ctx, s.cfg.DB)
+	if err != nil {
 		return err
 	}
 	for _, table := range []string{s.cfg.TablePrefix + "state_machine_inst", "qiao_saga_owner", "qiao_saga_node"} {

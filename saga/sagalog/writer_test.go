@@ -184,9 +184,11 @@ func TestHeartbeatsPassWritesThatWait(t *testing.T) {
 		locker, err := db.Conn(t.Context())
 		require.NoError(t, err)
 		defer func() { _ = locker.Close() }()
-		lock, unlock := "LOCK TABLES seata_state_machine_inst WRITE", "UNLOCK TABLES"
+		lock := "LOCK TABLES seata_state_machine_inst WRITE"
+		unlock := "UNLOCK TABLES"
 		if _, isMySQL := db.Driver().(*mysql.MySQLDriver); !isMySQL {
-			lock, unlock = "BEGIN; LOCK TABLE seata_state_machine_inst", "ROLLBACK"
+			lock = "BEGIN; LOCK TABLE seata_state_machine_inst"
+			unlock = "ROLLBACK"
 		}
 		_, err = locker.ExecContext(t.Context(), lock)
 		require.NoError(t, err)
@@ -273,7 +275,8 @@ func writeAndReadMany(t *testing.T, s *sagalog.SQL) {
 func TestAWriteThatWasSentBeforeCloseHasAnUnknownOutcome(t *testing.T) {
 	onEachServer(t, func(t *testing.T, db *sql.DB, n *network) {
 		s := joinAs(t, db, "a")
-		sent, closed := make(chan struct{}), make(chan struct{})
+		sent := make(chan struct{})
+		closed := make(chan struct{})
 		n.onWrite.Store(new(func(packet []byte) {
 			if bytes.Contains(packet, []byte("the last signal")) {
 				close(sent)

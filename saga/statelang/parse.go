@@ -40,7 +40,11 @@ func behaviour(m Machine) Machine {
 		bare.Comment = ""
 		states[name] = &bare
 	}
-	m.States, m.Comment, m.Content, m.Warnings, m.places = states, "", "", nil, nil
+	m.States = states
+	m.Comment = ""
+	m.Content = ""
+	m.Warnings = nil
+	m.places = nil
 	return m
 }
 
@@ -65,7 +69,8 @@ func parse(text []byte) (*Machine, error) {
 	if len(p.problems) > 0 {
 		return nil, &Error{Problems: p.problems}
 	}
-	m.Content, m.Warnings = string(text), p.warnings
+	m.Content = string(text)
+	m.Warnings = p.warnings
 	return m, nil
 }
 
@@ -202,7 +207,9 @@ func (p *parser) state(name string, n *node) *State {
 			p.note(&p.warnings, child(n.path, "ScriptContent"), n.get("ScriptContent"),
 				"^ is the exclusive or in a script, so 10 ^ 2 is 8; write ** for a power")
 		}
-		s.Persist, s.ForUpdate, s.ForCompensation = false, false, false
+		s.Persist = false
+		s.ForUpdate = false
+		s.ForCompensation = false
 	case SubStateMachine:
 		s.StateMachineName = f.text("StateMachineName")
 		if s.StateMachineName == "" {

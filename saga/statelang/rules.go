@@ -87,7 +87,8 @@ func (t *Task) StatusOrder() (order []int) {
 
 // checkStatus warns about each Status rule that an earlier rule in the text hides.
 func (p *parser) checkStatus(m *Machine, s *State) {
-	when, order := s.conditions(), s.StatusOrder()
+	when := s.conditions()
+	order := s.StatusOrder()
 	for i, r := range s.Status {
 		j := slices.IndexFunc(when[:i], func(c condition) bool { return c.covers(when[i]) })
 		if j < 0 {
@@ -110,7 +111,8 @@ func (p *parser) checkLists(m *Machine, s *State) {
 	warn := func(key string) {
 		p.add(m, &p.warnings, s.Path+"."+key, "never reached, because earlier rules take all its cases; reorder the rules, or remove it")
 	}
-	always, seen := false, map[string]bool{}
+	always := false
+	seen := map[string]bool{}
 	for i, c := range s.Choices {
 		if c.Expression != "" && (always || seen[c.Expression]) {
 			warn(index("Choices", i))

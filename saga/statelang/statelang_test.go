@@ -37,7 +37,8 @@ func TestTranscripts(t *testing.T) {
 			for _, w := range m.Warnings {
 				fmt.Fprintf(&out, "warning: %s\n", w)
 			}
-			m.Content, m.Warnings = "", nil
+			m.Content = ""
+			m.Warnings = nil
 			if d.HasArg("full") {
 				text, err := json.Marshal(m)
 				require.NoError(t, err)
@@ -59,7 +60,8 @@ func withoutZero(v any) any {
 	switch v := v.(type) {
 	case map[string]any:
 		for key, item := range v {
-			if v[key] = withoutZero(item); v[key] == nil {
+			v[key] = withoutZero(item)
+			if v[key] == nil {
 				delete(v, key)
 			}
 		}

@@ -37,7 +37,8 @@ func (t *runner) check(c machine.Call) error {
 	}
 	f, err := t.e.functionOf(c.State)
 	if f != nil {
-		if err = t.checkTypes(c, f); err != nil {
+		err = t.checkTypes(c, f)
+		if err != nil {
 			err = fmt.Errorf("%w: %s: %w; keep the old fields until the sagas that use them have ended",
 				driver.ErrChanged, serviceOf(c.State), err)
 		}
@@ -107,7 +108,8 @@ func (e *Engine) checkLog(ctx context.Context, log *machine.Log, d sagalog.Defin
 		return err
 	}
 	t := e.newRunner(x)
-	t.earlier, t.dryRun = e.earlierBuild(x, outer), true
+	t.earlier = e.earlierBuild(x, outer)
+	t.dryRun = true
 	all := []error{t.checkAll(append(x.Outstanding(), x.Ahead()...))}
 	for _, r := range x.Rows {
 		if r.Type != statelang.SubStateMachine || r.Superseded || r.Compensation == machine.Succeeded {
@@ -115,7 +117,8 @@ func (e *Engine) checkLog(ctx context.Context, log *machine.Log, d sagalog.Defin
 		}
 		ids, err := e.Store.Children(ctx, driver.ChildOf(x.Origin(r)))
 		if len(ids) > 0 {
-			if log, d, err = e.Load(ctx, ids[0]); err == nil {
+			log, d, err = e.Load(ctx, ids[0])
+			if err == nil {
 				err = e.checkLog(ctx, log, d, t.earlier)
 			}
 		}

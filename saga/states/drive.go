@@ -85,7 +85,8 @@ func (t *runner) commit(ctx context.Context, step *machine.Step) error {
 		return err
 	}
 	*step = t.x.Refuse(time.Now(), *step, t.FailureOf(err))
-	if err = t.write(ctx, step); !errors.Is(err, sagalog.ErrValue) {
+	err = t.write(ctx, step)
+	if !errors.Is(err, sagalog.ErrValue) {
 		return err
 	}
 	for _, r := range step.Batch.Done { // The log rejects these results although they passed the length check, so drop them.

@@ -126,7 +126,8 @@ func (e *Engine) resume(life context.Context, log *machine.Log, d sagalog.Defini
 	}
 	t := e.newRunner(x)
 	t.earlier = e.earlierBuild(x, nil)
-	if err = t.checkAll(x.Outstanding()); err == nil {
+	err = t.checkAll(x.Outstanding())
+	if err == nil {
 		err = t.commit(life, &step)
 	}
 	if err != nil {

@@ -17,7 +17,8 @@ func outline(m *statelang.Machine) protocol.SagaOutline {
 		}
 	}
 	for _, name := range o.States {
-		s, next := m.States[name], []int{}
+		s := m.States[name]
+		next := []int{}
 		add := func(to string) {
 			if place := slices.Index(o.States, to); place >= 0 && !slices.Contains(next, place) {
 				next = append(next, place)

@@ -62,7 +62,8 @@ func start(ctx context.Context, out io.Writer, rpc, coordinator string) (err err
 	if coordinator == "" {
 		fmt.Fprintln(out, "starting a coordinator: go run ./cmd/qiao server")
 		var stop func() error
-		if coordinator, stop, err = startCoordinator(ctx, dir); err != nil {
+		coordinator, stop, err = startCoordinator(ctx, dir)
+		if err != nil {
 			return fmt.Errorf("start a coordinator: %w; or run qiao server and give its address with --coordinator", err)
 		}
 		defer func() { err = errors.Join(err, stop()) }()
@@ -76,7 +77,8 @@ func startCoordinator(ctx context.Context, dir string) (address string, stop fun
 	if err != nil {
 		return "", nil, fmt.Errorf("find the checkout: %w", err)
 	}
-	binary, portFile := filepath.Join(dir, "qiao"), filepath.Join(dir, "address")
+	binary := filepath.Join(dir, "qiao")
+	portFile := filepath.Join(dir, "address")
 	build := exec.CommandContext(ctx, "go", "build", "-o", binary, "./cmd/qiao")
 	build.Dir = strings.TrimSpace(string(root))
 	if text, err := build.CombinedOutput(); err != nil {

@@ -17,7 +17,8 @@ func TestMain(m *testing.M) {
 	quiet()
 	// The answer to a heartbeat and that to a call write one field of dubbo-go without a lock,
 	// which the race detector reports: the first heartbeat is later than any test.
-	server, client := getty.GetDefaultServerConfig(), getty.GetDefaultClientConfig()
+	server := getty.GetDefaultServerConfig()
+	client := getty.GetDefaultClientConfig()
 	server.HeartbeatPeriod, client.HeartbeatPeriod = "14m", "14m"
 	getty.SetServerConfig(*server)
 	getty.SetClientConf(*client)

@@ -107,10 +107,12 @@ func wire(ctx context.Context, out io.Writer, rpc string, c *client.Client, dir 
 	o := &orders{tm: c.TM(), out: out}
 	var stockDB *sql.DB
 	var err error
-	if o.db, err = open(ctx, c.RM(), dir, "orders"); err != nil {
+	o.db, err = open(ctx, c.RM(), dir, "orders")
+	if err != nil {
 		return nil, err
 	}
-	if stockDB, err = open(ctx, c.RM(), dir, "stock"); err != nil {
+	stockDB, err = open(ctx, c.RM(), dir, "stock")
+	if err != nil {
 		return nil, err
 	}
 	points, err := newPoints(ctx, c.RM(), pointsDB)
@@ -121,7 +123,8 @@ func wire(ctx context.Context, out io.Writer, rpc string, c *client.Client, dir 
 	if err != nil {
 		return nil, err
 	}
-	if o.stock, err = at.dial(stockInterface); err != nil {
+	o.stock, err = at.dial(stockInterface)
+	if err != nil {
 		return nil, err
 	}
 	o.points, err = at.dial(pointsInterface)

@@ -44,10 +44,12 @@ func openOrders(ctx context.Context, c *client.Client, dir, topic string) (*orde
 		return nil, err
 	}
 	o := &orders{client: c, topic: topic}
-	if o.db, err = datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn}); err != nil {
+	o.db, err = datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn})
+	if err != nil {
 		return nil, err
 	}
-	if o.out, err = outbox.Open(ctx, o.db, "sqlite"); err != nil {
+	o.out, err = outbox.Open(ctx, o.db, "sqlite")
+	if err != nil {
 		return nil, errors.Join(err, o.db.Close())
 	}
 	return o, nil

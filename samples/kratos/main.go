@@ -28,7 +28,8 @@ func main() {
 }
 
 func start(ctx context.Context, env *demo.Env) (url string, stop func(), err error) {
-	stock, account := newStockServer(env.Stock), newAccountServer(env.Accounts)
+	stock := newStockServer(env.Stock)
+	account := newAccountServer(env.Accounts)
 	stockURL, stockErr := stock.Endpoint()
 	accountURL, accountErr := account.Endpoint()
 	if err := errors.Join(stockErr, accountErr); err != nil {

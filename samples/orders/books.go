@@ -65,7 +65,8 @@ func (b books) check(customers []*customer) error {
 	}
 	sold := 0
 	for _, c := range customers {
-		id, want := c.order.ID, 0
+		id := c.order.ID
+		want := 0
 		if c.status.State == sagalog.StateSucceeded {
 			want = 1
 			sold += c.order.Quantity

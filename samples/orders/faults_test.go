@@ -74,7 +74,8 @@ func playThroughFaults(t *testing.T, driver string, newDatabase func(testing.TB)
 	}
 	orders := rounds * 15 * len(scenarios)
 	logDSN := newDatabase(t)
-	logDB, servicesDB := openDatabase(t, driver, logDSN), openDatabase(t, driver, newDatabase(t))
+	logDB := openDatabase(t, driver, logDSN)
+	servicesDB := openDatabase(t, driver, newDatabase(t))
 	s, err := openServices(t.Context(), servicesDB, driver)
 	require.NoError(t, err)
 	gateway := &lossyGateway{services: s.handler()}

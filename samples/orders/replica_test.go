@@ -17,7 +17,8 @@ import (
 func TestOneReplica(t *testing.T) {
 	for name, newDatabase := range map[string]func(testing.TB) string{"PostgreSQL": testenv.PostgreSQL, "MariaDB": testenv.MariaDB} {
 		t.Run(name, func(t *testing.T) {
-			dsn, address := newDatabase(t), testenv.FreeAddress(t)
+			dsn := newDatabase(t)
+			address := testenv.FreeAddress(t)
 			expect := func(method, path string, body any, wantStatus int, wantAnswer string) {
 				t.Helper()
 				require.EventuallyWithT(t, func(c *assert.CollectT) {

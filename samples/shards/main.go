@@ -127,7 +127,8 @@ func show(ctx context.Context, out io.Writer, asJSON bool, bank Bank, t transfer
 		return err
 	}
 	for account := range t.Balances {
-		if t.Balances[account], err = bank.Balance(ctx, uint(account)); err != nil {
+		t.Balances[account], err = bank.Balance(ctx, uint(account))
+		if err != nil {
 			return err
 		}
 	}

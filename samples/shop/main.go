@@ -134,7 +134,8 @@ func perform(cmd *cobra.Command, cfg play.Config, asJSON bool) (err error) {
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(bin)) }()
 	fmt.Fprintln(cmd.ErrOrStderr(), "building the programs")
-	if cfg.Programs, err = play.Build(cmd.Context(), bin, cfg); err != nil {
+	cfg.Programs, err = play.Build(cmd.Context(), bin, cfg)
+	if err != nil {
 		return err
 	}
 	if cfg.NeedsIsolation() {

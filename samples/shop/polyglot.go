@@ -28,7 +28,8 @@ It needs Go, Python, pip, Node.js and npm.`,
 			if len(args) > 0 || crowd.Orders < 1 || crowd.Orders > 1_000_000 {
 				return usageError{errors.New("want no arguments, and --orders from 1 to 1000000")}
 			}
-			if crowd.Out = cmd.OutOrStdout(); asJSON {
+			crowd.Out = cmd.OutOrStdout()
+			if asJSON {
 				crowd.Out = cmd.ErrOrStderr()
 			}
 			err := runPolyglot(cmd, crowd)
@@ -51,10 +52,12 @@ func runPolyglot(cmd *cobra.Command, crowd play.Crowd) error {
 	}
 	defer os.RemoveAll(bin)
 	fmt.Fprintln(cmd.ErrOrStderr(), "building the programs")
-	if crowd.Programs, err = play.BuildPolyglot(cmd.Context(), play.Programs{}); err != nil {
+	crowd.Programs, err = play.BuildPolyglot(cmd.Context(), play.Programs{})
+	if err != nil {
 		return err
 	}
-	if crowd.Programs, err = play.Build(cmd.Context(), bin, play.Config{Programs: crowd.Programs}); err != nil {
+	crowd.Programs, err = play.Build(cmd.Context(), bin, play.Config{Programs: crowd.Programs})
+	if err != nil {
 		return err
 	}
 	return play.RunCrowd(cmd.Context(), crowd)

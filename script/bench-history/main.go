@@ -75,10 +75,13 @@ func measure(ctx context.Context, blocks archive.Store, count int) error {
 	fmt.Printf("recorded %d: %v and %d bytes each\n", count, time.Since(began)/time.Duration(count), h.Stats().Bytes/int64(count))
 	times := make([]time.Duration, 51)
 	for i := range times {
-		key, began := "order-"+strconv.Itoa(rand.IntN(count)), time.Now()
+		key := "order-" + strconv.Itoa(rand.IntN(count))
+		began := time.Now()
 		for f, found := (operator.HistoryFilter{Key: key, Limit: 50}), 0; found == 0 || f.Cursor != ""; {
 			page, err := h.Search(ctx, f)
-			if found, f.Cursor = found+len(page.Items), page.Next; err != nil || found == 0 && page.Next == "" {
+			found = found + len(page.Items)
+			f.Cursor = page.Next
+			if err != nil || found == 0 && page.Next == "" {
 				return errors.Join(fmt.Errorf("%s was not found", key), err)
 			}
 		}
@@ -99,7 +102,8 @@ func fill(ctx context.Context, h *history.History, count int) error {
 	b := storage.Batch{At: time.Now().UnixMilli() - 10*int64(count), Finish: &storage.Tombstone{}}
 	for i := range count {
 		b.At, b.XID = b.At+10, "10.0.0.5:8091:"+strconv.FormatInt(6_123_456_789_012_345_678+3*int64(i), 10)
-		s.Global.BeganAt, b.Finish.Outcome = b.At-rand.Int64N(50), protocol.StatusCommitted
+		s.Global.BeganAt = b.At - rand.Int64N(50)
+		b.Finish.Outcome = protocol.StatusCommitted
 		s.Global.Labels = storage.Labels("qiao:key=order-" + strconv.Itoa(i))
 		if i%50 == 0 {
 			b.Finish.Outcome, s.Global.Labels = protocol.StatusRollbacked, s.Global.Labels.With(storage.LabelCause, "sold out")

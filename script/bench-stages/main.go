@@ -86,7 +86,8 @@ func measure(o load.Options, profiles string) (*result, error) {
 	if err != nil {
 		return nil, err
 	}
-	leader, follower := nodes[at], nodes[(at+1)%len(nodes)]
+	leader := nodes[at]
+	follower := nodes[(at+1)%len(nodes)]
 	before, err := traffic(leader, follower)
 	if err == nil {
 		err = leader.toggleProfiles()
@@ -100,7 +101,8 @@ func measure(o load.Options, profiles string) (*result, error) {
 		return nil, err
 	}
 	r := &result{Committed: report.Committed}
-	if r.Bytes, err = traffic(leader, follower); err != nil {
+	r.Bytes, err = traffic(leader, follower)
+	if err != nil {
 		return nil, err
 	}
 	for name, n := range r.Bytes {

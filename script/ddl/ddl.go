@@ -99,7 +99,8 @@ func Statements(script string) []string {
 	}
 	var found []string
 	for statement := range strings.SplitSeq(text.String()+"\n", ";\n") {
-		if statement = strings.TrimSpace(statement); statement != "" {
+		statement = strings.TrimSpace(statement)
+		if statement != "" {
 			found = append(found, statement)
 		}
 	}

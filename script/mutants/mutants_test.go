@@ -89,7 +89,9 @@ func TestABusyMachineCatchesNothing(t *testing.T) {
 		"is killed":                  {[]string{"some log line\n", passes, fails}, false},
 	} {
 		next := func([]string) (output string, err error) {
-			if output, test.runs = test.runs[0], test.runs[1:]; output != passes {
+			output = test.runs[0]
+			test.runs = test.runs[1:]
+			if output != passes {
 				err = checkFailure(output, errors.New("exit status 2"))
 			}
 			return output, err

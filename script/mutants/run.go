@@ -61,7 +61,8 @@ func (b *bench) try(ctx context.Context, number int, m *mutant) (verdict, error)
 	}
 	defer os.Remove(base + ".test")
 	var v verdict
-	if err = b.build(ctx, base+".test", m.suite[0], "-overlay", base+".json"); err == nil {
+	err = b.build(ctx, base+".test", m.suite[0], "-overlay", base+".json")
+	if err == nil {
 		v, err = judge(m.suite,
 			func(suite []string) (string, error) { return b.run(ctx, base+".test", suite) },
 			func(suite []string) (string, error) { return b.runOriginal(ctx, suite) })

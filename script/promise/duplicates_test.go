@@ -50,7 +50,8 @@ func TestAnOlderTestRunsIfAnythingThatItUsesDiffers(t *testing.T) {
 }
 
 func TestOnlyATestThatRunsStandsForAnother(t *testing.T) {
-	last, older := releaseWith(t, "v2", duplicatedSource), releaseWith(t, "v1", duplicatedSource)
+	last := releaseWith(t, "v2", duplicatedSource)
+	older := releaseWith(t, "v1", duplicatedSource)
 	require.NoError(t, last.expect(expectations{LeftOut: []omission{{Package: "a", Tests: []string{"Example"}}}}))
 	require.NoError(t, older.expect(expectations{Differences: []difference{{Package: "a", Tests: []string{"TestA/x"}}}}))
 	require.NoError(t, leaveOutDuplicates([]*release{last, older}, false))

@@ -54,7 +54,8 @@ func (r runner) runAll(ctx context.Context, releases []*release) {
 			s.Seconds = time.Since(start).Round(time.Second).Seconds()
 			printing.Lock()
 			defer printing.Unlock()
-			if done++; ctx.Err() == nil {
+			done++
+			if ctx.Err() == nil {
 				log.Printf("[%d/%d] %s %s: %s (%.0f s)", done, len(suites), s.Commit, s.Package, summary(s), s.Seconds)
 				r.report.suite(s)
 			}

@@ -36,7 +36,8 @@ type note struct {
 // leaveOut moves the tests that o matches to s.LeftOut. It returns an error if a pattern matches no test.
 func (s *suite) leaveOut(o omission) error {
 	if len(o.Tests) == 0 {
-		s.omitted, o.Tests = true, []string{"*"}
+		s.omitted = true
+		o.Tests = []string{"*"}
 	}
 	for _, pattern := range o.Tests {
 		var kept []string

@@ -35,13 +35,16 @@ func (s source) archive(p platform, programs []string, dir string) error {
 	}
 	for i, file := range files {
 		var err error
-		if entries[i].content, err = os.ReadFile(file); err != nil {
+		entries[i].content, err = os.ReadFile(file)
+		if err != nil {
 			return err
 		}
 	}
-	form, pack := ".tar.gz", tarGz
+	form := ".tar.gz"
+	pack := tarGz
 	if p.os == "windows" {
-		form, pack = ".zip", zipped
+		form = ".zip"
+		pack = zipped
 	}
 	content, err := pack(entries, s.time)
 	if err != nil {

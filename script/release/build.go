@@ -59,7 +59,8 @@ func build(ctx context.Context, root, version string, chosen []platform) (err er
 	start := time.Now()
 	for i, p := range chosen {
 		fmt.Printf("%v: compiling for %v, %d of %d\n", time.Since(start).Round(time.Second), p, i+1, len(chosen))
-		if programs[p], err = src.compile(ctx, p, work); err != nil {
+		programs[p], err = src.compile(ctx, p, work)
+		if err != nil {
 			return err
 		}
 	}
@@ -86,7 +87,8 @@ func checkOut(ctx context.Context, root, version, dir string) (source, error) {
 	s := source{dir: dir, version: version}
 	commit, err := output(ctx, root, "git", "rev-parse", "--verify", "--quiet", version+"^{commit}")
 	if err != nil {
-		if commit, err = output(ctx, root, "git", "rev-parse", "HEAD"); err != nil {
+		commit, err = output(ctx, root, "git", "rev-parse", "HEAD")
+		if err != nil {
 			return s, err
 		}
 		fmt.Printf("%s is no tag yet: these files are of the last commit, %.12s; to publish them, make tags first\n", version, commit)

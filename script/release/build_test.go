@@ -60,7 +60,8 @@ func TestFilesAreTheSameWhereverTheyAreBuilt(t *testing.T) {
 	tree := smallTree(t)
 	var first map[string]string
 	for range 2 {
-		clone, dir := filepath.Join(t.TempDir(), "clone"), t.TempDir()
+		clone := filepath.Join(t.TempDir(), "clone")
+		dir := t.TempDir()
 		git(t, "", "clone", "--quiet", tree, clone)
 		src, err := checkOut(t.Context(), clone, version, filepath.Join(t.TempDir(), "source"))
 		require.NoError(t, err)

@@ -97,7 +97,9 @@ func (s source) imageOf(p platform, programs []string) (v1.Image, error) {
 		return nil, err
 	}
 	config = config.DeepCopy()
-	config.OS, config.Architecture, config.Created = p.os, p.arch, v1.Time{Time: s.time}
+	config.OS = p.os
+	config.Architecture = p.arch
+	config.Created = v1.Time{Time: s.time}
 	config.History = nil
 	// The default data directory is below the working directory, and therefore in the volume. The image does not set it
 	// with an environment variable, because that would override the user's configuration file.

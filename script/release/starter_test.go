@@ -38,7 +38,8 @@ func TestAProjectUsesTheStarter(t *testing.T) {
 		useBothStarters(t, qiao, mvn, dependency)
 	})
 	t.Run("from a release", func(t *testing.T) {
-		release, again := releasedJars(t, repository), releasedJars(t, repository)
+		release := releasedJars(t, repository)
+		again := releasedJars(t, repository)
 		mvn := mavenWithoutQiao(t)
 		for artifact := range starterModules {
 			jar := artifact + "-0.9.1.jar"
@@ -80,7 +81,8 @@ type maven func(dir string, args ...string)
 func mavenWithoutQiao(t *testing.T) maven {
 	home, err := os.UserHomeDir()
 	require.NoError(t, err)
-	shared, own := filepath.Join(home, ".m2", "repository"), t.TempDir()
+	shared := filepath.Join(home, ".m2", "repository")
+	own := t.TempDir()
 	for _, level := range [][2]string{{"", "io"}, {"io", "github"}, {"io/github", "qiao-tx"}} {
 		dir, except := level[0], level[1]
 		require.NoError(t, os.MkdirAll(filepath.Join(own, dir), 0o755))

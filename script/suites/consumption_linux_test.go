@@ -16,7 +16,8 @@ func TestWhatAPackageUses(t *testing.T) {
 		burn()
 	}
 	root := t.TempDir()
-	dir, program := filepath.Join(root, "storage", "replica"), filepath.Join(root, "go")
+	dir := filepath.Join(root, "storage", "replica")
+	program := filepath.Join(root, "go")
 	require.NoError(t, os.MkdirAll(dir, 0o755))
 	require.NoError(t, os.WriteFile(program, []byte("#!/bin/sh\n\"$@\"\nexit\n"), 0o755))
 	cmd, err := command(t.Context(), []string{variable + "=1"}, program, os.Args[0], "-test.run=^"+t.Name()+"$")

@@ -34,7 +34,8 @@ func testAgain(ctx context.Context, r *report, args []string) error {
 	dirs := strings.Fields(*chosen)
 	if len(dirs) == 0 {
 		var err error
-		if dirs, err = changed(ctx, *base); err != nil {
+		dirs, err = changed(ctx, *base)
+		if err != nil {
 			return err
 		}
 	}
@@ -157,7 +158,8 @@ func packageOf(file string) string {
 func moduleOf(modules []string, dir string) (module, below string) {
 	for _, m := range modules[1:] {
 		if rest, inside := strings.CutPrefix(dir+"/", m+"/"); inside && len(m) > len(module) {
-			module, below = m, "./"+strings.TrimSuffix(rest, "/")
+			module = m
+			below = "./" + strings.TrimSuffix(rest, "/")
 		}
 	}
 	if module == "" {

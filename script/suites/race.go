@@ -45,7 +45,8 @@ func raceDetector(r *report) []string {
 	compiler, err := exec.Command("go", "env", "CC").Output()
 	if err == nil && runtime.GOOS == "linux" {
 		name, _, _ := strings.Cut(strings.TrimSpace(string(compiler)), " ")
-		if _, err = exec.LookPath(name); err == nil {
+		_, err = exec.LookPath(name)
+		if err == nil {
 			return []string{"-race"}
 		}
 	}

@@ -222,7 +222,8 @@ func (r *report) close(err error) error {
 func (r *report) sayFailures() {
 	times := map[string]int{}
 	for _, f := range r.failures {
-		if times[f.name]++; times[f.name] > 1 {
+		times[f.name]++
+		if times[f.name] > 1 {
 			continue
 		}
 		r.say("\n== FAILED: %s\n%s", f.name, f.text)

@@ -172,7 +172,8 @@ const integration = testenv.IntegrationVariable + "=1"
 // never modified. The original binary is kept too, so that the next go build can skip linking if nothing has changed.
 func buildProgram(ctx context.Context, r *report) (environment []string, text string, err error) {
 	built := filepath.Join(r.dir+"-program", "qiao")
-	if text, err = output(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-o", built, "./cmd/qiao"); err != nil {
+	text, err = output(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-o", built, "./cmd/qiao")
+	if err != nil {
 		return nil, text, err
 	}
 	server, err := serverHash(ctx)
@@ -208,7 +209,8 @@ func copyOf(program, name string) (path string, err error) {
 		err = errors.Join(err, os.Remove(name))
 	}
 	content, failed := os.ReadFile(program)
-	if err = errors.Join(err, failed); err != nil {
+	err = errors.Join(err, failed)
+	if err != nil {
 		return "", err
 	}
 	partial := program + "-partial"

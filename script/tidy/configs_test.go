@@ -255,7 +255,8 @@ func (s standIns) assignElements(target reflect.Value, elements []ast.Expr) erro
 		var part reflect.Value
 		if pair, ok := element.(*ast.KeyValueExpr); ok && target.Kind() == reflect.Struct {
 			name := types.ExprString(pair.Key)
-			part, element = target.FieldByName(name), pair.Value
+			part = target.FieldByName(name)
+			element = pair.Value
 			if !part.CanSet() {
 				return fmt.Errorf("%s has no field %s", target.Type(), name)
 			}

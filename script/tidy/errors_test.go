@@ -81,7 +81,8 @@ func entryFaults(t *testing.T, tree fs.FS, dirs []string) (faults []string) {
 	require.NoError(t, err)
 	text := codeBlock.ReplaceAllString(string(page), "")
 
-	covered, mentioned := coveredNames(text), []string{}
+	covered := coveredNames(text)
+	mentioned := []string{}
 	for _, match := range errorName.FindAllStringSubmatch(text, -1) {
 		if slices.Contains(packages, match[1]) {
 			mentioned = append(mentioned, strings.Trim(match[0], "`"))

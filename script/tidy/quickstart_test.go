@@ -58,7 +58,8 @@ func newReader(t *testing.T) *reader {
 	require.NoError(t, err)
 	dir := t.TempDir()
 	require.NoError(t, os.Symlink(tree, filepath.Join(dir, "qiao")))
-	coordinator, west := testenv.FreeAddress(t), testenv.FreeAddress(t)
+	coordinator := testenv.FreeAddress(t)
+	west := testenv.FreeAddress(t)
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "QIAO_") })
 	return &reader{
 		t:       t,

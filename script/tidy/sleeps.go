@@ -60,7 +60,8 @@ func pauses(loop *ast.ForStmt) []ast.Stmt {
 func isSleep(n ast.Expr) bool {
 	name := "Sleep"
 	if receive, ok := n.(*ast.UnaryExpr); ok && receive.Op == token.ARROW {
-		n, name = receive.X, "After"
+		n = receive.X
+		name = "After"
 	}
 	call, ok := n.(*ast.CallExpr)
 	return ok && isSelector(call.Fun, "time", name)

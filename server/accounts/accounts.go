@@ -114,13 +114,16 @@ func (a *Accounts) viewAfter(ctx context.Context, since time.Time) (*view, error
 			v.text = n.Value
 		}
 	}
-	if v.people, err = readPeople(v.text); err != nil {
+	v.people, err = readPeople(v.text)
+	if err != nil {
 		return nil, err
 	}
-	if v.sessions, err = readAll[session](ctx, a.cfg.Store, storage.NoteSession, v.texts); err != nil {
+	v.sessions, err = readAll[session](ctx, a.cfg.Store, storage.NoteSession, v.texts)
+	if err != nil {
 		return nil, err
 	}
-	if v.tokens, err = readAll[token](ctx, a.cfg.Store, storage.NoteToken, v.texts); err != nil {
+	v.tokens, err = readAll[token](ctx, a.cfg.Store, storage.NoteToken, v.texts)
+	if err != nil {
 		return nil, err
 	}
 	a.seen = v
@@ -205,7 +208,8 @@ func (a *Accounts) edit(asked context.Context, r operator.Record, change func(us
 		if err != nil {
 			return err
 		}
-		r.Before, r.After = string(v.people.Accounts[r.Account].Role), string(next.Accounts[r.Account].Role)
+		r.Before = string(v.people.Accounts[r.Account].Role)
+		r.After = string(next.Accounts[r.Account].Role)
 		next.Last = &r
 		n, err := next.note()
 		if err != nil {
@@ -286,7 +290,8 @@ type named struct {
 
 // newAccount validates n and hashes its password. It does not store the account.
 func (a *Accounts) newAccount(ctx context.Context, n operator.NewAccount) (made named, err error) {
-	if made.name, err = nameOf(n.Name); err != nil {
+	made.name, err = nameOf(n.Name)
+	if err != nil {
 		return made, err
 	}
 	if made.name == "." || made.name == ".." {
@@ -318,12 +323,16 @@ func (a *Accounts) Change(ctx context.Context, by By, name string, c operator.Ac
 			return err
 		}
 	}
-	hash, key, kind := "", "", operator.ChangeRole
+	hash := ""
+	key := ""
+	kind := operator.ChangeRole
 	if c.Password != "" {
-		if hash, err = a.hashing.hash(ctx, c.Password); err != nil {
+		hash, err = a.hashing.hash(ctx, c.Password)
+		if err != nil {
 			return err
 		}
-		key, kind = newSecret()[:keyLength], operator.ChangePassword
+		key = newSecret()[:keyLength]
+		kind = operator.ChangePassword
 	}
 	err = a.edit(ctx, by.auditRecord(kind, name), func(p users) (users, error) { return p.change(name, c.Revision, c.Role, hash, key) })
 	return a.logChange(err, "an account was changed", "account", name, "role", c.Role, "password", c.Password != "", "by", by.Name)

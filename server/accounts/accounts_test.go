@@ -123,7 +123,8 @@ type away struct {
 }
 
 func (a *away) SwapNote(ctx context.Context, old string, n storage.Note) error {
-	if a.times--; a.times >= 0 {
+	a.times--
+	if a.times >= 0 {
 		return storage.ErrUnavailable
 	}
 	return a.Store.SwapNote(ctx, old, n)
@@ -393,7 +394,9 @@ func TestTokens(t *testing.T) {
 	_, err := a.MakeToken(t.Context(), bob, home, operator.NewToken{About: "x", Role: operator.Administer})
 	refused(t, operator.CodeForbidden, err)
 
-	acting, reading, guests := make(bob, operator.NewToken{Days: 2}), make(bob, operator.NewToken{Role: operator.Read}), make(guest, operator.NewToken{})
+	acting := make(bob, operator.NewToken{Days: 2})
+	reading := make(bob, operator.NewToken{Role: operator.Read})
+	guests := make(guest, operator.NewToken{})
 	who := func(m operator.MadeToken) operator.Role {
 		p, err := a.Token(t.Context(), m.Secret)
 		if err != nil {

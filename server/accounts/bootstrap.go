@@ -68,7 +68,8 @@ func writeSecret(path, text string) error {
 		return err
 	}
 	_, err = f.WriteString(text + "\n")
-	if err = errors.Join(err, f.Close()); err == nil {
+	err = errors.Join(err, f.Close())
+	if err == nil {
 		err = os.Rename(f.Name(), path)
 	}
 	if err != nil {

@@ -44,7 +44,8 @@ func (a *Accounts) record(ctx context.Context, r operator.Record, tell string) e
 // made, because a record of a failed change does less harm than a change without a record.
 func (a *Accounts) recordToken(ctx context.Context, by By, kind operator.Kind, t token, id string) error {
 	r := by.auditRecord(kind, t.Name)
-	r.At, r.Reason = a.now(), t.About
+	r.At = a.now()
+	r.Reason = t.About
 	if kind == operator.AddToken {
 		r.After = string(t.Role)
 	} else {

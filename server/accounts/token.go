@@ -64,7 +64,8 @@ func (a *Accounts) Token(ctx context.Context, secret string) (Person, error) {
 // MakeToken creates an access token for p. The token's role cannot exceed p's role. from is the client's address, for
 // the audit log.
 func (a *Accounts) MakeToken(ctx context.Context, p Person, from string, n operator.NewToken) (made operator.MadeToken, err error) {
-	role, days := cmp.Or(n.Role, p.Role), cmp.Or(n.Days, usualDays)
+	role := cmp.Or(n.Role, p.Role)
+	days := cmp.Or(n.Days, usualDays)
 	if err := checkRole(role); err != nil {
 		return made, err
 	}

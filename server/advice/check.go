@@ -31,7 +31,8 @@ func Check(x string, a *operator.Action) error {
 	bad := func(remedy, message string) error {
 		return &operator.Error{Code: operator.CodeBadRequest, Message: message, Remedy: remedy}
 	}
-	a.Reason, a.Who = strings.TrimSpace(a.Reason), strings.TrimSpace(a.Who)
+	a.Reason = strings.TrimSpace(a.Reason)
+	a.Who = strings.TrimSpace(a.Who)
 	_, _, err := xid.Parse(x)
 	switch {
 	case err != nil:

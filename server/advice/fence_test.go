@@ -22,7 +22,8 @@ const theXID = "127.0.0.1:8091:1"
 
 // resolveOffer returns the offer for a stopped rollback of b.
 func resolveOffer(b storage.Branch) operator.Offer {
-	b.ID, b.Status = 2, protocol.BranchRegistered
+	b.ID = 2
+	b.Status = protocol.BranchRegistered
 	s := &storage.State{XID: theXID, Revision: 2, Branches: []storage.Branch{b}, Global: storage.Global{
 		ID: 1, Status: protocol.StatusRollbackFailed, Attempts: -1,
 		Evidence: "branch 2 at 2026-01-02T03:04:05Z: " + protocol.BranchPhaseTwoRollbackFailedRetryable.String(),

@@ -39,7 +39,8 @@ func (a *adviser) manual(b *storage.Branch) {
 	case !txn.Parked(a.s):
 		a.Note = stopFirst
 	case a.report.Busy:
-		a.Note, a.InFlight = stillBusy+" "+alreadyDone, true
+		a.Note = stillBusy + " " + alreadyDone
+		a.InFlight = true
 	case b.Type == protocol.TypeSaga:
 		a.manualStep(b)
 	case b.Type == protocol.TypeAT || b.Type == protocol.TypeXA:

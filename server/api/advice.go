@@ -25,7 +25,10 @@ func (s *Server) advise(ctx context.Context, q *request, state *storage.State, d
 	}
 	connected := func(b *storage.Branch) bool { return s.connected(state, b) }
 	a := advice.Advise(state, time.Now().UnixMilli(), connected, report)
-	d.Actions, d.Advice, d.InFlight, d.Awaits = a.Actions, a.Note, a.InFlight, report.Awaits
+	d.Actions = a.Actions
+	d.Advice = a.Note
+	d.InFlight = a.InFlight
+	d.Awaits = report.Awaits
 	if report.Failed {
 		d.InquiryError = report.Error
 	}

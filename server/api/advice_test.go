@@ -16,7 +16,8 @@ func TestArgumentsNeedTheRoleOperate(t *testing.T) {
 	// shown counts the argument: once in the branch, and once in the work by hand.
 	shown := func(w *world, header ...string) int {
 		x := w.begin(func(g *storage.Global) {
-			g.Status, g.Evidence = protocol.StatusCommitFailed, "branch 7 at 2026-01-02T03:04:05Z: it failed"
+			g.Status = protocol.StatusCommitFailed
+			g.Evidence = "branch 7 at 2026-01-02T03:04:05Z: it failed"
 		})
 		require.NoError(t, w.store.Apply(t.Context(), &storage.Batch{XID: x, Revision: 1, Add: []storage.Branch{{
 			ID: 7, Type: protocol.TypeTCC, ResourceID: "pay", ApplicationData: `{"actionContext":{"useTCCFence":true,"card":"secret"}}`,

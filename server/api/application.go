@@ -107,7 +107,8 @@ func (s *Server) authenticateApplication(h *http.Request) (from coordinator.Call
 	case !isName(name):
 		return from, bad(nameRule, "the header "+headerApplication+" must have the id of the calling application")
 	}
-	if from, err = s.cfg.Applications.Gateway.Authenticate(h, name); err != nil {
+	from, err = s.cfg.Applications.Gateway.Authenticate(h, name)
+	if err != nil {
 		return from, failed(operator.CodeLogin,
 			"send Authorization: Bearer with the application's token in the server's credentials-file, or its certificate", err.Error())
 	}

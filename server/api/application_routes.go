@@ -163,9 +163,11 @@ func progressOf(x string, status protocol.GlobalStatus) (operator.Progress, erro
 	case protocol.StatusBegin:
 		p.Decision = operator.DecisionNone
 	case protocol.StatusCommitted:
-		p.Decision, p.Done = operator.DecisionCommit, true
+		p.Decision = operator.DecisionCommit
+		p.Done = true
 	case protocol.StatusRollbacked, protocol.StatusTimeoutRollbacked:
-		p.Decision, p.Done = operator.DecisionRollback, true
+		p.Decision = operator.DecisionRollback
+		p.Done = true
 	case protocol.StatusCommitting, protocol.StatusAsyncCommitting, protocol.StatusCommitRetrying,
 		protocol.StatusCommitFailed, protocol.StatusCommitRetryTimeout, protocol.StatusStopCommitOrCommitRetry:
 		p.Decision = operator.DecisionCommit

@@ -153,7 +153,8 @@ func decodeMember(key string, value []byte, into any) error {
 	var names []string
 	for field, target := range reflect.ValueOf(into).Elem().Fields() {
 		name, options, _ := strings.Cut(field.Tag.Get("json"), ",")
-		if names = append(names, name); !strings.EqualFold(name, key) {
+		names = append(names, name)
+		if !strings.EqualFold(name, key) {
 			continue
 		}
 		if json.Unmarshal(fmt.Appendf(nil, "{%q:%s}", name, value), into) == nil {

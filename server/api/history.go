@@ -63,7 +63,8 @@ func (s *Server) history(ctx context.Context, q *request) (any, error) {
 			return nil, bad("give a time such as 2026-01-31T14:00:00Z", fmt.Sprintf("%s=%.80q is not valid", name, value))
 		}
 	}
-	if f.Limit, err = q.limit(); err != nil {
+	f.Limit, err = q.limit()
+	if err != nil {
 		return nil, err
 	}
 	return s.searchHistory(ctx, q, f)

@@ -142,7 +142,8 @@ func (l *lockList) add(state *storage.State) bool {
 			continue
 		}
 		err := storage.EachRow(b.LockKey, func(table, key string) error {
-			if seen++; seen <= skip || !l.filter.selects(table, key) {
+			seen++
+			if seen <= skip || !l.filter.selects(table, key) {
 				return nil
 			}
 			if len(l.page.Items) == l.limit {

@@ -26,7 +26,8 @@ func (s *Server) changeMember(ctx context.Context, q *request) (any, error) {
 	if s.cfg.Cluster == nil {
 		return nil, failed(operator.CodeRefused, "start it with cluster.nodes: docs/cluster.md says how one server becomes three", "this server is no node of a cluster")
 	}
-	name, a := q.request.PathValue("name"), *q.body.(*operator.MemberAction)
+	name := q.request.PathValue("name")
+	a := *q.body.(*operator.MemberAction)
 	all, err := s.membersNow(ctx)
 	if err != nil {
 		return nil, err
@@ -110,7 +111,9 @@ func refuseNew(all []operator.Member, known int, name, address string) error {
 // refuseToRemove returns an error if m cannot be removed, in particular if the remaining voters would lack a reachable
 // majority.
 func refuseToRemove(all []operator.Member, m *operator.Member) error {
-	votes, answer, rest := 0, 0, 0
+	votes := 0
+	answer := 0
+	rest := 0
 	var silent []string
 	for i := range all {
 		other := &all[i]

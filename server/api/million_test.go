@@ -33,7 +33,8 @@ func BenchmarkMillion(b *testing.B) {
 	for ; id < 3_000_000; id += 3 {
 		begin(id)
 	}
-	stop, stopped := make(chan struct{}), make(chan struct{})
+	stop := make(chan struct{})
+	stopped := make(chan struct{})
 	go func() {
 		defer close(stopped)
 		for ; ; id += 3 {

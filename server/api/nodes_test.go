@@ -56,7 +56,8 @@ func TestStuckTransactions(t *testing.T) {
 		page, err := w.Transactions(t.Context(), f)
 		require.NoError(t, err)
 		have = append(have, xids(page)...)
-		if f.Cursor = page.Next; f.Cursor == "" {
+		f.Cursor = page.Next
+		if f.Cursor == "" {
 			break
 		}
 	}
@@ -91,7 +92,9 @@ func TestWhatKeepsOthersWaitingIsStuck(t *testing.T) {
 	long := func(status protocol.GlobalStatus) func(*storage.Global) {
 		return func(g *storage.Global) { g.Status, g.BeganAt = status, g.BeganAt-60_000 }
 	}
-	forgotten, fresh, decided := w.begin(long(protocol.StatusBegin), "stock:7"), w.begin(nil, "stock:8"), w.begin(long(protocol.StatusRollbackRetrying), "stock:9")
+	forgotten := w.begin(long(protocol.StatusBegin), "stock:7")
+	fresh := w.begin(nil, "stock:8")
+	decided := w.begin(long(protocol.StatusRollbackRetrying), "stock:9")
 	for _, x := range []string{fresh, decided, forgotten, node + ":999999"} {
 		known.Blockers = append(known.Blockers, coordinator.Blocker{XID: x, Refused: 3, Last: time.Now().UnixMilli(), Row: storage.NewRowKey("db", "stock", "7")})
 	}
@@ -155,11 +158,13 @@ func TestNodesTellTogetherWhatIsStuck(t *testing.T) {
 	scans := new(countedScans)
 	w := newWorld(t, func(c *Config) {
 		scans.Store = other.store
-		c.Store, c.Nodes = scans, func() []storage.Node { return nodes }
+		c.Store = scans
+		c.Nodes = func() []storage.Node { return nodes }
 	})
 	other.api.cfg.Store = scans
 	long := func(g *storage.Global) { g.BeganAt -= 40_000 }
-	blocks, lingers := other.begin(long, "stock:7"), other.begin(long, "stock:8")
+	blocks := other.begin(long, "stock:7")
+	lingers := other.begin(long, "stock:8")
 	known.Blockers = []coordinator.Blocker{{XID: blocks, Refused: 3, Last: time.Now().UnixMilli(), Row: storage.NewRowKey("db", "stock", "7")}}
 	page, err := w.Transactions(t.Context(), operator.Filter{Stuck: true})
 	require.NoError(t, err)

@@ -241,7 +241,8 @@ func (d *description) define(t reflect.Type) string {
 	}
 	s := object{"type": "object"}
 	d.schemas[name] = s // first, as a type may contain itself
-	properties, required := object{}, []string{}
+	properties := object{}
+	required := []string{}
 	for _, f := range reflect.VisibleFields(t) {
 		tag, options, _ := strings.Cut(f.Tag.Get("json"), ",")
 		if f.Anonymous {

@@ -20,7 +20,9 @@ import (
 // overview returns the health and statistics of the server and its transactions, merged with the figures of the other
 // nodes.
 func (s *Server) overview(ctx context.Context, q *request) (any, error) {
-	counts, held, trouble := s.cfg.Coordinator.Stats(), s.storeCounts(), s.cfg.Coordinator.Trouble()
+	counts := s.cfg.Coordinator.Stats()
+	held := s.storeCounts()
+	trouble := s.cfg.Coordinator.Trouble()
 	o := operator.Overview{
 		Version: s.cfg.Build.Version, Commit: s.cfg.Build.Commit, Node: s.cfg.Address, Store: s.cfg.Place, Started: s.started.UTC(), Now: time.Now().UTC(), Ready: "ok",
 		Open: held.Globals, Branches: held.Branches, Locks: held.Locks,

@@ -25,7 +25,8 @@ func TestNextWithDigits(t *testing.T) {
 		require.Equal(t, test.want, nextWithDigits(test.after, test.digits), "%d %s", test.after, test.digits)
 	}
 	rapid.Check(t, func(t *rapid.T) { // compared with looking at each number
-		after, digits := rapid.Int64Range(0, 3000).Draw(t, "after"), strconv.Itoa(rapid.IntRange(1, 400).Draw(t, "digits"))
+		after := rapid.Int64Range(0, 3000).Draw(t, "after")
+		digits := strconv.Itoa(rapid.IntRange(1, 400).Draw(t, "digits"))
 		want := after + 1
 		for !strings.HasPrefix(strconv.FormatInt(want, 10), digits) {
 			want++
@@ -53,12 +54,14 @@ func TestTransactionsByTheBeginningOfTheirIDs(t *testing.T) {
 		}
 	}
 	for limit := range 4 {
-		f, have := operator.Filter{XID: node + ":46", Limit: limit}, []string(nil)
+		f := operator.Filter{XID: node + ":46", Limit: limit}
+		have := []string(nil)
 		for {
 			page, err := w.Transactions(t.Context(), f)
 			require.NoError(t, err)
 			have = append(have, xids(page)...)
-			if f.Cursor = page.Next; f.Cursor == "" {
+			f.Cursor = page.Next
+			if f.Cursor == "" {
 				break
 			}
 		}

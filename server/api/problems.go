@@ -128,7 +128,8 @@ func (q *request) problemFilter() (problemFilter, error) {
 // matches under two service names: the participant's host, and the application that enlisted the branch.
 func (f problemFilter) selects(state *storage.State, item *operator.Transaction) bool {
 	p := item.Problem
-	services, names := []string{p.Service}, []string{p.Kind, p.ID}
+	services := []string{p.Service}
+	names := []string{p.Kind, p.ID}
 	if p.EnlistedBy != "" {
 		services = append(services, p.EnlistedBy)
 		names = append(names, problemAt(state, item, (*storage.Branch).Application).ID)
@@ -149,7 +150,8 @@ func (s *Server) allStuck(ctx context.Context, q *request) (all []operator.Trans
 	}
 	for after, began := int64(0), time.Now(); len(all) < operator.MaxBulk && time.Since(began) < stuckTime; {
 		page, err := s.stuck(ctx, q, &f, after, min(operator.MaxPage, operator.MaxBulk-len(all)))
-		if all = append(all, page.Items...); err != nil || page.Next == "" {
+		all = append(all, page.Items...)
+		if err != nil || page.Next == "" {
 			return all, false, err
 		}
 		after, _ = strconv.ParseInt(page.Next, 10, 64) // s.stuck produced the cursor, so it is valid

@@ -25,7 +25,9 @@ func TestTransactionsAreFiltered(t *testing.T) {
 	plain := w.begin(nil, "stock:1,2")
 	old := w.begin(func(g *storage.Global) { g.BeganAt -= 3_600_000 })
 	failed := w.begin(func(g *storage.Global) {
-		g.Status, g.Name, g.Evidence = protocol.StatusRollbackFailed, "<b>x</b>", "dirty"
+		g.Status = protocol.StatusRollbackFailed
+		g.Name = "<b>x</b>"
+		g.Evidence = "dirty"
 	})
 	other := w.begin(func(g *storage.Global) { g.ApplicationID, g.Group = "bank", "g2" })
 	stopped := w.begin(func(g *storage.Global) { g.Status, g.Attempts = protocol.StatusRollbackFailed, -1 })
@@ -66,7 +68,8 @@ func TestPagesHaveEachTransactionOnce(t *testing.T) {
 		require.NoError(t, err)
 		require.LessOrEqual(t, len(page.Items), 3)
 		have = append(have, xids(page)...)
-		if f.Cursor = page.Next; f.Cursor == "" {
+		f.Cursor = page.Next
+		if f.Cursor == "" {
 			require.Equal(t, 3, pages)
 			break
 		}
@@ -106,7 +109,8 @@ func TestEndedTransactionTellsItsOutcome(t *testing.T) {
 
 func TestLocks(t *testing.T) {
 	w := newWorld(t)
-	first, second := w.begin(nil, "stock:1,2", "item:1"), w.begin(nil, "stock:3")
+	first := w.begin(nil, "stock:1,2", "item:1")
+	second := w.begin(nil, "stock:3")
 	list := func(f operator.LockFilter) (rows []string) {
 		for {
 			page, err := w.Locks(t.Context(), f)
@@ -114,7 +118,8 @@ func TestLocks(t *testing.T) {
 			for _, l := range page.Items {
 				rows = append(rows, l.Table+":"+l.Key+" "+l.XID)
 			}
-			if f.Cursor = page.Next; f.Cursor == "" {
+			f.Cursor = page.Next
+			if f.Cursor == "" {
 				return rows
 			}
 		}

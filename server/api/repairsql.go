@@ -36,7 +36,8 @@ func (s *Server) repairSQL(ctx context.Context, q *request) (any, error) {
 		resources = append(resources, r.Resource)
 	}
 	slices.Sort(resources)
-	if resources = slices.Compact(resources); len(resources) > 1 {
+	resources = slices.Compact(resources)
+	if len(resources) > 1 {
 		return nil, bad("choose one resource: "+strings.Join(resources, ", "), "a script is for one database, and these rows are in several")
 	}
 	repair := repairsql.Script(reports, options)

@@ -42,7 +42,8 @@ func (s *Server) rollbacks(ctx context.Context, q *request) (any, error) {
 			return c.Rollbacks(ctx)
 		}) {
 			if p.err == nil && !p.value.Coverage.Off && (err != nil || p.value.Total > best.Total) {
-				best, err = p.value, nil
+				best = p.value
+				err = nil
 			}
 		}
 	}

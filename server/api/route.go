@@ -109,7 +109,8 @@ func (q *request) period(name string) time.Duration {
 func (r *route) read(w http.ResponseWriter, h *http.Request) (*request, error) {
 	q := &request{request: h, reply: w.Header(), from: h.RemoteAddr, xid: h.PathValue("xid"), node: h.Header.Get(headAsked) != ""}
 	var err error
-	if q.values, err = url.ParseQuery(h.URL.RawQuery); err != nil {
+	q.values, err = url.ParseQuery(h.URL.RawQuery)
+	if err != nil {
 		return nil, bad("escape the values as in a URL", "the query cannot be read: "+err.Error())
 	}
 	for name, all := range q.values {
@@ -167,7 +168,8 @@ func (r *route) check(name string, all []string) error {
 
 // matches reports whether a URL path matches the route's path, regardless of the method.
 func (r *route) matches(path string) bool {
-	want, have := strings.Split(Prefix+r.path, "/"), strings.Split(path, "/")
+	want := strings.Split(Prefix+r.path, "/")
+	have := strings.Split(path, "/")
 	if len(want) != len(have) {
 		return false
 	}

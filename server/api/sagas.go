@@ -84,7 +84,8 @@ func statesOf(o *protocol.SagaOutline) (states []operator.SagaState) {
 // branch is one run of a state. If the machine's outline is unknown, the states and transitions are inferred from the
 // sequence of runs.
 func markStates(saga operator.Saga, branches []storage.Branch) []operator.SagaState {
-	states, last := saga.States, -1
+	states := saga.States
+	last := -1
 	for i := range branches {
 		name, ran, _ := strings.Cut(branches[i].ResourceID, "#")
 		if branches[i].Type != protocol.TypeSaga || name != saga.Machine {

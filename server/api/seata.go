@@ -208,7 +208,8 @@ func seataMatch(v url.Values) func(*storage.State) bool {
 // uses page numbers and a total instead of a cursor, so each request scans from the start. The pages and the total
 // cover only as many transactions as one scan may examine.
 func (s *Server) seataList(ctx context.Context, v url.Values, items func(*storage.State, func(any))) (any, error) {
-	number, size := atLeast(v.Get("pageNum"), 1, 1), min(atLeast(v.Get("pageSize"), 1, 20), operator.MaxPage)
+	number := atLeast(v.Get("pageNum"), 1, 1)
+	size := min(atLeast(v.Get("pageSize"), 1, 20), operator.MaxPage)
 	page := seataPage{seataResult: seataOK, PageNum: number, CurrPage: number, PageSize: size, Data: []any{}}
 	next, err := s.scan(ctx, 0, func(state *storage.State) bool {
 		items(state, func(item any) {
@@ -269,7 +270,8 @@ func (s *Server) seataLocks(ctx context.Context, v url.Values) (any, error) {
 		}
 		for i := range state.Branches {
 			b := &state.Branches[i]
-			branch, resource := strconv.FormatInt(b.ID, 10), protocol.HideCredentials(b.ResourceID)
+			branch := strconv.FormatInt(b.ID, 10)
+			resource := protocol.HideCredentials(b.ResourceID)
 			if !b.Locked || !strings.Contains(branch, v.Get("branchId")) || !strings.Contains(resource, v.Get("resourceId")) {
 				continue
 			}

@@ -195,7 +195,8 @@ func (s *Server) write(w http.ResponseWriter, status int, v any) {
 	text, err := json.Marshal(v)
 	if err != nil {
 		s.cfg.Logger.Error("an answer to an operator cannot be encoded", "error", err)
-		status, text = http.StatusInternalServerError, []byte(`{"code":"unavailable","message":"the answer cannot be encoded"}`)
+		status = http.StatusInternalServerError
+		text = []byte(`{"code":"unavailable","message":"the answer cannot be encoded"}`)
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)

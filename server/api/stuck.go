@@ -46,7 +46,8 @@ func (s *Server) stuck(ctx context.Context, q *request, f *filter, after int64, 
 	for _, p := range gather(ctx, s, q, func(ctx context.Context, c *operator.Client) (operator.Page[operator.Transaction], error) {
 		return c.Transactions(ctx, asked)
 	}) {
-		if p.value.Items, err = s.refilter(ctx, f, p.value.Items); err != nil {
+		p.value.Items, err = s.refilter(ctx, f, p.value.Items)
+		if err != nil {
 			return page, err
 		}
 		pages = append(pages, p.value) // An unreachable node contributes an empty page. The overview reports that node.
@@ -74,7 +75,8 @@ func (s *Server) refilter(ctx context.Context, f *filter, items []operator.Trans
 
 // ownStuck returns a page of the stuck transactions that this node knows of.
 func (s *Server) ownStuck(ctx context.Context, q *request, f *filter, after int64, limit int) (operator.Page[operator.Transaction], error) {
-	began, page := time.Now(), operator.Page[operator.Transaction]{Items: []operator.Transaction{}}
+	began := time.Now()
+	page := operator.Page[operator.Transaction]{Items: []operator.Transaction{}}
 	trouble := s.cfg.Coordinator.Trouble()
 	blocking := s.blocking(ctx, &trouble)
 	_, lingering := s.longRunning(ctx, q)
@@ -106,7 +108,8 @@ func (s *Server) ownStuck(ctx context.Context, q *request, f *filter, after int6
 				item.Reason = open + s.describeDisconnected(&state)
 			}
 			item.Lingers = blocking[state.XID] == "" && lingering[state.XID] != ""
-			if item.Problem = problemOf(&state, &item); f.problem.selects(&state, &item) {
+			item.Problem = problemOf(&state, &item)
+			if f.problem.selects(&state, &item) {
 				page.Items = append(page.Items, item)
 			}
 		}
@@ -180,7 +183,8 @@ func (s *Server) longRunning(ctx context.Context, q *request) (oldest *storage.S
 	ctx, cancel := context.WithTimeout(ctx, blockingWait)
 	defer cancel()
 	lingering = make(map[string]string)
-	began, left := time.Now(), s.scanLimit()
+	began := time.Now()
+	left := s.scanLimit()
 	for after, more := int64(0), true; more; {
 		more = false
 		// Ignore the error. An unavailable store or a loss of leadership is reported elsewhere.
@@ -200,7 +204,8 @@ func (s *Server) longRunning(ctx context.Context, q *request) (oldest *storage.S
 			}
 			// Skip to the next worker's id range. Within one range, ids are ordered by time, so the remaining
 			// transactions are younger.
-			after, more = storage.LastOfWorker(state.Global.ID), true
+			after = storage.LastOfWorker(state.Global.ID)
+			more = true
 			return false
 		})
 	}

@@ -218,14 +218,16 @@ func (s *Server) search(ctx context.Context, f *filter, after int64, limit int, 
 		if err != nil || passed == 0 {
 			return err
 		}
-		after, page.Next = passed, ""
+		after = passed
+		page.Next = ""
 	}
 }
 
 // scan calls f for each transaction with an id greater than after. It stops when f returns false, or when it reaches
 // scanLimit or pageTime. It returns the cursor for the next page, or "" if it reached the end.
 func (s *Server) scan(ctx context.Context, after int64, f func(*storage.State) bool) (next string, err error) {
-	began, left := time.Now(), s.scanLimit()
+	began := time.Now()
+	left := s.scanLimit()
 	err = s.cfg.Store.Scan(ctx, after, func(state storage.State) bool {
 		left--
 		if left%clockEvery == 0 && time.Since(began) > pageTime {
@@ -347,7 +349,8 @@ func (s *Server) transaction(ctx context.Context, q *request) (any, error) {
 			d.Reason = describeProgress(&state) + s.describeDisconnected(&state)
 		}
 	}
-	if d.Audit, err = s.records(ctx, q.xid); err != nil {
+	d.Audit, err = s.records(ctx, q.xid)
+	if err != nil {
 		return nil, err
 	}
 	d.Differences = coordinator.Differences(&state)
@@ -390,7 +393,8 @@ func (s *Server) branch(state *storage.State, b *storage.Branch, problems []txn.
 	for _, p := range problems {
 		if p.Branch == b.ID {
 			at := moment(p.At)
-			shown.Error, shown.ErrorAt = redact(p.Why(), state), &at
+			shown.Error = redact(p.Why(), state)
+			shown.ErrorAt = &at
 			if p.Status != protocol.BranchUnknown {
 				shown.Status = p.Status.String()
 			}
@@ -400,7 +404,8 @@ func (s *Server) branch(state *storage.State, b *storage.Branch, problems []txn.
 		return shown
 	}
 	_ = storage.EachRow(b.LockKey, func(table, pk string) error {
-		if shown.LockCount++; len(shown.Locks) < maxLocksListed {
+		shown.LockCount++
+		if len(shown.Locks) < maxLocksListed {
 			shown.Locks = append(shown.Locks, table+":"+pk)
 		}
 		return nil

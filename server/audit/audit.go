@@ -116,7 +116,8 @@ func Outdated(ctx context.Context, store Store, now time.Time, limit int) ([]sto
 	if err != nil {
 		return nil, err
 	}
-	oldest, end := key(now.Add(-Keep), "", ""), 0
+	oldest := key(now.Add(-Keep), "", "")
+	end := 0
 	for end < min(limit, len(notes)) && (notes[end].Key < oldest || len(notes)-end >= maxRecords) {
 		end++
 	}

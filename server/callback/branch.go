@@ -85,7 +85,8 @@ func (c *Client) Registration(x string, b *operator.NewBranch) (*protocol.Branch
 	case !utf8.Valid(b.Body):
 		return nil, errors.New("body is not UTF-8")
 	case b.Compensate != "" && b.Confirm == "" && b.Cancel == "":
-		m.Type, data.Cancel = protocol.TypeSagaAnnotation, b.Compensate
+		m.Type = protocol.TypeSagaAnnotation
+		data.Cancel = b.Compensate
 	case b.Compensate != "" || b.Confirm == "" || b.Cancel == "":
 		return nil, errors.New("a branch has either confirm and cancel, or compensate")
 	}

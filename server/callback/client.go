@@ -88,7 +88,8 @@ var (
 func (c *Client) end(ctx context.Context, b *protocol.BranchOrder, op operation) protocol.BranchOutcome {
 	outcome := protocol.BranchOutcome{TxResult: protocol.OK(), XID: b.XID, BranchID: b.BranchID}
 	var err error
-	if outcome.Status, err = c.call(ctx, b, op); err != nil {
+	outcome.Status, err = c.call(ctx, b, op)
+	if err != nil {
 		outcome.TxResult = protocol.Failure(protocol.ExceptionUnknown, op.name+": "+err.Error())
 		c.Failures.Add(1)
 	}

@@ -26,7 +26,8 @@ var (
 // checkHeaders validates a branch's custom headers and returns them with canonical names. Its errors never quote a
 // value, which may be a secret.
 func checkHeaders(given map[string]string) (map[string]string, error) {
-	headers, size := make(map[string]string, len(given)), 0
+	headers := make(map[string]string, len(given))
+	size := 0
 	for name, value := range given {
 		name = http.CanonicalHeaderKey(name)
 		switch _, repeated := headers[name]; {

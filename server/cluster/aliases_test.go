@@ -20,7 +20,8 @@ func TestAnIdleServiceAtAnotherNodeIsAskedForItsDatabase(t *testing.T) {
 		_, err := c.conn.Call(t.Context(), &protocol.RegisterRM{Identity: who, ResourceIDs: resource}, hello.Head())
 		require.NoError(t, err)
 	}
-	idle, fresh := a.client("idle", ""), b.client("fresh", "")
+	idle := a.client("idle", "")
+	fresh := b.client("fresh", "")
 	locate(idle, "idle", "db", "before")
 	b.peers.RememberDatabase("witness", "before")
 	eventually(t, func() bool { return b.peers.Aliases("witness") != nil })

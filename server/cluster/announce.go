@@ -155,7 +155,8 @@ func (a *announcer) diff(rm peers.LocalRM) []protocol.Message {
 		current = slices.DeleteFunc(slices.Clone(known), func(id string) bool { return before.locations[id] != rm.Locations[id] })
 	}
 	a.announced[number] = &announced{rm.Channel, rm.Who, rm.Address, rm.Resources, rm.Locations, rm.Unnamed}
-	added, removed := difference(rm.Resources, current), difference(known, rm.Resources)
+	added := difference(rm.Resources, current)
+	removed := difference(known, rm.Resources)
 	for part := range slices.Chunk(removed, announceMax) {
 		news = append(news, &protocol.UnregisterRM{Identity: rm.Who, ResourceIDs: strings.Join(part, ",")})
 	}

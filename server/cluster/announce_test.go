@@ -44,7 +44,8 @@ func served(r *peers.Registry, channels map[uint64]*peers.Channel) map[string][]
 // other one knows the same in the end.
 func TestAnnouncementsAddUp(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		here, there := peers.New(slog.New(slog.DiscardHandler)), peers.New(slog.New(slog.DiscardHandler))
+		here := peers.New(slog.New(slog.DiscardHandler))
+		there := peers.New(slog.New(slog.DiscardHandler))
 		watch := here.Watch()
 		defer watch.Close()
 		a := &announcer{mesh: New(Config{Peers: here}), announced: make(map[uint64]*announced)}

@@ -27,7 +27,8 @@ func (n *node) silentPeer(m protocol.Message, head ext.Head) *rpc.Conn {
 func TestMissesKeepAlives(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	a, other := w.start(), testenv.FreeAddress(t)
+	a := w.start()
+	other := testenv.FreeAddress(t)
 	require.False(t, a.MissesKeepAlives())
 	w.list(other)
 	require.True(t, a.MissesKeepAlives(), "no link")

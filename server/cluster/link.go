@@ -49,7 +49,8 @@ func (l *link) run(ctx context.Context) {
 	for attempt := 0; ; attempt++ {
 		up := time.Time{}
 		err := l.serve(ctx, func() {
-			up, told = time.Now(), false
+			up = time.Now()
+			told = false
 			logger.Info("linked to another coordinator")
 		})
 		if !up.IsZero() && time.Since(up) > l.mesh.cfg.RetryMax {

@@ -58,7 +58,8 @@ func (c *Centre) Place() (Place, error) {
 	document, unescaped := url.PathUnescape(document)
 	values, err := url.ParseQuery(query)
 	for name := range values {
-		if p.In[name] = values.Get(name); !slices.Contains(placeParameters[system], name) {
+		p.In[name] = values.Get(name)
+		if !slices.Contains(placeParameters[system], name) {
 			err = fmt.Errorf("%s is unknown: want %s after the question mark", name, strings.Join(placeParameters[system], " and "))
 		}
 	}
@@ -180,9 +181,11 @@ func (l *Loaded) applyCentre(place string, values map[string]string, settings []
 	names := fileNames(settings)
 	var errs []error
 	for _, key := range sortedKeys(values) {
-		name, own := key, false
+		name := key
+		own := false
 		if plain := centre.Plain(key); strings.HasPrefix(plain, ownPrefix) {
-			name, own = strings.TrimPrefix(plain, ownPrefix), true
+			name = strings.TrimPrefix(plain, ownPrefix)
+			own = true
 		}
 		target, known := names[canonical(name)]
 		switch {

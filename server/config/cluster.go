@@ -73,7 +73,8 @@ func (c Config) ForNode(network Network) (_ Config, warning string, err error) {
 	if err != nil {
 		return c, "", err
 	}
-	c.Cluster.Node, c.Advertise = self.Name, self.Address
+	c.Cluster.Node = self.Name
+	c.Advertise = self.Address
 	if c.Listen == Default().Listen {
 		c.Listen, warning = self.listen(nodes, network)
 	}

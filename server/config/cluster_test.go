@@ -56,7 +56,9 @@ func TestForNode(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := Default()
-			c.Cluster.Nodes, c.Cluster.Node, c.InsecureListen = test.nodes, test.node, test.insecure
+			c.Cluster.Nodes = test.nodes
+			c.Cluster.Node = test.node
+			c.InsecureListen = test.insecure
 			if test.listen != "" {
 				c.Listen = test.listen
 			}

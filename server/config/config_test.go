@@ -165,8 +165,12 @@ seata:
         sentinelHosts: a:26379, b:26379
 `, func(t *testing.T, l *Loaded) {
 			want := defaultRedis()
-			want.Mode, want.Host, want.Port, want.Database = "sentinel", "r", 6380, 2
-			want.MasterName, want.SentinelHosts = "m", "a:26379, b:26379"
+			want.Mode = "sentinel"
+			want.Host = "r"
+			want.Port = 6380
+			want.Database = 2
+			want.MasterName = "m"
+			want.SentinelHosts = "a:26379, b:26379"
 			require.Equal(t, want, l.Redis)
 			require.Equal(t, []string{"a:26379", "b:26379"}, Hosts(l.Redis.SentinelHosts))
 		}},
@@ -271,7 +275,8 @@ func TestLoopbackNeedsNoPermission(t *testing.T) {
 		require.NoError(t, c.Validate(), listen)
 	}
 	c := Default()
-	c.Listen, c.InsecureListen = "0.0.0.0:8091", true
+	c.Listen = "0.0.0.0:8091"
+	c.InsecureListen = true
 	require.NoError(t, c.Validate())
 }
 

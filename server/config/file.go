@@ -86,7 +86,8 @@ func checkSize(content []byte) error {
 	size, number := 0, 0
 	for line := range bytes.Lines(content) {
 		number++
-		if line = bytes.TrimSpace(line); !bytes.HasPrefix(line, []byte("#")) {
+		line = bytes.TrimSpace(line)
+		if !bytes.HasPrefix(line, []byte("#")) {
 			size += len(line)
 		}
 		if size > maxSettingBytes {
@@ -138,7 +139,8 @@ func flatten(entries []fileEntry, prefix string, node *yaml.Node, depth int) ([]
 			key = prefix + "." + key
 		}
 		var err error
-		if entries, err = flatten(entries, key, node.Content[i+1], depth+1); err != nil {
+		entries, err = flatten(entries, key, node.Content[i+1], depth+1)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -201,10 +203,12 @@ func nearest(name string, candidates []string) (string, bool) {
 			return c, true
 		}
 	}
-	best, bestEdits := "", max(2, len(name)/4)+1
+	best := ""
+	bestEdits := max(2, len(name)/4) + 1
 	for _, c := range candidates {
 		if n := editDistance(name, canonical(c)); n < bestEdits {
-			best, bestEdits = c, n
+			best = c
+			bestEdits = n
 		}
 	}
 	return best, best != ""

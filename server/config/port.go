@@ -42,7 +42,8 @@ func (l *Loaded) settleServerPort(path string, entries []fileEntry, names map[st
 			"it has no console, and serves HTTP on the same port", place, e.key, port, entries[other].key, entries[other].line))
 		return slices.Delete(entries, at, at+1)
 	case port >= firstConsolePort && port <= lastConsolePort:
-		e.value, l.consolePort = strconv.Itoa(port+consoleOffset), port
+		e.value = strconv.Itoa(port + consoleOffset)
+		l.consolePort = port
 		l.assumed = fmt.Sprintf("%s: %s %d is the port of Seata's console, and the default of this server's second-port; "+
 			"it listens on %d, as Seata does for clients; server.service-port or listen names a single port", place, e.key, port, port+consoleOffset)
 	case port != usualPort:

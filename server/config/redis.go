@@ -86,7 +86,8 @@ type waitReplicasValue struct{ r *Redis }
 
 func (v waitReplicasValue) Set(s string) error {
 	if strings.EqualFold(strings.TrimSpace(s), "all") {
-		v.r.WaitReplicas, v.r.WaitAllReplicas = 0, true
+		v.r.WaitReplicas = 0
+		v.r.WaitAllReplicas = true
 		return nil
 	}
 	if err := number(&v.r.WaitReplicas).Set(s); err != nil {
@@ -159,7 +160,8 @@ func (r *Redis) validate() error {
 func Hosts(list string) []string {
 	var hosts []string
 	for host := range strings.SplitSeq(list, ",") {
-		if host = strings.TrimSpace(host); host != "" {
+		host = strings.TrimSpace(host)
+		if host != "" {
 			hosts = append(hosts, host)
 		}
 	}

@@ -18,7 +18,8 @@ var update = flag.Bool("update", false, "write the table of settings into the do
 func compare(t *testing.T, page, name, text string) {
 	t.Helper()
 	path := "../../docs/" + page
-	begin, end := "<!-- "+name+": written by go test ./server/config -update -->\n", "<!-- end of "+name+" -->"
+	begin := "<!-- " + name + ": written by go test ./server/config -update -->\n"
+	end := "<!-- end of " + name + " -->"
 	b, err := os.ReadFile(path)
 	require.NoError(t, err)
 	before, rest, ok := strings.Cut(string(b), begin)

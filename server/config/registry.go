@@ -51,7 +51,8 @@ type RedisRegistry struct {
 }
 
 func (c *Config) registrySettings() []Setting {
-	zk, redis := &c.ZooKeeper, &c.RedisRegistry
+	zk := &c.ZooKeeper
+	redis := &c.RedisRegistry
 	return slices.Concat([]Setting{
 		{"registry.type", "registry that this server registers itself in: file or raft (none), etcd3, zk (ZooKeeper), redis, nacos, consul, eureka or seata (Seata's naming server)", word(&c.RegistryType), nil},
 		{"registry.wait", "fail the start if the server cannot register within this time; 0 starts at once and keeps trying", period(&c.RegistryWait), nil},

@@ -214,7 +214,8 @@ func (v heartbeatValue) Set(s string) error {
 	if err := yesNo(&beats).Set(s); err != nil {
 		return err
 	}
-	if *v.p = 0; beats {
+	*v.p = 0
+	if beats {
 		*v.p = Default().ReadIdleTimeout
 	}
 	return nil

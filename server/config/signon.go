@@ -44,7 +44,8 @@ func (s *SignOn) settings() []Setting {
 // listed splits a comma-separated text. It trims spaces and drops empty items.
 func listed(text string) (all []string) {
 	for part := range strings.SplitSeq(text, ",") {
-		if part = strings.TrimSpace(part); part != "" {
+		part = strings.TrimSpace(part)
+		if part != "" {
 			all = append(all, part)
 		}
 	}

@@ -28,7 +28,8 @@ func (t *TLS) On() bool { return t.CertFile != "" }
 func (t *TLS) Plain() ([]netip.Prefix, error) {
 	var all []netip.Prefix
 	for part := range strings.SplitSeq(t.PlainFrom, ",") {
-		if part = strings.TrimSpace(part); part == "" {
+		part = strings.TrimSpace(part)
+		if part == "" {
 			continue
 		}
 		if ip, err := netip.ParseAddr(part); err == nil {

@@ -42,7 +42,8 @@ func tools(t *testing.T) {
 		return install.Run()
 	})
 	require.NoError(t, err)
-	link, target := filepath.Join("dev", "node_modules"), filepath.Join(dir, "node_modules")
+	link := filepath.Join("dev", "node_modules")
+	target := filepath.Join(dir, "node_modules")
 	if have, err := os.Readlink(link); err == nil && have == target {
 		return
 	}

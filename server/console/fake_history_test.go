@@ -71,7 +71,9 @@ func (f *fake) activity() operator.Activity {
 	for age := time.Hour; age > 0; age -= 10 * time.Second {
 		i := operator.Interval{Start: f.ago(age), Begun: 1200, Committed: 1200, BeginTimes: []uint64{1100, 100}}
 		if age <= 10*time.Minute {
-			i.Committed, i.RolledBack, i.Backlog = 200, 1000, &operator.Backlog{Open: 40, Locks: 90}
+			i.Committed = 200
+			i.RolledBack = 1000
+			i.Backlog = &operator.Backlog{Open: 40, Locks: 90}
 		}
 		a.Intervals = append(a.Intervals, i)
 	}

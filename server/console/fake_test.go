@@ -51,7 +51,8 @@ func newFake() *fake {
 func (f *fake) ago(d time.Duration) time.Time { return time.Now().Add(-d).Truncate(time.Millisecond) }
 
 func (f *fake) away() operator.Details {
-	failed, next := f.ago(9*time.Second), time.Now().Add(21*time.Second)
+	failed := f.ago(9 * time.Second)
+	next := time.Now().Add(21 * time.Second)
 	reason := "no connected client serves the resource jdbc:mysql://stock-db:3306/stock"
 	return operator.Details{
 		Transaction: operator.Transaction{
@@ -249,7 +250,8 @@ func (f *fake) overview() operator.Overview {
 func (f *fake) transactions(r *http.Request) operator.Page[operator.Transaction] {
 	page := operator.Page[operator.Transaction]{Items: []operator.Transaction{}}
 	for _, d := range f.open {
-		status, name := r.FormValue("status"), r.FormValue("name")
+		status := r.FormValue("status")
+		name := r.FormValue("name")
 		if (status == "" || status == d.Status) && (name == "" || name == d.Name) && (r.FormValue("stuck") == "" || d.Status != "Begin") {
 			page.Items = append(page.Items, d.Transaction)
 		}

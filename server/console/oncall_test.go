@@ -53,7 +53,8 @@ func TestAnOperatorEndsWhatHangsInTheConsole(t *testing.T) {
 		}
 		t.Run(database.driver, func(t *testing.T) {
 			w := &world{T: t, address: servertest.Start(t), driver: database.driver}
-			stock, warehouse := w.books("stock", database.source(t), database.dialect), w.books("warehouse", database.source(t), database.dialect)
+			stock := w.books("stock", database.source(t), database.dialect)
+			warehouse := w.books("warehouse", database.source(t), database.dialect)
 			f, err := database.fence(stock.plain, "")
 			require.NoError(t, err)
 			hands := http.NewServeMux() // of the operator, beside the console
@@ -146,7 +147,8 @@ func (w *world) hungTry(c *client.Client, f *fence.Fence) string {
 		_, err := tx.ExecContext(ctx, fmt.Sprintf("UPDATE stock SET amount = amount + %d WHERE item = 'cap'", by))
 		return err
 	}
-	entered, ended := make(chan string), make(chan error, 1)
+	entered := make(chan string)
+	ended := make(chan error, 1)
 	reserve, err := tcc.Register(w.Context(), c.RM(), fence.Guard(f, fence.Action[string]{
 		Name: "reserve",
 		Try: func(ctx context.Context, tx *sql.Tx, _ string) error {

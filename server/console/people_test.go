@@ -34,7 +34,8 @@ func (idle) Operate(context.Context, string, operator.Action, string) error {
 
 // peoplesServer is the production API, with an account, and the console before it.
 func peoplesServer(t *testing.T) *httptest.Server {
-	logger, store := slog.New(slog.DiscardHandler), memory.New()
+	logger := slog.New(slog.DiscardHandler)
+	store := memory.New()
 	people := accounts.New(accounts.Config{
 		Store: store, Logger: logger, Idle: time.Hour, Longest: time.Hour, FirstToken: filepath.Join(t.TempDir(), "token"), HashMemory: 8,
 	})

@@ -46,7 +46,8 @@ func TestScreenshot(t *testing.T) {
 		_, err := db.ExecContext(ctx, "UPDATE stock SET amount = amount - 1 WHERE item = ?", item)
 		require.NoError(t, err)
 	}
-	orders, billing := s.open("orders", 2), s.open("billing", 2)
+	orders := s.open("orders", 2)
+	billing := s.open("billing", 2)
 
 	err = orders.TM().Run(t.Context(), tm.Options{Name: "place-order", BusinessKey: "order-1041"}, func(ctx context.Context) error {
 		take(ctx, "hat")

@@ -16,7 +16,8 @@ func TestLocksConflictAcrossAliases(t *testing.T) {
 	aliases := map[string][]string{"db": {"DB"}, "DB": {"db"}}
 	cfg := Config{Sole: true, Aliases: func(id string) []string { return aliases[id] }}
 	inBubbles(t, cfg, func(t *testing.T, b *bench) {
-		holder, other := b.begin(time.Minute), b.begin(time.Minute)
+		holder := b.begin(time.Minute)
+		other := b.begin(time.Minute)
 		b.register(holder, protocol.TypeAT, "DB", "t:1,2")
 		b.register(holder, protocol.TypeAT, "db", "t:2")
 		b.register(other, protocol.TypeAT, "db", "t:3")
@@ -46,7 +47,8 @@ func (b *bench) reserveInCopy(x string) *answer {
 
 func TestEveryCheckSeesTheLocksOfAnAlias(t *testing.T) {
 	withAliases(t, func(t *testing.T, b *bench) {
-		holder, asker := b.begin(time.Minute), b.begin(time.Minute)
+		holder := b.begin(time.Minute)
+		asker := b.begin(time.Minute)
 		b.register(holder, protocol.TypeAT, "copy", "t:1")
 		require.Equal(t, holder, b.checkDecided(asker, "t:1", ext.CheckDecided{}).Holder)
 		tables := ext.CheckTables{Tables: []string{"t"}}

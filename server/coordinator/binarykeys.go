@@ -47,12 +47,14 @@ func withBinaryKeys(from Caller, lockKey string) (key string, shared int) {
 // withoutLongestNames rebuilds key without the longest of the row names that withBinaryKeys has added to the original
 // lock key. It is used when the store rejects a name as too long.
 func withoutLongestNames(key, original string) string {
-	own, longest := map[[2]string]bool{}, 0
+	own := map[[2]string]bool{}
+	longest := 0
 	var added [][2]string
 	_ = storage.EachRow(original, func(table, pk string) error { own[[2]string{table, pk}] = true; return nil })
 	_ = storage.EachRow(key, func(table, pk string) error {
 		if row := [2]string{table, pk}; !own[row] {
-			added, longest = append(added, row), max(longest, len(pk))
+			added = append(added, row)
+			longest = max(longest, len(pk))
 		}
 		return nil
 	})
@@ -75,7 +77,8 @@ func arraysInHex(lockKey string, minBytes int) string {
 		value, ok := parseBytes(lockKey[start+1 : end-1])
 		if ok && len(value) >= minBytes && (end == len(lockKey) || strings.IndexByte(",_;", lockKey[end]) >= 0) {
 			out = append(out, lockKey[done:start]...)
-			out, done = hex.AppendEncode(append(out, "0x"...), value), end
+			out = hex.AppendEncode(append(out, "0x"...), value)
+			done = end
 		}
 	}
 	return string(out) + lockKey[done:]
@@ -97,7 +100,8 @@ func parseBytes(list string) (value []byte, ok bool) {
 // many rows to stay below maxSharedKey.
 func distinctRows(lockKey string) (string, error) {
 	var out strings.Builder
-	seen, last := map[[2]string]bool{}, ""
+	seen := map[[2]string]bool{}
+	last := ""
 	err := storage.EachRow(lockKey, func(table, pk string) error {
 		switch {
 		case seen[[2]string{table, pk}]:

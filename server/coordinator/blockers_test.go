@@ -33,7 +33,8 @@ func TestWhoIsMetOftenIsRemembered(t *testing.T) {
 // Clients of both kinds are refused, and the rows of a transaction that has ended are nobody's.
 func TestRefusalsAreTrouble(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
-		holder, other := b.begin(time.Minute), b.begin(time.Minute)
+		holder := b.begin(time.Minute)
+		other := b.begin(time.Minute)
 		b.register(holder, protocol.TypeAT, "db", "t:1")
 		for _, from := range []Caller{java, ours} {
 			code, _ := b.wants(from, other, "db", "t:1", nil)

@@ -40,7 +40,8 @@ func TestReceiptIsComparedWithABranchOfTheSameBatch(t *testing.T) {
 		b.store.close()
 		b.ask(java, &protocol.BranchRegister{XID: x, Type: protocol.TypeAT, ResourceID: "orders"}) // the others queue behind it
 		b.registerMarked(b.c, x)
-		first, repeated := b.commitNothing(x, true), b.commitNothing(x, true)
+		first := b.commitNothing(x, true)
+		repeated := b.commitNothing(x, true)
 		b.store.open()
 		synctest.Wait()
 		requireOrphan(t, repeated, protocol.StatusRollbacking)

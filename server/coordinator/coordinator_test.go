@@ -201,7 +201,8 @@ func TestLockQuery(t *testing.T) {
 // The answer to a question about whole tables says that it was understood.
 func TestTableQuery(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
-		holder, other := b.begin(time.Minute), b.begin(time.Minute)
+		holder := b.begin(time.Minute)
+		other := b.begin(time.Minute)
 		b.register(holder, protocol.TypeAT, "db", "t:1,2")
 		query := func(xid, tables string) (lockable bool, head map[string]string) {
 			a := b.post(b.c, java, &protocol.GlobalLockQuery{XID: xid, ResourceID: "db", LockKey: tables}, map[string]string{protocol.HeadTables: "1"})
@@ -227,7 +228,8 @@ func TestDueLoopSurvivesTheStore(t *testing.T) {
 		b.register(xid, protocol.TypeAT, "db", "t:1")
 		failures := 0
 		b.store.onApply(func(*storage.Batch) error {
-			if failures++; failures < 5 {
+			failures++
+			if failures < 5 {
 				return errors.New("not now")
 			}
 			return nil
@@ -261,9 +263,11 @@ func at(now time.Time) func() time.Time { return func() time.Time { return now }
 
 // A node on a shared store takes another worker id when it has lost its own.
 func TestIDsOfAWorkerThatAnotherNodeWas(t *testing.T) {
-	now, worker := time.Now(), 0
+	now := time.Now()
+	worker := 0
 	g := newIDs(func() int { return worker }, func() time.Time { return now }, 0)
 	used := newIDs(func() int { return 1 }, at(now.Add(time.Second)), 0).next()
-	now, worker = now.Add(time.Minute), 1
+	now = now.Add(time.Minute)
+	worker = 1
 	require.Greater(t, g.next(), used)
 }

@@ -44,7 +44,8 @@ func TestDirtyValuesAreRemembered(t *testing.T) {
 	withQueue(t, func(t *testing.T, b *bench) {
 		asker := b.begin(time.Hour)
 		cleanFor := func(rows string) time.Duration { return b.checkDecided(asker, rows, ext.CheckDecided{}).CleanFor }
-		undone, committed := b.holder("t:1"), b.holder("t:2,3", "t:3")
+		undone := b.holder("t:1")
+		committed := b.holder("t:2,3", "t:3")
 		elapse(time.Minute)
 		b.ask(ours, rollbackOf(undone))
 		require.True(t, b.checkDecided(asker, "t:1", ext.CheckDecided{}).rollsBack)
@@ -86,7 +87,8 @@ func TestANodeOnASharedStoreProvesNothing(t *testing.T) {
 
 func TestAWaitForDecisionsLeavesNoTrace(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
-		holder, asker := b.holder("t:1"), b.begin(time.Minute)
+		holder := b.holder("t:1")
+		asker := b.begin(time.Minute)
 		first := b.checkDecided(asker, "t:1", ext.CheckDecided{})
 		require.Equal(t, holder, b.checkDecided(asker, "t:1", ext.CheckDecided{Cursor: first.Cursor}).Holder)
 		require.Empty(t, b.checkDecided(holder, "t:1", ext.CheckDecided{}).Holder, "its own row")
@@ -98,7 +100,9 @@ func TestAWaitForDecisionsLeavesNoTrace(t *testing.T) {
 func TestLaterHoldersDoNotProlongAWaitForDecisions(t *testing.T) {
 	withSharing(t, func(t *testing.T, b *bench) {
 		b.rms.answerWith((*ordered).done)
-		asker, one, two := b.begin(time.Minute), b.sharer(), b.sharer()
+		asker := b.begin(time.Minute)
+		one := b.sharer()
+		two := b.sharer()
 		require.Empty(t, b.checkDecided(asker, "t:1", ext.CheckDecided{Shared: 3}).Holder, "it does not depend on debits")
 		poll := ext.CheckDecided{Cursor: b.checkDecided(asker, "t:1", ext.CheckDecided{}).Cursor}
 		b.sharer()

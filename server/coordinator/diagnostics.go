@@ -51,7 +51,8 @@ func (w *waits) list() (away []operator.Away, xids []string) {
 		if len(of.xids) == 0 {
 			continue
 		}
-		shown, first := protocol.HideCredentials(resource), slices.Min(slices.Collect(maps.Keys(of.xids)))
+		shown := protocol.HideCredentials(resource)
+		first := slices.Min(slices.Collect(maps.Keys(of.xids)))
 		application := (&storage.Branch{ClientID: of.xids[first].client, ResourceID: resource}).Service()
 		if application == "" && strings.Contains(resource, "#") {
 			// A saga's resource id is application#group, and any saga engine of that application accepts its phase-two

@@ -170,7 +170,8 @@ func (c *Coordinator) Poll(ctx context.Context) error {
 	for _, x := range forced {
 		c.tick(x, true)
 	}
-	if room -= n; room == 0 {
+	room -= n
+	if room == 0 {
 		return nil
 	}
 	due, err := c.cfg.Store.Due(ctx, now, room)

@@ -105,7 +105,8 @@ func (c *Coordinator) countRound(x string, delta int) {
 	if s.rounds == nil {
 		s.rounds = map[string]int{}
 	}
-	if s.rounds[x] += delta; s.rounds[x] == 0 {
+	s.rounds[x] += delta
+	if s.rounds[x] == 0 {
 		delete(s.rounds, x)
 	}
 }

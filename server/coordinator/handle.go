@@ -266,7 +266,8 @@ type registration struct {
 func (c *Coordinator) register(from Caller, m *protocol.BranchRegister, more ext.Register, reply Replier) {
 	key, pieces := withBinaryKeys(from, m.LockKey)
 	if pieces > 0 {
-		more.Shared, more.Groups = pieces, ""
+		more.Shared = pieces
+		more.Groups = ""
 	}
 	c.noteBranch(m.ResourceID, key, m.ApplicationData)
 	r := &registration{
@@ -311,7 +312,8 @@ func (r *registration) onReply(answer txn.Reply, err error) {
 	if r.event.LockKey != r.m.LockKey && errors.Is(err, storage.ErrUnfit) {
 		// A name that withBinaryKeys added is too long for the store. Retry without it. That is safe, because the Go
 		// SDK cannot lock the row under that name either.
-		r.event.LockKey, r.event.Shared = withoutLongestNames(r.event.LockKey, r.m.LockKey), 0
+		r.event.LockKey = withoutLongestNames(r.event.LockKey, r.m.LockKey)
+		r.event.Shared = 0
 		r.try()
 		return
 	}

@@ -15,7 +15,9 @@ func TestTheNextWriterStartsWhileACommitIsWritten(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			store := &line{Store: memory.New()}
 			b := inOrder(t, store)
-			holder, next, last := b.beginNow(), b.beginNow(), b.beginNow()
+			holder := b.beginNow()
+			next := b.beginNow()
+			last := b.beginNow()
 			b.post(b.c, ours, &protocol.BranchRegister{XID: holder, ResourceID: "db", LockKey: "t:1"}, nil)
 			store.write(nil)
 			query := func(x, reserve string) *answer {
@@ -76,7 +78,9 @@ func TestAReservationWaitsForARegistrationThatIsBeingWritten(t *testing.T) {
 	for _, lost := range []error{nil, storage.ErrUnavailable} {
 		store := &line{Store: memory.New()}
 		b := inOrder(t, store)
-		awaited, waiter, writer := b.beginNow(), b.beginNow(), b.beginNow()
+		awaited := b.beginNow()
+		waiter := b.beginNow()
+		writer := b.beginNow()
 		register := func(x, row string) {
 			b.post(b.c, ours, &protocol.BranchRegister{XID: x, ResourceID: "db", LockKey: row}, map[string]string{protocol.HeadWait: "0"})
 		}

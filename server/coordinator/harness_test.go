@@ -62,7 +62,8 @@ func inBubbles(t *testing.T, cfg Config, test func(t *testing.T, b *bench), near
 
 // node starts a coordinator over the bench's store.
 func (b *bench) node(cfg Config) *Coordinator {
-	cfg.Store, cfg.Dispatcher = b.store, b.rms
+	cfg.Store = b.store
+	cfg.Dispatcher = b.rms
 	if cfg.Address == "" {
 		cfg.Address = "10.0.0.1:8091"
 	}
@@ -83,7 +84,8 @@ type answer struct {
 func (a *answer) take(m protocol.Message, head map[string]string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.answered, a.with = m, head
+	a.answered = m
+	a.with = head
 	a.count++
 }
 
@@ -205,7 +207,9 @@ func (g *gate) loaded() int {
 
 func (g *gate) apply(b *storage.Batch) error {
 	g.mu.Lock()
-	shut, before, after := g.shut, g.before, g.after
+	shut := g.shut
+	before := g.before
+	after := g.after
 	g.after = nil
 	g.mu.Unlock()
 	if shut != nil {

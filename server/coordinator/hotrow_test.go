@@ -167,7 +167,8 @@ func (r *hotRow) sell(duration time.Duration, teams ...team) []sales {
 
 func (u *buyer) order(write func(*buyer) bool) bool {
 	u.xid = u.call(java, &protocol.GlobalBegin{TimeoutMillis: 60_000}, nil).(*protocol.GlobalBeginResult).XID
-	served, decision := write(u), rollbackOf(u.xid)
+	served := write(u)
+	decision := rollbackOf(u.xid)
 	if served {
 		if u.spend(10 * time.Millisecond); u.rng.IntN(10) > 0 {
 			decision = commitOf(u.xid)

@@ -60,7 +60,8 @@ func (g *ids) next() int64 {
 // reserved reports whether id lies in a durably reserved range, so that it can be given to a client before its
 // transaction is stored. When less than one range is left, it starts reserving the next range in the background.
 func (c *Coordinator) reserved(id int64) bool {
-	g, sequence := c.ids, id&sequenceMask
+	g := c.ids
+	sequence := id & sequenceMask
 	reserved := g.reserved.Load()
 	if sequence+idRange > reserved && g.reserving.CompareAndSwap(false, true) {
 		mark := (sequence/idRange+2)*idRange - 1

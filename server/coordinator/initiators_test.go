@@ -25,7 +25,10 @@ const pastLease = ext.GoneAfter + time.Second
 
 func TestInitiatorGone(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
-		gone, alive, committed, plain := b.beginKeptAlive(), b.beginKeptAlive(), b.beginKeptAlive(), b.begin(time.Minute)
+		gone := b.beginKeptAlive()
+		alive := b.beginKeptAlive()
+		committed := b.beginKeptAlive()
+		plain := b.begin(time.Minute)
 		b.register(gone, protocol.TypeAT, "db", "stock:1")
 		b.ask(ours, commitOf(committed))
 		require.Len(t, b.c.initiators.leases, 2)

@@ -86,7 +86,8 @@ func (c *Coordinator) shard(x string) *laneShard {
 // newLane allocates a lane. It is the New function of the pool c.unused.
 func (c *Coordinator) newLane() any {
 	l := &lane{c: c}
-	l.run.applied, l.run.ended = l.applied, l.beginEnded
+	l.run.applied = l.applied
+	l.run.ended = l.beginEnded
 	return l
 }
 
@@ -103,7 +104,8 @@ func (c *Coordinator) enqueue(x string, e txn.Event, from replyHandler) {
 	l := s.lanes[x]
 	if l == nil {
 		l = c.unused.Get().(*lane)
-		l.shard, l.xid = s, x
+		l.shard = s
+		l.xid = x
 		s.lanes[x] = l
 	}
 	l.queue = append(l.queue, call{event: e, from: from})
@@ -137,7 +139,8 @@ func (l *lane) pick() {
 // take moves the queued calls into l.run. If there are none, it stops the lane and returns false. The caller must then
 // no longer use the lane.
 func (l *lane) take() bool {
-	r, s := &l.run, l.shard
+	r := &l.run
+	s := l.shard
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	l.pick()
@@ -181,7 +184,8 @@ func (s *laneShard) markIdle(l *lane) {
 		s.drop(l)
 	default:
 		l.idle = true
-		if s.idle++; s.idle > maxIdleLanes {
+		s.idle++
+		if s.idle > maxIdleLanes {
 			s.drop(s.anyIdle())
 		}
 	}
@@ -222,8 +226,12 @@ func (l *lane) recycle() {
 	}
 	r := &l.run
 	r.stepper.Reset()
-	r.state, r.expected, r.folded = nil, nil, folded{effects: r.folded.effects[:0]}
-	l.shard, l.xid, l.waiters = nil, "", nil
+	r.state = nil
+	r.expected = nil
+	r.folded = folded{effects: r.folded.effects[:0]}
+	l.shard = nil
+	l.xid = ""
+	l.waiters = nil
 	l.c.unused.Put(l)
 }
 
@@ -255,7 +263,8 @@ func (s *laneShard) abandonAll() {
 
 // await postpones the reply to a call until the first round of phase two has ended, or Config.CallerTimeout has passed.
 func (l *lane) await(one call) {
-	until, decided := l.c.nowMillis()+l.c.cfg.CallerTimeout.Milliseconds(), txn.Status(l.run.folded.next)
+	until := l.c.nowMillis() + l.c.cfg.CallerTimeout.Milliseconds()
+	decided := txn.Status(l.run.folded.next)
 	l.shard.mu.Lock()
 	defer l.shard.mu.Unlock()
 	l.waiters = append(l.waiters, waiter{one.from, until, decided})
@@ -277,7 +286,8 @@ func (l *lane) businessKey() string { return l.run.folded.next.Global.BusinessKe
 
 // ended handles a transaction that has finished, or that has failed and waits for an operator.
 func (l *lane) ended(e txn.Ended) {
-	c, x := l.c, l.xid
+	c := l.c
+	x := l.xid
 	c.stats.ended(e.Status)
 	if e.Evidence == "" && !hasFailed(e.Status) {
 		c.parked.remove(x)

@@ -26,9 +26,13 @@ func (b *bench) registerInGroup(x, rows, groups string) protocol.ExceptionCode {
 func TestLockGroupsTakeTurns(t *testing.T) {
 	withSharing(t, func(t *testing.T, b *bench) {
 		b.store.groups = true
-		debitor, one, two := b.sharer(), b.begin(time.Minute), b.begin(time.Minute)
-		first, second := b.reserveInGroup(one, "3:a"), b.reserveInGroup(two, "3:a")
-		third, fourth := b.reserveShared(b.begin(time.Minute)), b.reserveShared(b.begin(time.Minute))
+		debitor := b.sharer()
+		one := b.begin(time.Minute)
+		two := b.begin(time.Minute)
+		first := b.reserveInGroup(one, "3:a")
+		second := b.reserveInGroup(two, "3:a")
+		third := b.reserveShared(b.begin(time.Minute))
+		fourth := b.reserveShared(b.begin(time.Minute))
 		last := b.reserveInGroup(b.begin(time.Minute), "3:b")
 		require.Zero(t, first.times()+third.times())
 		b.ask(ours, commitOf(debitor))

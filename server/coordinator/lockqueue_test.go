@@ -68,7 +68,8 @@ func TestWaitersAreServedInOrder(t *testing.T) {
 // transaction is waited for does not stand behind it.
 func TestOneThatNeedsSeveralRowsIsNotStarved(t *testing.T) {
 	withQueue(t, func(t *testing.T, b *bench) {
-		one, other := b.begin(time.Minute), b.begin(time.Minute)
+		one := b.begin(time.Minute)
+		other := b.begin(time.Minute)
 		b.register(one, protocol.TypeAT, "db", "t:1")
 		b.register(other, protocol.TypeAT, "db", "t:2")
 		_, both := b.waitFor("t:1,2,3")

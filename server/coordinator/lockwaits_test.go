@@ -64,7 +64,8 @@ func TestADeadlockIsToldToTheOneThatClosesIt(t *testing.T) {
 // A lock query, as of SELECT … FOR UPDATE, is a wait as well.
 func TestADeadlockOfLockQueries(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
-		one, other := b.begin(time.Minute), b.begin(time.Minute)
+		one := b.begin(time.Minute)
+		other := b.begin(time.Minute)
 		b.register(one, protocol.TypeAT, "db", "t:1")
 		b.register(other, protocol.TypeAT, "db", "t:2")
 		query := func(x, row string) *answer {
@@ -95,7 +96,8 @@ func TestAWaitThatIsOverMakesNoDeadlock(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, Config{}, func(t *testing.T, b *bench) {
-				one, other := b.begin(time.Minute), b.begin(time.Minute)
+				one := b.begin(time.Minute)
+				other := b.begin(time.Minute)
 				b.register(one, protocol.TypeAT, "db", "t:1")
 				b.register(other, protocol.TypeAT, "db", "t:2")
 				a := b.askWith(ours, &protocol.BranchRegister{XID: one, ResourceID: "db", LockKey: "t:2"}, c.head)
@@ -131,7 +133,8 @@ func TestADecidedTransactionIsInNoDeadlock(t *testing.T) {
 // A confirm of TCC may want the row of a transaction that has waited for one of its own.
 func TestACommittedTransactionIsInNoDeadlock(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
-		one, other := b.begin(time.Minute), b.begin(time.Minute)
+		one := b.begin(time.Minute)
+		other := b.begin(time.Minute)
 		b.register(one, protocol.TypeAT, "db", "t:1")
 		b.register(one, protocol.TypeTCC, "pay", "")
 		b.register(other, protocol.TypeAT, "db", "t:2")

@@ -116,7 +116,8 @@ func (c *Coordinator) checkResolved(ctx context.Context, x string, branch, began
 	if err != nil {
 		return err
 	}
-	b, about := s.Branch(branch), branch
+	b := s.Branch(branch)
+	about := branch
 	if b != nil && b.Type == protocol.TypeSaga {
 		about = protocol.WholeSaga
 	}

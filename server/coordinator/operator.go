@@ -87,7 +87,8 @@ func (p *parked) toCheck(now time.Time) []string {
 	p.checked = now
 	var some []string
 	for x := range p.xids { // Map order is random, so every entry is checked eventually.
-		if some = append(some, x); len(some) == checkParkedMax {
+		some = append(some, x)
+		if len(some) == checkParkedMax {
 			break
 		}
 	}

@@ -160,7 +160,8 @@ func TestCallerIsNotKeptForEver(t *testing.T) {
 // A store that does not tell how a transaction stands keeps nobody else from the end of their time.
 func TestTheDueLoopDoesNotWaitForAnswers(t *testing.T) {
 	inBubbles(t, shortTimes, func(t *testing.T, b *bench) {
-		kept, late := b.begin(time.Minute), b.begin(10*time.Second)
+		kept := b.begin(time.Minute)
+		late := b.begin(10 * time.Second)
 		b.register(kept, protocol.TypeTCC, "credit", "")
 		b.register(late, protocol.TypeAT, "db", "")
 		a := b.ask(java, commitOf(kept))
@@ -314,7 +315,8 @@ func TestASlowResourceManagerDelaysOnlyItself(t *testing.T) {
 func TestOrdersExpireInTheQueue(t *testing.T) {
 	cfg := shortTimes
 	cfg.OrdersInFlight, cfg.OrdersQueued = 1, 10
-	cfg.AnswerTimeout, cfg.Machine.AnswerMillis = 5*time.Second, 6_500
+	cfg.AnswerTimeout = 5 * time.Second
+	cfg.Machine.AnswerMillis = 6_500
 	inBubble(t, cfg, func(t *testing.T, b *bench) {
 		for i := range 2 {
 			xid := b.begin(time.Minute)

@@ -60,7 +60,8 @@ func TestPollersAloneStayOutOfTheQueue(t *testing.T) {
 func TestPollersPassAnUnusedReservation(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		b.queueFor("t:1")
-		x, refusals := b.begin(time.Minute), 0
+		x := b.begin(time.Minute)
+		refusals := 0
 		for refusals < 30 && b.poll(x, "") != 0 {
 			refusals++
 		}
@@ -70,7 +71,9 @@ func TestPollersPassAnUnusedReservation(t *testing.T) {
 
 func TestPollersMakeNoFalseDeadlock(t *testing.T) {
 	withSharing(t, func(t *testing.T, b *bench) {
-		first, second, writer := b.sharer(), b.begin(time.Minute), b.begin(time.Minute)
+		first := b.sharer()
+		second := b.begin(time.Minute)
+		writer := b.begin(time.Minute)
 		require.True(t, b.reserveShared(second).granted())
 		require.NotZero(t, b.poll(writer, holding))
 		b.ask(ours, commitOf(first))
@@ -95,7 +98,8 @@ func TestPollersMakeNoFalseDeadlock(t *testing.T) {
 func TestPollersKeepNoHolderFromItsRow(t *testing.T) {
 	withQueue(t, func(t *testing.T, b *bench) {
 		x, _ := b.queueFor("t:1")
-		slow, fast := b.begin(time.Minute), b.begin(time.Minute)
+		slow := b.begin(time.Minute)
+		fast := b.begin(time.Minute)
 		require.NotZero(t, b.poll(slow, ""))
 		b.ask(ours, commitOf(x))
 		require.Zero(t, b.poll(fast, ""))

@@ -78,7 +78,8 @@ func (q *phaseTwoQueues) send(o *txn.Order, r *round) {
 
 // dispatch passes a request that has a slot to the Dispatcher.
 func (q *phaseTwoQueues) dispatch(order queuedRequest) {
-	o, r := order.order, order.round
+	o := order.order
+	r := order.round
 	q.cfg.Dispatcher.Send(o.ResourceID, o.ClientID, o.Reach, message(o, r.answers.Rollback), q.cfg.AnswerTimeout,
 		func(m protocol.Message, err error) {
 			q.release(order.queue)
@@ -120,7 +121,8 @@ func (q *phaseTwoQueues) release(oq *orderQueue) {
 
 // releaseSlot frees a slot for which no request is waiting. The caller must hold q.mu.
 func (q *phaseTwoQueues) releaseSlot(oq *orderQueue) {
-	if oq.inFlight--; oq.inFlight == 0 {
+	oq.inFlight--
+	if oq.inFlight == 0 {
 		delete(q.queues, oq.key)
 	}
 }

@@ -47,7 +47,8 @@ func elapse(d time.Duration) {
 
 func TestReservationsTakeTurns(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
-		xids, answers := make([]string, 4), make([]*answer, 4)
+		xids := make([]string, 4)
+		answers := make([]*answer, 4)
 		for i := range xids {
 			xids[i], answers[i] = b.queueFor("t:1")
 		}
@@ -139,12 +140,15 @@ func TestAWaiterWithOtherLocksYieldsToASlowRollback(t *testing.T) {
 
 func TestASharerYieldsToARollbackThatItWaitsForThroughAnother(t *testing.T) {
 	withSharing(t, func(t *testing.T, b *bench) {
-		holder, between, sharer := b.begin(time.Minute), b.begin(time.Minute), b.begin(time.Minute)
+		holder := b.begin(time.Minute)
+		between := b.begin(time.Minute)
+		sharer := b.begin(time.Minute)
 		require.Zero(t, b.registerShared(holder, "t:1;t:2", "3"))
 		b.registerReserved(between, "t:3")
 		direct := b.reserve(between, "t:2", "20000", "")
 		require.True(t, b.reserveShared(sharer).granted())
-		obstructs, unrelated := b.reserve(sharer, "t:3", "20000", holding), b.reserve(b.begin(time.Minute), "t:3", "20000", holding)
+		obstructs := b.reserve(sharer, "t:3", "20000", holding)
+		unrelated := b.reserve(b.begin(time.Minute), "t:3", "20000", holding)
 		b.ask(ours, rollbackOf(holder))
 		elapse(lockqueue.RollbackGrace / 2)
 		require.Zero(t, obstructs.times())

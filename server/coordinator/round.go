@@ -119,7 +119,8 @@ func classifyResponse(o *txn.Order, rollback bool, m protocol.Message, err error
 	case outcome.XID != o.XID || outcome.BranchID != o.BranchID:
 		a.Reason = fmt.Sprintf("the resource manager answered for branch %d of %q", outcome.BranchID, outcome.XID)
 	default:
-		a.Status, a.Reason = outcome.Status, outcome.Message
+		a.Status = outcome.Status
+		a.Reason = outcome.Message
 	}
 	if retryable, never := notForXA[a.Status]; never && o.Type == protocol.TypeXA {
 		a.Status = retryable

@@ -127,7 +127,8 @@ func (l *lane) decide() bool {
 // is written together with the next write instead. The end of a transaction then needs no separate fsync, which would
 // delay the same client's next transaction.
 func (l *lane) submit() error {
-	r, c := &l.run, l.c
+	r := &l.run
+	c := l.c
 	if !c.sharesStore() && frees(r.folded.batch) {
 		c.dirty.noteRelease(r.state, r.folded.next, c.cfg.Clock)
 		for b := range releasedBranches(r.state, r.folded.next) {
@@ -146,7 +147,8 @@ func (l *lane) submit() error {
 // outcome handles the store's result for the Batch. It returns false if the calls must be decided again from a freshly
 // loaded state.
 func (l *lane) outcome(err error) bool {
-	r, stats := &l.run, &l.c.stats
+	r := &l.run
+	stats := &l.c.stats
 	l.record(err)
 	if errors.Is(err, storage.ErrInvalidBatch) {
 		// Discard the cached state. Another program may have changed the transaction without raising its revision.
@@ -155,12 +157,14 @@ func (l *lane) outcome(err error) bool {
 	switch {
 	case err == nil:
 		stats.batches.Add(1)
-		r.state, r.remembered = r.folded.next, false
+		r.state = r.folded.next
+		r.remembered = false
 		l.release()
 	case errors.Is(err, storage.ErrMoved):
 		stats.moved.Add(1)
 		r.state = nil
-		if r.moves++; r.moves < maxMoves {
+		r.moves++
+		if r.moves < maxMoves {
 			return false
 		}
 		fail(r.calls, l.callerError(fmt.Errorf("%s changed %d times while this request was being decided: %w", l.xid, maxMoves, storage.ErrUnavailable)))
@@ -177,7 +181,8 @@ func (l *lane) outcome(err error) bool {
 
 // record notifies the Recorder of the Batch and its result.
 func (l *lane) record(err error) {
-	recorder, b := l.c.cfg.Recorder, l.run.folded.batch
+	recorder := l.c.cfg.Recorder
+	b := l.run.folded.batch
 	if recorder == nil || b == nil {
 		return
 	}
@@ -242,12 +247,14 @@ func (l *lane) load() error {
 	r.loaded = storage.State{}
 	if l.hasToLoad() {
 		var err error
-		if r.loaded, err = l.c.loadAfter(context.Background(), l.xid, l.begun.Load()); err != nil {
+		r.loaded, err = l.c.loadAfter(context.Background(), l.xid, l.begun.Load())
+		if err != nil {
 			return fmt.Errorf("load %s: %w", l.xid, l.callerError(err))
 		}
 	}
 	r.loaded.XID = l.xid
-	r.state, r.remembered = &r.loaded, false
+	r.state = &r.loaded
+	r.remembered = false
 	return nil
 }
 

@@ -41,7 +41,8 @@ func TestSharersAndWritersTakeTurns(t *testing.T) {
 	withSharing(t, func(t *testing.T, b *bench) {
 		one, two := b.sharer(), b.sharer()
 		writer, writes := b.queueFor("t:1")
-		third, fourth := b.reserveShared(b.begin(time.Minute)), b.reserveShared(b.begin(time.Minute))
+		third := b.reserveShared(b.begin(time.Minute))
+		fourth := b.reserveShared(b.begin(time.Minute))
 		_, last := b.queueFor("t:1")
 		require.True(t, b.reserveShared(one).granted(), "the writer waits for this one")
 		b.ask(ours, commitOf(one))
@@ -89,8 +90,11 @@ func TestSharersDoNotStarveAPollingWriter(t *testing.T) {
 
 func TestSharersThatBothUpgradeDeadlock(t *testing.T) {
 	withSharing(t, func(t *testing.T, b *bench) {
-		oldest, one, two := b.sharer(), b.sharer(), b.sharer()
-		first, second := b.reserve(one, "t:1", "20000", ""), b.reserve(two, "t:1", "20000", "")
+		oldest := b.sharer()
+		one := b.sharer()
+		two := b.sharer()
+		first := b.reserve(one, "t:1", "20000", "")
+		second := b.reserve(two, "t:1", "20000", "")
 		b.ask(ours, commitOf(oldest))
 		require.Contains(t, second.head()[protocol.HeadDeadlock], "deadlock: "+two)
 		b.ask(ours, commitOf(two))

@@ -38,7 +38,9 @@ type Stats struct {
 
 // Over returns n with all gauges set to zero, for a Coordinator that has stopped.
 func (n Stats) Over() Stats {
-	n.Ticking, n.OrdersWaiting, n.ForOperator = 0, 0, 0
+	n.Ticking = 0
+	n.OrdersWaiting = 0
+	n.ForOperator = 0
 	n.Failing = 0
 	n.FailingFor = 0
 	return n
@@ -55,7 +57,8 @@ func (n Stats) Plus(earlier Stats) Stats {
 	} {
 		*sum[0] += *sum[1]
 	}
-	n.BeginTimes, n.BeginTime = n.BeginTimes.Plus(earlier.BeginTimes), n.BeginTime+earlier.BeginTime
+	n.BeginTimes = n.BeginTimes.Plus(earlier.BeginTimes)
+	n.BeginTime = n.BeginTime + earlier.BeginTime
 	// Do not sum Found and Parked. The later Coordinator has found the transactions that the earlier Coordinator had
 	// parked.
 	n.Found = max(n.Found, earlier.Found+earlier.Parked)

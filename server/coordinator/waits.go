@@ -72,7 +72,10 @@ func (w *waits) add(now time.Time, resource, x, key, client, reason string) {
 	if len(of.xids) == 0 {
 		of.since, of.swept = now, now
 	}
-	of.xid, of.key, of.client, of.reason = x, key, client, reason
+	of.xid = x
+	of.key = key
+	of.client = client
+	of.reason = reason
 	if _, known := of.xids[x]; known || len(of.xids) < maxWaiting {
 		of.xids[x] = waitingTransaction{client: client, reason: strings.Clone(protocol.Truncate(reason, maxReason)), failed: now}
 	}
@@ -172,7 +175,8 @@ func (w *waits) logSummary(now time.Time, old time.Duration, logger *slog.Logger
 	defer w.mu.Unlock()
 	for resource, of := range w.resources {
 		of.sweep(now, old)
-		lasts, shown := now.Sub(of.since).Round(time.Second), protocol.HideCredentials(resource)
+		lasts := now.Sub(of.since).Round(time.Second)
+		shown := protocol.HideCredentials(resource)
 		switch {
 		case len(of.xids) > 0:
 			if of.alarm.Ring(now) {

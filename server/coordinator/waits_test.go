@@ -278,7 +278,8 @@ func TestAnOperatorIsAskedForUntilHeComes(t *testing.T) {
 // What a node has left for an operator is known to the others when it has gone.
 func TestAnotherNodesParkedTransactionsAreInherited(t *testing.T) {
 	withOthers(t, Config{}, func(t *testing.T, b *bench) {
-		one, two := storage.Node{Worker: 1, Address: "10.0.0.1:8091"}, storage.Node{Worker: 2, Address: "10.0.0.2:8091"}
+		one := storage.Node{Worker: 1, Address: "10.0.0.1:8091"}
+		two := storage.Node{Worker: 2, Address: "10.0.0.2:8091"}
 		on := func(nodes ...storage.Node) {
 			b.store.mu.Lock()
 			b.store.nodes = nodes

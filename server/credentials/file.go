@@ -70,7 +70,8 @@ func (r reader) field(p *Program, key, value *yaml.Node) (err error) {
 			return err
 		})
 	case "own-transactions-only":
-		if p.OwnOnly, err = strconv.ParseBool(value.Value); err != nil {
+		p.OwnOnly, err = strconv.ParseBool(value.Value)
+		if err != nil {
 			err = fmt.Errorf("line %d: own-transactions-only: want true or false", value.Line)
 		}
 	default:
@@ -88,7 +89,8 @@ func (r reader) list(node *yaml.Node) ([]string, error) {
 	all := make([]string, len(nodes))
 	for i, n := range nodes {
 		var err error
-		if all[i], err = r.text(n); err != nil {
+		all[i], err = r.text(n)
+		if err != nil {
 			return nil, err
 		}
 	}

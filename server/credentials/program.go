@@ -131,7 +131,8 @@ func (b *Book) Identify(p Proof) (Principal, error) {
 	}
 	signed := errNothing
 	if p.Signature != "" {
-		if signed = program.signed(p); signed == nil {
+		signed = program.signed(p)
+		if signed == nil {
 			return known, nil
 		}
 	}
@@ -159,7 +160,8 @@ func (program *Program) why(p Proof, signed error) error {
 }
 
 func (program *Program) hasToken(token string) bool {
-	given, found := sha256.Sum256([]byte(token)), 0
+	given := sha256.Sum256([]byte(token))
+	found := 0
 	for _, t := range program.Tokens {
 		// Compare hashes, which have equal lengths, so that the timing does not reveal the length of a token.
 		sum := sha256.Sum256([]byte(t))

@@ -74,7 +74,8 @@ func TestWhoIsKnown(t *testing.T) {
 		if c.proof.At.IsZero() {
 			c.proof.At = signedAt.Add(time.Second)
 		}
-		c.proof.Group, c.proof.Addresses = "default_tx_group", []string{"127.0.0.1", "10.0.0.7"}
+		c.proof.Group = "default_tx_group"
+		c.proof.Addresses = []string{"127.0.0.1", "10.0.0.7"}
 		known, err := shops(t).Identify(c.proof)
 		if c.want != "" {
 			require.ErrorContains(t, err, c.want, name)

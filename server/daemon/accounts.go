@@ -23,7 +23,8 @@ func (s *coordinatorServer) openAccounts() *accounts.Accounts {
 		FirstToken: s.cfg.FirstToken(), Recover: s.cfg.Accounts.Recover, SignOn: s.cfg.SignOn.Issuer != "",
 	}
 	if router, follows := s.decider.(*lead.Router); follows {
-		s.notes, cfg.Lags = clusterNotes{router, s.node}, true
+		s.notes = clusterNotes{router, s.node}
+		cfg.Lags = true
 	} else if store, keeps := s.store.(accounts.Store); keeps {
 		s.notes = store
 	} else {
@@ -53,7 +54,8 @@ func (s *coordinatorServer) beginAccounts(ctx context.Context) {
 	for s.accounts != nil {
 		err := s.ready()
 		if err == nil {
-			if err = s.accounts.Begin(ctx); err != nil {
+			err = s.accounts.Begin(ctx)
+			if err != nil {
 				s.logger.Warn("people cannot get a first account yet", "error", err)
 			}
 			return

@@ -20,7 +20,8 @@ type leaderless struct {
 }
 
 func (l *leaderless) SwapNote(ctx context.Context, old string, n storage.Note) error {
-	if l.times--; l.times >= 0 {
+	l.times--
+	if l.times >= 0 {
 		return storage.ErrUnavailable
 	}
 	return l.Store.SwapNote(ctx, old, n)

@@ -87,7 +87,8 @@ func advertisedAddress(advertise string, listening net.Addr, cards func() ([]net
 	default:
 		host, ownPort, err := net.SplitHostPort(advertise)
 		if err != nil {
-			host, ownPort = strings.Trim(advertise, "[]"), port
+			host = strings.Trim(advertise, "[]")
+			ownPort = port
 		}
 		if n, err := strconv.ParseUint(ownPort, 10, 16); err != nil || n == 0 || !reachableHost(host) {
 			return "", fmt.Errorf("advertise %q: want a host name or address that clients can reach, with or without a port", advertise)

@@ -14,7 +14,8 @@ import (
 func (s *coordinatorServer) backups() func() (api.Download, error) {
 	store, ok := s.store.(*replica.Store)
 	if s.node != nil {
-		store, ok = s.node, true
+		store = s.node
+		ok = true
 	}
 	if !ok {
 		return nil

@@ -19,7 +19,8 @@ func checkCertificate(cfg *config.Config, origin func(key string) string, logger
 	if source == nil {
 		return err
 	}
-	name, remedy := cfg.TLS.CertFile, "issue one for the server: see qiao cert --help"
+	name := cfg.TLS.CertFile
+	remedy := "issue one for the server: see qiao cert --help"
 	if origin != nil {
 		from := origin("tls.cert-file")
 		name += " (set by " + from + ")"

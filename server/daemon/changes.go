@@ -53,7 +53,8 @@ func machineOf(cfg *config.Config) txn.Machine {
 func (s *coordinatorServer) settings() (all []operator.Setting) {
 	now := *s.inForce.Load()
 	for _, setting := range config.Settings(&now.Config) {
-		from, origin := "", now.Origin
+		from := ""
+		origin := now.Origin
 		if config.FromCentre(setting.Key) != config.AtOnce {
 			origin = s.origin // This setting still has its value from startup.
 		}

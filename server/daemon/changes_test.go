@@ -17,7 +17,8 @@ func TestAChangedSettingThatWaitsIsNotShown(t *testing.T) {
 	cfg := config.Default()
 	s := &coordinatorServer{origin: from("default")}
 	next := cfg
-	next.RetryAfter, next.AnswerTimeout = time.Second, time.Minute
+	next.RetryAfter = time.Second
+	next.AnswerTimeout = time.Minute
 	s.inForce.Store(&Change{cfg.Adopt(next), from("qiao.yaml:1")})
 	shown := make(map[string]string)
 	for _, setting := range s.settings() {

@@ -110,7 +110,8 @@ func (s *coordinatorServer) joinCluster(store *replica.Store, base coordinator.C
 		},
 		Unsent: cluster.Unsent,
 	})
-	s.decider, s.run = router, router.Run
+	s.decider = router
+	s.run = router.Run
 	s.resign = store.Resign
 	s.here = router.Here()
 	s.nodes = func() []storage.Node {

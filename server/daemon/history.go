@@ -51,14 +51,16 @@ func embeddedHistory(cfg *config.Config, logger *slog.Logger) *history.History {
 // store records the transactions itself.
 func (s *coordinatorServer) openHistory(opened *Opened) coordinator.Recorder {
 	shared, ok := s.store.(storage.Shared)
-	if s.history = opened.history; s.history != nil {
+	s.history = opened.history
+	if s.history != nil {
 		s.hazards.Observe(s.history.Hazard)
 	}
 	if !ok || opened.Archive == nil || !s.cfg.History.Enabled {
 		return nil
 	}
 	cfg := historyConfig(&s.cfg, opened.Archive(), s.logger)
-	cfg.Node, cfg.Nodes = s.address, shared.Nodes
+	cfg.Node = s.address
+	cfg.Nodes = shared.Nodes
 	s.history = history.New(cfg)
 	s.history.Open()
 	s.hazards.Observe(s.history.Hazard)

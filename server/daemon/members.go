@@ -101,7 +101,8 @@ func withRetry(ctx context.Context, write func() error) error {
 // compareMembers logs a warning, with a remedy, if the setting cluster.nodes differs from the cluster's actual members.
 func (s *coordinatorServer) compareMembers() {
 	listed, _ := s.cfg.Cluster.List() // The configuration has been validated.
-	members, missing := s.node.Members(), []string{}
+	members := s.node.Members()
+	missing := []string{}
 	same := len(listed) == len(members)
 	for _, n := range listed {
 		if !slices.Contains(members, replica.Member{Name: n.Name, Address: n.Address}) {

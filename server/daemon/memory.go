@@ -25,7 +25,8 @@ func boundMemory(log *slog.Logger) (limit int64) {
 	if _, err := memlimit.Set(memlimit.WithProvider(memlimit.FromCgroup), memlimit.WithRatio(memoryShare)); err != nil {
 		log.Debug("no limit on memory was found", "reason", err)
 	}
-	if limit = debug.SetMemoryLimit(-1); limit != math.MaxInt64 {
+	limit = debug.SetMemoryLimit(-1)
+	if limit != math.MaxInt64 {
 		log.Info("the memory is limited", "limit_mib", limit>>20)
 	}
 	return limit

@@ -37,7 +37,9 @@ var helpLine = regexp.MustCompile(`(?m)^# HELP (qiao_\w+) (.*)$`)
 // allMetrics asks a running server, and adds what only nodes of a cluster publish.
 func allMetrics(t *testing.T) (all []published) {
 	cfg := config.Default()
-	cfg.Listen, cfg.Data, cfg.PortFile = "127.0.0.1:0", t.TempDir(), filepath.Join(t.TempDir(), "port")
+	cfg.Listen = "127.0.0.1:0"
+	cfg.Data = t.TempDir()
+	cfg.PortFile = filepath.Join(t.TempDir(), "port")
 	ended := make(chan error, 1)
 	go func() { ended <- Run(t.Context(), cfg, slog.New(slog.DiscardHandler), Parts{OpenStore: OpenEmbedded}) }()
 	t.Cleanup(func() { assert.NoError(t, <-ended) })

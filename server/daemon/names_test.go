@@ -121,7 +121,9 @@ type pod struct {
 // start runs the server on an address that its name does not mean yet.
 func (p *pod) start(ip string) {
 	ctx, stop := context.WithCancel(p.t.Context())
-	p.cfg.Listen, p.stop, p.ended = net.JoinHostPort(ip, p.port), stop, make(chan error, 1)
+	p.cfg.Listen = net.JoinHostPort(ip, p.port)
+	p.stop = stop
+	p.ended = make(chan error, 1)
 	go func() { p.ended <- Run(ctx, p.cfg, slog.New(slog.DiscardHandler), Parts{OpenStore: OpenEmbedded}) }()
 }
 
@@ -163,8 +165,11 @@ func TestNodesAreKnownByLongNamesThatAppearAndMove(t *testing.T) {
 	}
 	for name, p := range pods {
 		p.cfg = config.Default()
-		p.cfg.Data, p.cfg.DiskReserveMiB = filepath.Join(t.TempDir(), name), 0
-		p.cfg.Cluster.Nodes, p.cfg.Cluster.Node, p.cfg.Cluster.ElectionTimeout = strings.Join(list, ","), name, time.Second
+		p.cfg.Data = filepath.Join(t.TempDir(), name)
+		p.cfg.DiskReserveMiB = 0
+		p.cfg.Cluster.Nodes = strings.Join(list, ",")
+		p.cfg.Cluster.Node = name
+		p.cfg.Cluster.ElectionTimeout = time.Second
 	}
 	for i, name := range []string{"c", "a", "b"} {
 		ip := fmt.Sprintf("127.0.0.%d", 2+i)
@@ -215,7 +220,8 @@ func (p *pod) leader() string {
 // leads.
 func TestANodeThatOthersKnowByAnotherAddress(t *testing.T) {
 	serveNames(t).set("qiao-c", "127.0.0.4")
-	pods, list := map[string]*pod{}, ""
+	pods := map[string]*pod{}
+	list := ""
 	for i, name := range []string{"a", "b", "c"} {
 		_, port, err := net.SplitHostPort(testenv.FreeAddress(t))
 		require.NoError(t, err)
@@ -224,8 +230,11 @@ func TestANodeThatOthersKnowByAnotherAddress(t *testing.T) {
 	}
 	for name, p := range pods {
 		p.cfg = config.Default()
-		p.cfg.Data, p.cfg.DiskReserveMiB = filepath.Join(t.TempDir(), name), 0
-		p.cfg.Cluster.Nodes, p.cfg.Cluster.Node, p.cfg.Cluster.ElectionTimeout = list[1:], name, time.Second
+		p.cfg.Data = filepath.Join(t.TempDir(), name)
+		p.cfg.DiskReserveMiB = 0
+		p.cfg.Cluster.Nodes = list[1:]
+		p.cfg.Cluster.Node = name
+		p.cfg.Cluster.ElectionTimeout = time.Second
 		if name == "c" {
 			p.cfg.Cluster.Nodes = strings.Replace(list[1:], p.host, "qiao-c", 1)
 		}

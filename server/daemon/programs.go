@@ -64,7 +64,8 @@ func (p *programs) refresh() (changes string, err error) {
 func (p *programs) follow(ctx context.Context, changed func(changes string)) {
 	tick := time.NewTicker(programsEvery)
 	defer tick.Stop()
-	told, modified := "", p.read
+	told := ""
+	modified := p.read
 	for {
 		select {
 		case <-ctx.Done():

@@ -15,7 +15,8 @@ import (
 // Who copies a file over another one empties it first: the applications that are missing in it for a moment keep their connections.
 func TestCredentialsThatAreBeingWrittenSendNobodyAway(t *testing.T) {
 	const shop, desk = "shop:\n  certificates: [shop]\n", "desk:\n  certificates: [desk]\n"
-	file, at := filepath.Join(t.TempDir(), "credentials.yaml"), time.Now()
+	file := filepath.Join(t.TempDir(), "credentials.yaml")
+	at := time.Now()
 	write := func(text string) {
 		require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
 		at = at.Add(time.Second) // whatever the disk's clock says

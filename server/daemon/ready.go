@@ -117,7 +117,8 @@ func (s *coordinatorServer) awaitLeadersLog(ctx context.Context, holds func() bo
 		role := s.node.Role()
 		if leader.Name != "" && leader.Name != role.Name && leader.Name != of {
 			if applied, err := appliedAt(ctx, leaders, leader); err == nil {
-				of, target = leader.Name, applied
+				of = leader.Name
+				target = applied
 			} else {
 				s.logger.Debug("the leader does not tell which log entry it has applied", "leader", leader.Name, "error", err)
 			}

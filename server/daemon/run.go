@@ -212,7 +212,8 @@ func startServer(ctx context.Context, cfg config.Config, logger *slog.Logger, li
 	}
 	var registry Registry
 	if with.OpenRegistry != nil {
-		if registry, err = with.OpenRegistry(&cfg, logger); err != nil {
+		registry, err = with.OpenRegistry(&cfg, logger)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -220,9 +221,11 @@ func startServer(ctx context.Context, cfg config.Config, logger *slog.Logger, li
 	if err != nil {
 		return nil, err
 	}
-	store, certificates := opened.Store, opened.certificates
+	store := opened.Store
+	certificates := opened.certificates
 	if certificates == nil {
-		if certificates, err = openCertificates(&cfg, logger); err != nil {
+		certificates, err = openCertificates(&cfg, logger)
+		if err != nil {
 			return nil, errors.Join(err, store.Close())
 		}
 	}
@@ -280,7 +283,8 @@ func (s *coordinatorServer) decide(ctx context.Context, opened Opened, address s
 	if opened.Node != nil {
 		s.joinCluster(opened.Node, base, address)
 	} else {
-		base.Arbiter, base.MissesKeepAlives = s.forwardToArbiter, s.missesKeepAlives
+		base.Arbiter = s.forwardToArbiter
+		base.MissesKeepAlives = s.missesKeepAlives
 		c, err := coordinator.New(ctx, base)
 		if err == nil {
 			err = s.startWhenStoreAnswers(ctx, c)
@@ -288,9 +292,11 @@ func (s *coordinatorServer) decide(ctx context.Context, opened Opened, address s
 		if err != nil {
 			return err
 		}
-		s.decider, s.close = c, c.Close
+		s.decider = c
+		s.close = c.Close
 		if shared, ok := s.store.(storage.Shared); ok {
-			s.here, s.nodes = c, shared.Nodes
+			s.here = c
+			s.nodes = shared.Nodes
 		}
 	}
 	if s.nodes != nil {
@@ -402,7 +408,8 @@ func (s *coordinatorServer) gatewayConfig() gateway.Config {
 	}
 	g.Collectors = append(g.Collectors, callbackMetrics(s.callbacks)...)
 	if s.node != nil {
-		g.Store, g.Outside = s.node.Serve, func() bool { return s.node.Outside() || s.node.Recovering() || s.node.Hangs() }
+		g.Store = s.node.Serve
+		g.Outside = func() bool { return s.node.Outside() || s.node.Recovering() || s.node.Hangs() }
 		g.Collectors = append(g.Collectors, clusterMetrics(s.node.Role)...)
 		g.Standing = func() any { return standingOf(s.node) }
 	}

@@ -36,7 +36,8 @@ func (b *brokenStore) Err() error              { return errors.New("input/output
 // run starts a server on the store, and returns when it serves.
 func run(ctx context.Context, t *testing.T, store Store, adjust ...func(*config.Config)) (ended chan error) {
 	cfg := config.Default()
-	cfg.Listen, cfg.PortFile = "127.0.0.1:0", filepath.Join(t.TempDir(), "port")
+	cfg.Listen = "127.0.0.1:0"
+	cfg.PortFile = filepath.Join(t.TempDir(), "port")
 	for _, f := range adjust {
 		f(&cfg)
 	}

@@ -63,7 +63,8 @@ func (s *coordinatorServer) cancelIfStalled(ctx context.Context, cancel func()) 
 		if role.Leader == role.Name && role.Applied == applied && (role.Last > applied || s.node.Hangs()) {
 			stalled++
 		} else {
-			stalled, applied = 0, role.Applied
+			stalled = 0
+			applied = role.Applied
 		}
 	}
 	s.logger.Warn("this node leads but cannot commit, so it stops without waiting for the requests under way")

@@ -69,7 +69,8 @@ func OpenEmbedded(_ context.Context, cfg *config.Config, _ string, logger *slog.
 	var source *certs.Source
 	if cfg.Cluster.Nodes != "" {
 		var err error
-		if source, err = openCertificates(cfg, logger); err != nil {
+		source, err = openCertificates(cfg, logger)
+		if err != nil {
 			return Opened{}, err
 		}
 	}
@@ -84,7 +85,8 @@ func OpenEmbedded(_ context.Context, cfg *config.Config, _ string, logger *slog.
 	}
 	opened := Opened{Store: store, WorkerID: store.Identity().WorkerID, Sole: true, Place: cfg.Data, certificates: source, history: finished}
 	if len(store.Members()) > 0 {
-		opened.Sole, opened.Node = false, store
+		opened.Sole = false
+		opened.Node = store
 	}
 	return opened, nil
 }

@@ -22,7 +22,8 @@ func (s *coordinatorServer) topology() gateway.Topology {
 			t.Nodes = append(t.Nodes, n.Address)
 		}
 	default:
-		t.Nodes, t.Leader = []string{s.address}, s.address
+		t.Nodes = []string{s.address}
+		t.Leader = s.address
 	}
 	return t
 }

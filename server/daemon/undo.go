@@ -18,7 +18,8 @@ import (
 // Every node of a cluster sends the deletion request to its own clients, because a resource may have no client that is
 // connected to the leader.
 func (s *coordinatorServer) undoDays(ctx context.Context) (days int16, told bool) {
-	scan, asked := s.store.Scan, time.Now()
+	scan := s.store.Scan
+	asked := time.Now()
 	if s.node != nil {
 		// A lagging follower, or a store with an unfinished copy, may be missing an old transaction that is still open.
 		// So wait until the local state is complete.

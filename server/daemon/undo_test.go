@@ -22,7 +22,8 @@ import (
 
 // A transaction that waits for an operator keeps its undo records, however long that takes.
 func TestUndoRecordsOfOpenTransactionsStay(t *testing.T) {
-	store, now := memory.New(), time.Now()
+	store := memory.New()
+	now := time.Now()
 	days, told := undoDaysOf(t.Context(), store.Scan, 1, now)
 	require.True(t, told)
 	require.EqualValues(t, 1, days)
@@ -44,13 +45,18 @@ func TestUndoRecordsOfOpenTransactionsStay(t *testing.T) {
 // The clients of a resource may all be connected to followers. A follower that was away must not go by what it had then.
 func TestEveryNodeOfAClusterTellsWhichUndoRecordsMayGo(t *testing.T) {
 	names := []string{"a", "b", "c"}
-	configs, list := map[string]config.Config{}, []string{}
+	configs := map[string]config.Config{}
+	list := []string{}
 	for _, name := range names {
 		cfg := config.Default()
-		cfg.Listen, cfg.Data, cfg.DiskReserveMiB, cfg.Cluster.Node = testenv.FreeAddress(t), t.TempDir(), 0, name
+		cfg.Listen = testenv.FreeAddress(t)
+		cfg.Data = t.TempDir()
+		cfg.DiskReserveMiB = 0
+		cfg.Cluster.Node = name
 		configs[name], list = cfg, append(list, name+"="+cfg.Listen)
 	}
-	servers, logger := map[string]*coordinatorServer{}, slog.New(slog.DiscardHandler)
+	servers := map[string]*coordinatorServer{}
+	logger := slog.New(slog.DiscardHandler)
 	start := func(name string) {
 		cfg := configs[name]
 		cfg.Cluster.Nodes = strings.Join(list, ",")
@@ -100,7 +106,8 @@ func TestEveryNodeOfAClusterTellsWhichUndoRecordsMayGo(t *testing.T) {
 
 // A saga may be open for years, and has no undo records.
 func TestAnOldSagaKeepsNoUndoRecords(t *testing.T) {
-	store, now := memory.New(), time.Now()
+	store := memory.New()
+	now := time.Now()
 	begin := func(id int64, days time.Duration, branches ...storage.Branch) {
 		require.NoError(t, store.Apply(t.Context(), &storage.Batch{XID: xid.New("10.0.0.1:8091", id), Add: branches, Global: &storage.Global{
 			ID: id, Name: "$Saga_lease", Status: protocol.StatusBegin, BeganAt: now.Add(-days * 24 * time.Hour).UnixMilli(),

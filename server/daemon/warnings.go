@@ -44,7 +44,8 @@ func (s *coordinatorServer) warnings() (all []operator.Warning) {
 	}
 	if reserve := int64(s.cfg.DiskReserveMiB); s.cfg.StoreMode == "raft" && reserve > 0 {
 		free, err := disk.FreeBytes(s.cfg.Data)
-		switch free >>= 20; {
+		free >>= 20
+		switch {
 		case err != nil: // The next write will detect a failing disk.
 		case free < reserve:
 			warn(MakeRoom, "%d MiB are free at %s: new transactions and branches are refused below %d MiB", free, s.cfg.Data, reserve)

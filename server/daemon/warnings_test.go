@@ -20,7 +20,8 @@ import (
 // What will keep a server from its work is told before it does.
 func TestWarnings(t *testing.T) {
 	s := &coordinatorServer{cfg: config.Default(), address: "10.0.0.1:8091", peers: peers.New(slog.New(slog.DiscardHandler))}
-	s.cfg.Data, s.cfg.DiskReserveMiB = t.TempDir(), 0
+	s.cfg.Data = t.TempDir()
+	s.cfg.DiskReserveMiB = 0
 	require.Empty(t, s.warnings())
 
 	s.cfg.DiskReserveMiB = math.MaxInt32

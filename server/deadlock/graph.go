@@ -58,7 +58,8 @@ func (g *Graph) Add(w Wait, now, until int64) []Wait {
 		return nil
 	}
 	if g.waits == nil {
-		g.waits, g.waiters = make(map[string][]timed), make(map[string][]string)
+		g.waits = make(map[string][]timed)
+		g.waiters = make(map[string][]string)
 	}
 	waits := g.waits[w.Waiter]
 	w.Since = now

@@ -122,7 +122,8 @@ func newAdmissionControl(bound time.Duration, behind func() time.Duration) *admi
 func (p *admissionControl) set(bound time.Duration, backlog int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.bound, p.backlog = bound, backlog
+	p.bound = bound
+	p.backlog = backlog
 }
 
 // latency returns the current bound.
@@ -225,8 +226,12 @@ func (p *admissionControl) admit(from origin, now time.Time, begin func(now bool
 	if p.queued > 1 {
 		return waits
 	}
-	if p.tickedAt = now; calm {
-		p.since, p.freed, p.tokens, p.probe = now, 0, 1, minAdmitRate
+	p.tickedAt = now
+	if calm {
+		p.since = now
+		p.freed = 0
+		p.tokens = 1
+		p.probe = minAdmitRate
 	}
 	return waitsFirst
 }
@@ -252,7 +257,8 @@ func (p *admissionControl) sample(now time.Time) {
 	}
 	p.delay = (p.delay + delay) / 2
 	p.stall = min(max(time.Duration(p.stalled.Swap(0)), p.stall-since/2), maxStall)
-	ended, seconds := float64(p.ended.Swap(0)), min(since, time.Second).Seconds()
+	ended := float64(p.ended.Swap(0))
+	seconds := min(since, time.Second).Seconds()
 	p.freed += ended
 	p.rate += (ended - p.rate*seconds) / max(seconds, rateWindow.Seconds())
 	p.steadyRate += (ended - p.steadyRate*seconds) / max(seconds, 10*rateWindow.Seconds())
@@ -276,17 +282,20 @@ func (p *admissionControl) tick(now time.Time) (d decision) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	since := now.Sub(p.tickedAt)
-	p.tickedAt, p.late = now, max(0, since-admitInterval)
+	p.tickedAt = now
+	p.late = max(0, since-admitInterval)
 	p.sample(now)
 	p.refill(since.Seconds())
 	for ; p.queued > 0 && (p.tokens >= 1 || p.bound == 0); p.tokens-- {
 		d.begin = append(d.begin, p.next())
 	}
-	if d.refuse = p.refuse(now); len(d.refuse) > 0 {
+	d.refuse = p.refuse(now)
+	if len(d.refuse) > 0 {
 		d.overload = now.Sub(p.reported) > overloadLogInterval
 		p.reported = now
 	}
-	if d.more = p.queued > 0; !d.more {
+	d.more = p.queued > 0
+	if !d.more {
 		clear(p.queues)
 		p.late = 0 // Without ticks, this value would become stale.
 	}
@@ -330,7 +339,8 @@ func (p *admissionControl) next() pendingBegin {
 // refuse removes and returns the begins that have waited too long. Under overload it also removes the oldest begins of
 // each queue that exceeds queueLimit.
 func (p *admissionControl) refuse(now time.Time) (refused []pendingBegin) {
-	patience, share := p.bound, p.queued
+	patience := p.bound
+	share := p.queued
 	switch {
 	case p.noRecentRefusal(now) && p.stall > p.bound: // The server is catching up after a stall.
 		patience = 2 * p.stall

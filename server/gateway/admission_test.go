@@ -214,7 +214,8 @@ func (s *serving) turn(e event) {
 // begin goes on with a transaction that has waited.
 func (s *serving) begin(e event, now bool) {
 	e.came = s.now
-	if e.begins = now; !now {
+	e.begins = now
+	if !now {
 		e.n = 0
 		s.refuse(e)
 	}
@@ -409,7 +410,8 @@ func TestOverloadAfterALeapOfTheClock(t *testing.T) {
 
 // Java clients do not retry, so nothing that passes within seconds may fail their begins.
 func TestJavaWaitsOutBurstsAndStalls(t *testing.T) {
-	quick, slowStore := machine{cost: time.Millisecond}, machine{cost: 500 * time.Microsecond, store: 4 * time.Millisecond}
+	quick := machine{cost: time.Millisecond}
+	slowStore := machine{cost: 500 * time.Microsecond, store: 4 * time.Millisecond}
 	stalls := func(d time.Duration) machine {
 		return machine{cost: time.Millisecond, still: func(at, _ time.Duration) time.Duration { return pause(d)(at) }}
 	}

@@ -20,7 +20,8 @@ func TestNewTransactionsOfAnOverloadedServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // in real time all may begin, if the server stands still for long enough
 		pipes := newHandoff()
 		w := newWorldOn(t, pipes, func(c *Config) {
-			c.MaxRequests, c.OverloadLatency = 1000, 30*time.Millisecond
+			c.MaxRequests = 1000
+			c.OverloadLatency = 30 * time.Millisecond
 			c.StoreBehind = func() time.Duration { return time.Hour }
 		})
 		w.coordinator.handle = func(from coordinator.Caller, m protocol.Message, head map[string]string, reply coordinator.Replier) bool {
@@ -39,7 +40,8 @@ func TestNewTransactionsOfAnOverloadedServer(t *testing.T) {
 			c.send(frame.Request, int32(10+id), &protocol.GlobalBegin{Name: "order"}, nil)
 		}
 		c.send(frame.Request, 10+wanted, &protocol.GlobalStatusRequest{Global: protocol.Global{XID: "x"}}, nil)
-		answered, begun := make(map[int32]bool), 0
+		answered := make(map[int32]bool)
+		begun := 0
 		for range wanted + 1 {
 			f, m := c.receive()
 			require.False(t, answered[f.ID])
@@ -66,7 +68,8 @@ func TestABurstOfJavaBegins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pipes := newHandoff()
 		w := newWorldOn(t, pipes, func(c *Config) {
-			c.MaxRequests, c.OverloadLatency = 1000, testBound
+			c.MaxRequests = 1000
+			c.OverloadLatency = testBound
 			c.StoreBehind = func() time.Duration { return time.Second }
 		})
 		w.coordinator.handle = func(_ coordinator.Caller, _ protocol.Message, _ map[string]string, reply coordinator.Replier) bool {

@@ -36,7 +36,8 @@ func (g Groups) Served(ctx context.Context) (names []string, err error) {
 	notes, err := g.Store.Notes(ctx, storage.NoteGroup)
 	for _, n := range notes {
 		group, e := storage.ParseGroup(n)
-		if err = errors.Join(err, e); group.Namespace == g.Namespace && group.Cluster == g.Cluster {
+		err = errors.Join(err, e)
+		if group.Namespace == g.Namespace && group.Cluster == g.Cluster {
 			names = append(names, group.Name)
 		}
 	}

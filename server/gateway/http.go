@@ -91,9 +91,11 @@ func (s *Server) newHTTPServer() *http.Server {
 
 // health serves /health. Like Seata's server, it responds with the JSON string "ok" or "not_ok".
 func (s *Server) health(w http.ResponseWriter, _ *http.Request) {
-	answer, code := "ok", http.StatusOK
+	answer := "ok"
+	code := http.StatusOK
 	if err := s.cfg.Health(); err != nil {
-		answer, code = "not_ok", http.StatusServiceUnavailable
+		answer = "not_ok"
+		code = http.StatusServiceUnavailable
 	}
 	writeJSON(w, code, answer)
 }

@@ -161,7 +161,8 @@ func (s *Server) uncount(ses *session) {
 	}
 	ses.counted = false
 	at := clientOrigin{ses.known.Load().proof.Application, ses.from}
-	if s.beside[at]--; s.beside[at] == 0 {
+	s.beside[at]--
+	if s.beside[at] == 0 {
 		delete(s.beside, at)
 	}
 }

@@ -111,7 +111,9 @@ func TestAResourceManagerBesideItsTransactionManager(t *testing.T) {
 // those who are known only beside it.
 func TestReplacingAToken(t *testing.T) {
 	w, list := guarded(t, nil)
-	old, fresh, beside := w.dial(), w.dial(), w.dial()
+	old := w.dial()
+	fresh := w.dial()
+	beside := w.dial()
 	_, identified := old.presents(shopToken)
 	require.True(t, identified)
 	require.True(t, beside.registersResources())

@@ -60,7 +60,8 @@ const quotaSweepThreshold = 100
 func (s *quotas) enter(application string) (one *appQuota, limit int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if one = s.of[application]; one == nil {
+	one = s.of[application]
+	if one == nil {
 		if len(s.of) >= s.most {
 			maps.DeleteFunc(s.of, func(_ string, other *appQuota) bool { return other.requests == 0 })
 			s.most = quotaSweepThreshold + 2*len(s.of)
@@ -125,7 +126,8 @@ func (s *Server) request(from coordinator.Caller, m protocol.Message, head map[s
 // admitRequest acquires the slots for a request. If a limit is exceeded, it returns the reason in refusal, which is
 // otherwise empty.
 func (s *Server) admitRequest(id *coordinator.Caller) (in admittedRequest, refusal string) {
-	l, log := &s.limits, s.cfg.Logger
+	l := &s.limits
+	log := s.cfg.Logger
 	ok, first := l.all.acquire()
 	if !ok {
 		if first {

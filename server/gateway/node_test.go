@@ -87,7 +87,8 @@ func TestWhichNodeALinkIsMeantFor(t *testing.T) {
 		meant, member string
 		taken         bool
 	}{{"a", "", true}, {"c", "", false}, {"c", "one", true}, {"a", "two", false}} {
-		c, head := w.dial(), map[string]string{protocol.HeadNode: "b", protocol.HeadMeant: test.meant}
+		c := w.dial()
+		head := map[string]string{protocol.HeadNode: "b", protocol.HeadMeant: test.meant}
 		if test.member != "" {
 			head[protocol.HeadMember] = test.member
 		}
@@ -105,7 +106,8 @@ func TestClientsDoNotKeepOtherNodesOut(t *testing.T) {
 	stores := make(chan net.Conn, 1)
 	w := newWorld(t, func(cfg *Config) {
 		withMesh(status)(cfg)
-		cfg.MaxConnections, cfg.Store = 1, func(nc net.Conn) error { stores <- nc; return nil }
+		cfg.MaxConnections = 1
+		cfg.Store = func(nc net.Conn) error { stores <- nc; return nil }
 	})
 	w.dial().registerTM("2.5.0")
 	for _, m := range []protocol.Message{&protocol.RegisterTM{}, &protocol.RegisterRM{}, &protocol.GlobalStatusRequest{}} {

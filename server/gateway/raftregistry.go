@@ -74,7 +74,8 @@ func (s *Server) listNodes(w http.ResponseWriter, r *http.Request) {
 	if !s.admitToRegistry(w, r) {
 		return
 	}
-	t, group := s.cfg.Topology(), r.URL.Query().Get("group")
+	t := s.cfg.Topology()
+	group := r.URL.Query().Get("group")
 	if t.leaderless() {
 		t.Term = 0 // This makes the client's next watch return as soon as there is a leader.
 		// A client keeps its last leader if the response names none. But a new client, which sends no group yet, needs

@@ -87,7 +87,8 @@ func TestRaftRegistryWatch(t *testing.T) {
 			if c.stop {
 				time.AfterFunc(change, s.Stop)
 			}
-			w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, watchPath, strings.NewReader(c.form))
+			w := httptest.NewRecorder()
+			r := httptest.NewRequest(http.MethodPost, watchPath, strings.NewReader(c.form))
 			r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 			s.watchNodes(w, r)
 			assert.Equal(t, c.code, w.Code, name)
@@ -115,7 +116,8 @@ func (w *world) askRegistry(method, path, authorization, body string) (int, stri
 func TestRaftRegistryLogin(t *testing.T) {
 	start := func(protected ...string) *world {
 		return newWorld(t, func(c *Config) {
-			c.Topology, c.Protected = func() Topology { return ledBy("a:1", 1) }, protected
+			c.Topology = func() Topology { return ledBy("a:1", 1) }
+			c.Protected = protected
 			c.Admit = func(w http.ResponseWriter, r *http.Request, _ operator.Role) bool {
 				switch r.Header.Get("Authorization") {
 				case "Bearer right":
@@ -129,7 +131,8 @@ func TestRaftRegistryLogin(t *testing.T) {
 			}
 		})
 	}
-	unprotected, protected := start(), start(metadataPath)
+	unprotected := start()
+	protected := start(metadataPath)
 	for password, want := range map[string]int{"right": http.StatusOK, "wrong": http.StatusUnauthorized, "unreadable": 0} {
 		login := `{"username": "seata", "password": "` + password + `"}`
 		_, text := unprotected.askRegistry(http.MethodPost, loginPath, "", login)

@@ -44,7 +44,9 @@ func (b *beginRefusals) add(application, reason string) {
 	}
 	b.total++
 	b.series.Count++
-	b.series.Last, b.series.Application, b.series.Reason = now, application, reason
+	b.series.Last = now
+	b.series.Application = application
+	b.series.Reason = reason
 }
 
 func (b *beginRefusals) count() uint64 {

@@ -76,7 +76,8 @@ func (r *recentFailures) isNew(peer netip.Addr, err error) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if time.Since(r.since) > time.Minute || len(r.seen) >= maxSeen {
-		r.since, r.seen = time.Now(), map[string]bool{}
+		r.since = time.Now()
+		r.seen = map[string]bool{}
 	}
 	key := fmt.Sprintf("%v %.300v", peer, err)
 	seen := r.seen[key]

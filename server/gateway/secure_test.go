@@ -224,7 +224,8 @@ func (c connFrom) RemoteAddr() net.Addr {
 }
 
 func TestPlainTextThroughASidecar(t *testing.T) {
-	local, istio := connFrom{address: "127.0.0.1:4000"}, connFrom{address: "127.0.0.6:4000"}
+	local := connFrom{address: "127.0.0.1:4000"}
+	istio := connFrom{address: "127.0.0.6:4000"}
 	s := Server{cfg: Config{TLS: TLS{Config: new(tls.Config), Plain: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}}}}
 	var log strings.Builder
 	s.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))

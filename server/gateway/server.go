@@ -236,7 +236,8 @@ func (s *Server) Serve(l net.Listener) error {
 		s.mu.Unlock()
 		return l.Close()
 	}
-	if s.listeners = append(s.listeners, l); len(s.listeners) == 1 {
+	s.listeners = append(s.listeners, l)
+	if len(s.listeners) == 1 {
 		s.work.Go(func() {
 			// Serve returns ErrServerClosed after Close.
 			_ = s.http.Serve(s.handoff)
@@ -287,9 +288,11 @@ const maxBeyond = 100
 // accepts a few, in case they come from other nodes. Those must be able to connect however many clients there are, or
 // the cluster could lose its majority.
 func (s *Server) admit(nc net.Conn) {
-	inside, onlyNode := &s.connections, false
+	inside := &s.connections
+	onlyNode := false
 	if !s.enter(nc) {
-		inside, onlyNode = &s.beyond, true
+		inside = &s.beyond
+		onlyNode = true
 		if ok, _ := inside.acquire(); !ok {
 			_ = nc.Close()
 			return

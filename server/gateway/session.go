@@ -307,11 +307,14 @@ func (s *session) prove(id *peers.Identity, m protocol.Message) {
 	var resource string
 	switch m := m.(type) {
 	case *protocol.BranchRegister:
-		of, resource = m.Type, m.ResourceID
+		of = m.Type
+		resource = m.ResourceID
 	case *protocol.BranchReport:
-		of, resource = m.Type, m.ResourceID
+		of = m.Type
+		resource = m.ResourceID
 	case *protocol.GlobalLockQuery:
-		of, resource = m.Type, m.ResourceID
+		of = m.Type
+		resource = m.ResourceID
 	}
 	if id.Qiao || of == protocol.TypeSaga || !s.channel.Prove(of, resource) {
 		return

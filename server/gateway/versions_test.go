@@ -86,7 +86,8 @@ func TestVersion0Client(t *testing.T) {
 			XID: "192.0.2.2:8091:42", BranchID: 43, ResourceID: "jdbc:mysql://192.0.2.2:3306/a", ApplicationData: "{}",
 		},
 	}, patience, func(m protocol.Message, _ error) { done <- m })
-	order, outcome := frames["BranchCommit 2.5.0"], frames["BranchCommitResult 0.6.1"]
+	order := frames["BranchCommit 2.5.0"]
+	outcome := frames["BranchCommitResult 0.6.1"]
 	for _, frame := range [][]byte{order, outcome} { // the request id
 		binary.BigEndian.PutUint32(frame[10:], firstOrderID+1)
 	}

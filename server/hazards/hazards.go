@@ -145,7 +145,8 @@ func Merge(all []operator.Hazards, more ...operator.Hazards) []operator.Hazards 
 			// Keep the old remedy if the kind is unknown here. It may come from a newer node.
 			sum.Remedy = cmp.Or(ext.HazardKind(h.Kind).RemedyFor(client), sum.Remedy)
 		}
-		sum.Count, sum.Active = sum.Count+h.Count, sum.Active || h.Active
+		sum.Count = sum.Count + h.Count
+		sum.Active = sum.Active || h.Active
 		if h.Since.Before(sum.Since) {
 			sum.Since = h.Since
 		}

@@ -71,7 +71,9 @@ func (c *chunk) added(count, first, last int64) {
 	if c.count == 0 {
 		c.first = first
 	}
-	c.count, c.first, c.last = c.count+count, min(c.first, first), max(c.last, last)
+	c.count = c.count + count
+	c.first = min(c.first, first)
+	c.last = max(c.last, last)
 }
 
 // block compresses the chunk into a block. The block's Bloom filter contains the values that searches match exactly:

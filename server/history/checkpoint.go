@@ -91,7 +91,9 @@ func (w *writer) loadCheckpoints(ctx context.Context) ([]checkpoint, error) {
 			h.mu.Unlock()
 		}
 	case len(all) == 0 && w.saved != nil: // The archive was emptied, or was replaced after damage.
-		w.own.Since, w.saved, w.prunedAt = [classes]int64{now, now}, nil, time.Time{}
+		w.own.Since = [classes]int64{now, now}
+		w.saved = nil
+		w.prunedAt = time.Time{}
 	}
 	return slices.DeleteFunc(all, isOwn), nil
 }
@@ -99,7 +101,8 @@ func (w *writer) loadCheckpoints(ctx context.Context) ([]checkpoint, error) {
 // saveCheckpoint writes w.own to the archive if it has changed.
 func (w *writer) saveCheckpoint(ctx context.Context) (err error) {
 	b := w.own.block()
-	if b.Data, err = json.Marshal(w.own); err != nil || bytes.Equal(b.Data, w.saved) {
+	b.Data, err = json.Marshal(w.own)
+	if err != nil || bytes.Equal(b.Data, w.saved) {
 		return err
 	}
 	// If the saved checkpoint has disappeared, the archive may have been emptied. Reload first, so that the new
@@ -111,7 +114,8 @@ func (w *writer) saveCheckpoint(ctx context.Context) (err error) {
 		w.saved = nil
 		return w.saveCheckpoint(ctx)
 	}
-	if err = w.h.cfg.Archive.Put(ctx, &b); err == nil {
+	err = w.h.cfg.Archive.Put(ctx, &b)
+	if err == nil {
 		w.saved = b.Data
 	}
 	return err

@@ -23,10 +23,13 @@ func addGap(gaps []operator.Gap, g operator.Gap) []operator.Gap {
 	near := operator.Gap{From: g.From.Add(-heartbeat * time.Millisecond), To: g.To.Add(heartbeat * time.Millisecond)}
 	i := slices.IndexFunc(gaps, func(old operator.Gap) bool { return old.Cause == g.Cause && overlap(old, near) })
 	if i < 0 {
-		if gaps = append(gaps, g); len(gaps) <= maxGaps {
+		gaps = append(gaps, g)
+		if len(gaps) <= maxGaps {
 			return gaps
 		}
-		g, gaps, i = gaps[0], gaps[1:], 0
+		g = gaps[0]
+		gaps = gaps[1:]
+		i = 0
 	}
 	gaps[i].From = earlier(gaps[i].From, g.From)
 	if g.To.After(gaps[i].To) {

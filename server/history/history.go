@@ -198,9 +198,11 @@ func (h *History) InDoubt(b *storage.Batch) {
 // chunkFor returns the queued chunk to which the next record of a class is appended, and starts a new chunk if
 // necessary. In that case it wakes the writer if the queue is filling. The caller must hold h.mu.
 func (h *History) chunkFor(class int, ended int64) *chunk {
-	queue, c := h.queue[class], (*chunk)(nil)
+	queue := h.queue[class]
+	c := (*chunk)(nil)
 	if len(queue) > 0 {
-		if c = queue[len(queue)-1]; c.accepts(ended, ended) {
+		c = queue[len(queue)-1]
+		if c.accepts(ended, ended) {
 			return c
 		}
 	}
@@ -208,7 +210,8 @@ func (h *History) chunkFor(class int, ended int64) *chunk {
 	if c != nil {
 		next.raw = make([]byte, 0, len(c.raw)+maxText)
 	}
-	if h.queue[class] = append(queue, next); h.queued >= h.maxQueue/16 && h.stats.Err == nil {
+	h.queue[class] = append(queue, next)
+	if h.queued >= h.maxQueue/16 && h.stats.Err == nil {
 		select {
 		case h.wake <- struct{}{}:
 		default:
@@ -289,7 +292,8 @@ func (h *History) flush(last bool) {
 	})
 	h.mu.Lock()
 	was := h.stats.Err
-	h.stats.Err, h.stats.Bytes = err, bytes
+	h.stats.Err = err
+	h.stats.Bytes = bytes
 	h.mu.Unlock()
 	switch {
 	case err != nil && was == nil:

@@ -80,7 +80,8 @@ func (b *bench) finish(from, to int, at int64) {
 			Branches: []storage.Branch{{ClientID: "shop:1.2.3.4:5"}, {ClientID: fmt.Sprintf("stock%d:1.2.3.4:6", i%2)}},
 		}
 		end := storage.Tombstone{Outcome: protocol.StatusCommitted}
-		if s.Global.Labels = s.Global.Labels.With(storage.LabelKey, fmt.Sprint("order-", i)); i%100 == 0 {
+		s.Global.Labels = s.Global.Labels.With(storage.LabelKey, fmt.Sprint("order-", i))
+		if i%100 == 0 {
 			end.Outcome, s.Global.Labels = protocol.StatusRollbacked, s.Global.Labels.With(storage.LabelCause, "Sold out")
 		}
 		b.Finished(&s, &storage.Batch{XID: fmt.Sprint("tc:1:", 1_000_000+i), At: at + int64(i/3), Finish: &end})
@@ -93,7 +94,10 @@ func (b *bench) all(f operator.HistoryFilter) (all operator.History) {
 	for f.Limit = operator.MaxPage; ; {
 		page, err := b.Search(b.t.Context(), f)
 		require.NoError(b.t, err)
-		if all.Items, all.Coverage, f.Cursor = append(all.Items, page.Items...), page.Coverage, page.Next; page.Next == "" {
+		all.Items = append(all.Items, page.Items...)
+		all.Coverage = page.Coverage
+		f.Cursor = page.Next
+		if page.Next == "" {
 			return all
 		}
 	}
@@ -108,7 +112,8 @@ func (b *bench) gaps() []operator.Gap {
 }
 
 func TestEveryConditionSelects(t *testing.T) {
-	b, at := newBench(t), ago(time.Hour)
+	b := newBench(t)
+	at := ago(time.Hour)
 	b.finish(0, 3000, at)
 	b.finish(1000, 2000, at) // as after a lost answer of the database
 	for i, f := range b.all(operator.HistoryFilter{}).Items {
@@ -139,7 +144,8 @@ func TestASearchByKeyReadsFewBlocks(t *testing.T) {
 }
 
 func TestAQuietServerMergesItsBlocks(t *testing.T) {
-	b, at := newBench(t), ago(time.Hour)
+	b := newBench(t)
+	at := ago(time.Hour)
 	for i := range maxParts + 10 {
 		b.finish(i, i+1, at)
 		b.flush(i == maxParts+9)
@@ -162,7 +168,8 @@ func TestFailuresOutliveSuccessesByAge(t *testing.T) {
 }
 
 func TestSizeAndSpaceBoundIt(t *testing.T) {
-	b, at := newBench(t), ago(time.Hour)
+	b := newBench(t)
+	at := ago(time.Hour)
 	b.cfg.MaxBytes = 2 * minBytes
 	b.finish(0, 80_000, at)
 	b.flush(false)
@@ -185,8 +192,10 @@ func TestSizeAndSpaceBoundIt(t *testing.T) {
 }
 
 func TestWhatCannotBeWrittenIsAGap(t *testing.T) {
-	b, at := newBench(t), ago(time.Hour)
-	b.maxQueue, b.faults.put = 20_000, errors.New("no such table")
+	b := newBench(t)
+	at := ago(time.Hour)
+	b.maxQueue = 20_000
+	b.faults.put = errors.New("no such table")
 	b.turn <- struct{}{} // the archive hangs
 	b.finish(0, 1000, at)
 	<-b.turn
@@ -203,7 +212,8 @@ func TestWhatCannotBeWrittenIsAGap(t *testing.T) {
 }
 
 func TestALogIsRecordedOnceAndASnapshotLeavesAGap(t *testing.T) {
-	b, at := newBench(t), ago(time.Hour)
+	b := newBench(t)
+	at := ago(time.Hour)
 	b.finish(0, 1, at)
 	b.Applied(5)
 	b.flush(false)
@@ -255,7 +265,9 @@ func TestDamageIsReported(t *testing.T) {
 }
 
 func TestNodesFillEachOthersGaps(t *testing.T) {
-	a, b, at := newBench(t), newBench(t), ago(time.Hour)
+	a := newBench(t)
+	b := newBench(t)
+	at := ago(time.Hour)
 	a.finish(0, 20, at)
 	a.Restored(7)
 	b.finish(10, 40, at)
@@ -267,7 +279,8 @@ func TestNodesFillEachOthersGaps(t *testing.T) {
 		page := Merge([]operator.History{one, two}, &f)
 		require.NotEmpty(t, Merge([]operator.History{one}, &f).Coverage.Gaps)
 		require.Empty(t, page.Coverage.Gaps)
-		items, f.Cursor = append(items, page.Items...), page.Next
+		items = append(items, page.Items...)
+		f.Cursor = page.Next
 	}
 	require.Len(t, items, 40)
 }
@@ -281,10 +294,14 @@ func (b *bench) finishSaga(id int, at int64, outcome protocol.GlobalStatus, caus
 
 func TestASearchByKeyListsAbandonedStartsLast(t *testing.T) {
 	const sagas = 12
-	a, b, at := newBench(t), newBench(t), ago(2*day)
+	a := newBench(t)
+	b := newBench(t)
+	at := ago(2 * day)
 	var started, abandoned, byTime []string
 	for i := range sagas {
-		xid, outcome, cause := fmt.Sprint("tc:1:", i), protocol.StatusRollbacked, "the saga did not start"
+		xid := fmt.Sprint("tc:1:", i)
+		outcome := protocol.StatusRollbacked
+		cause := "the saga did not start"
 		switch i {
 		case 0, 7:
 			outcome = protocol.StatusCommitted
@@ -355,7 +372,8 @@ func TestMutatedRecordsDoNotPanic(t *testing.T) {
 }
 
 func TestRecordingSearchingAndClosingAtOnce(t *testing.T) {
-	b, at := newBench(t), ago(time.Hour)
+	b := newBench(t)
+	at := ago(time.Hour)
 	b.Open()
 	var all sync.WaitGroup
 	for part := range 4 {
@@ -371,7 +389,8 @@ func TestRecordingSearchingAndClosingAtOnce(t *testing.T) {
 }
 
 func TestALostAnswerOfTheStoreIsAGap(t *testing.T) {
-	b, at := newBench(t), ago(time.Hour)
+	b := newBench(t)
+	at := ago(time.Hour)
 	b.InDoubt(&storage.Batch{At: at})
 	require.Equal(t, []operator.Gap{gap(at, at, operator.GapUnwritten)}, b.gaps())
 }

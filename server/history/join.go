@@ -42,7 +42,8 @@ func (s *search) addTimelines(ctx context.Context, h *History) {
 // join collects the timeline entries of items, keyed by XID. It decodes the fragments in attached, and adds the loose
 // fragments from the archive. complete reports whether all loose fragments of a transaction were read.
 func (h *History) join(ctx context.Context, items []operator.Finished, attached map[string]string) (_ map[string][]entry, complete func(xid string) bool) {
-	entries, sizes := map[string][]entry{}, map[string]int{}
+	entries := map[string][]entry{}
+	sizes := map[string]int{}
 	for i := range items {
 		xid := items[i].XID
 		entries[xid] = appendEntries(nil, attached[xid])
@@ -50,7 +51,8 @@ func (h *History) join(ctx context.Context, items []operator.Finished, attached 
 	readAll := h.eachLoose(ctx, items, func(r *record) {
 		if known, wanted := entries[r.xid]; wanted {
 			xid := strings.Clone(r.xid) // Without a copy, the map keys would keep the whole block in memory.
-			if sizes[xid] += len(r.name); sizes[xid] <= maxJoined {
+			sizes[xid] += len(r.name)
+			if sizes[xid] <= maxJoined {
 				entries[xid] = appendEntries(known, r.name)
 			}
 		}

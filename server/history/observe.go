@@ -27,7 +27,8 @@ var spareTraces = sync.Pool{New: func() any { return new(trace) }}
 // continues an earlier trace, so the transaction has taken long or was interrupted.
 func newTrace(before *storage.State, b *storage.Batch) *trace {
 	t := spareTraces.Get().(*trace)
-	t.since, t.notable = b.At, before.Global.Status != protocol.StatusBegin
+	t.since = b.At
+	t.notable = before.Global.Status != protocol.StatusBegin
 	return t
 }
 

@@ -36,7 +36,8 @@ func (w *writer) enforceBounds(ctx context.Context) error {
 		if err := w.prune(ctx, spare); err != nil {
 			return err
 		}
-		w.usedAtPrune, w.prunedAt = w.used, time.Now()
+		w.usedAtPrune = w.used
+		w.prunedAt = time.Now()
 	}
 	if w.used+spare < minBytes {
 		return errNoSpace
@@ -95,7 +96,8 @@ func (w *writer) inventory(ctx context.Context) (blocks [classes][]archive.Block
 			return blocks, sizes, err
 		}
 		for _, b := range list {
-			if r.Before = b.ID; b.ID >= firstBlockID {
+			r.Before = b.ID
+			if b.ID >= firstBlockID {
 				class := min(max(b.Class, committed), failed)
 				blocks[class], sizes[class] = append(blocks[class], b), sizes[class]+b.Bytes
 			}

@@ -104,13 +104,15 @@ func (in *reader) more() bool { return in.valid && in.at < len(in.raw) }
 
 func (in *reader) number() int64 {
 	n, size := binary.Varint(in.raw[in.at:])
-	in.at, in.valid = in.at+max(size, 0), in.valid && size > 0
+	in.at = in.at + max(size, 0)
+	in.valid = in.valid && size > 0
 	return n
 }
 
 func (in *reader) text() string {
 	n := in.number()
-	if in.valid = in.valid && n >= 0 && n <= int64(len(in.raw)-in.at); !in.valid {
+	in.valid = in.valid && n >= 0 && n <= int64(len(in.raw)-in.at)
+	if !in.valid {
 		return ""
 	}
 	in.at += int(n)
@@ -126,7 +128,8 @@ func eachRecord(raw []byte, f func(*record)) (valid bool) {
 		duration := in.number()
 		r.ended, r.timeout, r.outcome = in.number(), in.number(), protocol.GlobalStatus(in.number())
 		r.application, r.group, r.name, r.participants, r.xid = in.text(), in.text(), in.text(), in.text(), in.text()
-		if r.began, r.labels = r.ended-duration, storage.Labels(in.text()); in.valid {
+		r.began, r.labels = r.ended-duration, storage.Labels(in.text())
+		if in.valid {
 			f(&r)
 		}
 	}

@@ -57,7 +57,8 @@ func TestMessagesThatDifferInIDsAreOneCause(t *testing.T) {
 }
 
 func TestRollbacksAreCountedOnceAndFoundByCause(t *testing.T) {
-	b, at := newBench(t), ago(30*time.Minute)
+	b := newBench(t)
+	at := ago(30 * time.Minute)
 	b.rollBack(99, ago(61*time.Minute), "old", "card 99 was declined")
 	b.finish(1, 99, at)
 	for range 2 { // as after a replay of the log
@@ -84,7 +85,8 @@ func TestRollbacksAreCountedOnceAndFoundByCause(t *testing.T) {
 }
 
 func TestASummaryOfRollbacksIsBounded(t *testing.T) {
-	b, at := newBench(t), ago(time.Minute)
+	b := newBench(t)
+	at := ago(time.Minute)
 	b.finish(1, 99, at)
 	require.True(t, b.lastHour(-1).Partial, "its time is over")
 

@@ -90,7 +90,8 @@ func (a *assembly) timeline() *operator.Timeline {
 	// A saga's count of rounds includes its engine's own reports, so it cannot be compared with the failures.
 	a.MoreAttempts = a.rounds >= maxRounds || !a.Saga && a.rounds > a.failures
 	events, omitted := shorten(a.Events)
-	a.Events, a.Omitted = events, a.Omitted+omitted
+	a.Events = events
+	a.Omitted = a.Omitted + omitted
 	markLostBranches(&a.Timeline)
 	return &a.Timeline
 }
@@ -143,14 +144,17 @@ func (a *assembly) add(e entry) {
 // addResult adds the result of one attempt on a branch. A failure that repeats the branch's previous event is folded
 // into that event.
 func (a *assembly) addResult(p *progress, e entry) {
-	event, resolved := p.event(e), p.resolved
-	if p.resolved = false; p.last != e.kind && p.last != failureOf[e.kind] {
+	event := p.event(e)
+	resolved := p.resolved
+	p.resolved = false
+	if p.last != e.kind && p.last != failureOf[e.kind] {
 		p.failures = 0
 	}
 	switch {
 	case isFailure(e.kind):
 		a.failures++
-		if p.failures++; p.last == e.kind && a.Events[p.place].Detail == e.detail {
+		p.failures++
+		if p.last == e.kind && a.Events[p.place].Detail == e.detail {
 			a.Events[p.place].Attempts++
 			a.Events[p.place].Until = event.At
 			return
@@ -162,7 +166,8 @@ func (a *assembly) addResult(p *progress, e entry) {
 		event.Kind = operator.EventUnknown
 	case e.kind == operator.EventCommitted && e.status == protocol.BranchPhaseOneFailed:
 		// After a failed phase one, an AT commit only deletes the undo record, if there is one.
-		event.Kind, event.Detail = operator.EventUnknown, "its service reported that the local commit failed"
+		event.Kind = operator.EventUnknown
+		event.Detail = "its service reported that the local commit failed"
 	case failureOf[e.kind] != "" && e.at > 0:
 		event.Attempts = p.failures + 1
 	}
@@ -174,7 +179,8 @@ func (a *assembly) addResult(p *progress, e entry) {
 // status.
 func (a *assembly) addLostEnd(p *progress) {
 	e := p.first
-	e.at, e.detail = 0, ""
+	e.at = 0
+	e.detail = ""
 	switch reported := stepEvents[e.status]; {
 	case e.kind == operator.EventStarted && reported != "" && reported != p.last:
 		e.kind = reported
@@ -252,7 +258,8 @@ func markLostBranches(t *operator.Timeline) {
 	for _, h := range t.Hazards {
 		for i := range t.Events {
 			if e := &t.Events[i]; e.Kind == operator.EventCommitted && txn.ReportsLoss(h.Cause, e.Branch) {
-				e.Kind, e.Attempts = operator.EventUnknown, 0
+				e.Kind = operator.EventUnknown
+				e.Attempts = 0
 			}
 		}
 	}
@@ -268,7 +275,8 @@ func combine(a, b *operator.Timeline) *operator.Timeline {
 		return a
 	}
 	both := *a
-	both.Hazards, both.MoreHazards = slices.Clone(a.Hazards), a.MoreHazards || b.MoreHazards
+	both.Hazards = slices.Clone(a.Hazards)
+	both.MoreHazards = a.MoreHazards || b.MoreHazards
 	for _, h := range b.Hazards {
 		addHazard(&both, h)
 	}

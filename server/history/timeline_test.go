@@ -34,7 +34,8 @@ func (o *order) open(id int64, name string, modes ...protocol.BranchType) *order
 	for i, mode := range modes {
 		r := &txn.Register{ID: int64(i + 1), Type: mode, ResourceID: fmt.Sprint("r", i+1), ClientID: "pay:1.2.3.4:5", ApplicationData: `{"a":"secret"}`}
 		if mode == protocol.TypeAT {
-			r.ResourceID, r.LockKey = secretDatabase, "stock:1,secret;orders:2;stock:3"
+			r.ResourceID = secretDatabase
+			r.LockKey = "stock:1,secret;orders:2;stock:3"
 		}
 		o.do(r)
 	}
@@ -96,7 +97,8 @@ func story(t *operator.Timeline) string {
 }
 
 func TestTimelineOfARollback(t *testing.T) {
-	b, at := newBench(t), ago(time.Minute)
+	b := newBench(t)
+	at := ago(time.Minute)
 	var o *order
 	for range 2 { // as when a log is replayed
 		o = &order{bench: b, now: at}
@@ -229,7 +231,8 @@ func TestTimelinesAreBounded(t *testing.T) {
 }
 
 func TestOnlyCleanCommitsLoseTheirTimelineUnderLoad(t *testing.T) {
-	b, at := newBench(t), ago(time.Minute)/1000*1000
+	b := newBench(t)
+	at := ago(time.Minute) / 1000 * 1000
 	var all []*order
 	commit := func() *order {
 		o := &order{bench: b, now: at}
@@ -239,7 +242,8 @@ func TestOnlyCleanCommitsLoseTheirTimelineUnderLoad(t *testing.T) {
 	for range cleanPerSecond + 1 {
 		commit().do(confirmed(2))
 	}
-	retried, warned := commit().do(unanswered(2, false), confirmed(2)), commit()
+	retried := commit().do(unanswered(2, false), confirmed(2))
+	warned := commit()
 	b.Hazard("shop", ext.Hazard{Kind: ext.HazardOrphan, XID: warned.state.XID})
 	warned.do(confirmed(2))
 	rolledBack := (&order{bench: b, now: at}).open(1000, "buy", protocol.TypeAT).do(txn.Rollback{}, undone(1))
@@ -273,7 +277,8 @@ func BenchmarkRecording(b *testing.B) {
 			for b.Loop() {
 				h.Progressed(&open, &decision)
 				if h.Finished(&decided, &end); h.queued > 1<<20 {
-					h.queue, h.queued = [loose + 1][]*chunk{}, 0
+					h.queue = [loose + 1][]*chunk{}
+					h.queued = 0
 				}
 			}
 		})

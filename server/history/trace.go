@@ -68,7 +68,8 @@ func isNotable(before *storage.State, b *storage.Batch) bool {
 
 // observe adds the events of b to the trace.
 func (t *trace) observe(before *storage.State, b *storage.Batch) {
-	after, known := withRemoved(before, b), len(t.marks)
+	after := withRemoved(before, b)
+	known := len(t.marks)
 	t.labels = after.Global.Labels
 	now := mark{at: b.At, revision: int64(b.Revision), rounds: int64(txn.Attempts(&after))}
 	if now.rounds >= maxRounds && txn.Attempts(before) < maxRounds {
@@ -109,7 +110,8 @@ func (t *trace) add(m mark, kind operator.EventKind, branch *storage.Branch) {
 	if branch != nil && txn.IsClaim(branch) {
 		return
 	}
-	m.kind, m.branch = kind, branch
+	m.kind = kind
+	m.branch = branch
 	t.marks = append(t.marks, m)
 }
 
@@ -141,9 +143,13 @@ func (t *trace) observeBranches(before, after *storage.State, b *storage.Batch, 
 	if b.Finish != nil {
 		commits = b.Finish.Outcome == protocol.StatusCommitted
 	}
-	decision, success, failure := operator.EventCommitDecided, operator.EventCommitted, operator.EventCommitFailed
+	decision := operator.EventCommitDecided
+	success := operator.EventCommitted
+	failure := operator.EventCommitFailed
 	if !commits {
-		decision, success, failure = operator.EventRollbackDecided, operator.EventRolledBack, operator.EventRollbackFailed
+		decision = operator.EventRollbackDecided
+		success = operator.EventRolledBack
+		failure = operator.EventRollbackFailed
 	}
 	if before.Global.Status == protocol.StatusBegin {
 		t.addRegistrations(after)
@@ -179,7 +185,8 @@ var stepEvents = map[protocol.BranchStatus]operator.EventKind{
 
 func (t *trace) observeSaga(before, after *storage.State, b *storage.Batch, now mark) {
 	for _, c := range b.Change {
-		step, kind := before.Branch(c.ID), stepEvents[c.Status]
+		step := before.Branch(c.ID)
+		kind := stepEvents[c.Status]
 		if step != nil && kind != "" && (step.Status != c.Status || isFailure(kind) && now.rounds < maxRounds) {
 			t.add(now, kind, step)
 		}
@@ -199,7 +206,8 @@ func (t *trace) addFailures(before, after *storage.State, now mark, kind operato
 	if after.Global.Evidence == before.Global.Evidence && (!repeated || txn.IsSaga(after)) {
 		return
 	}
-	earlier, problems := txn.Problems(before), txn.Problems(after)
+	earlier := txn.Problems(before)
+	problems := txn.Problems(after)
 	for i, p := range problems {
 		sameBranch := func(other txn.Problem) bool { return other.Branch == p.Branch }
 		isNew := p.At/1000 == now.at/1000 && !slices.ContainsFunc(problems[:i], sameBranch)
@@ -230,7 +238,8 @@ func (t *trace) encode(xid string) record { return fragment(xid, t.entries()) }
 func (t *trace) entries() []entry {
 	slices.SortStableFunc(t.marks, func(a, b mark) int { return cmp.Compare(a.at, b.at) })
 	marks, omitted := shorten(t.marks)
-	entries, compensations := make([]entry, len(marks)), map[string]string{}
+	entries := make([]entry, len(marks))
+	compensations := map[string]string{}
 	for i, m := range marks {
 		e := &entries[i]
 		*e = entry{kind: m.kind, at: m.at, revision: m.revision, count: m.rounds, detail: protocol.Truncate(m.detail, maxDetail)}
@@ -245,7 +254,9 @@ func (t *trace) entries() []entry {
 			e.service = protocol.Truncate(b.Service(), maxName)
 			continue
 		}
-		e.branch, e.mode, e.status = b.ID, b.Type, b.Status
+		e.branch = b.ID
+		e.mode = b.Type
+		e.status = b.Status
 		e.service, e.subject, e.tables = protocol.Truncate(b.Service(), maxName), b.ResourceID, tablesOf(b)
 		if b.Type != protocol.TypeSaga {
 			// A saga step's name, such as "order@1#pay", would be mistaken for an address with credentials.

@@ -79,11 +79,13 @@ func (w *writer) flush(ctx context.Context, last bool) (err error) {
 func (w *writer) drain(ctx context.Context) (err error) {
 	h := w.h
 	h.mu.Lock()
-	queue, reached := h.queue, position{max(h.seen.Index, h.resumed.Index), max(h.seen.Time, w.own.Reached.Time)}
+	queue := h.queue
+	reached := position{max(h.seen.Index, h.resumed.Index), max(h.seen.Time, w.own.Reached.Time)}
 	for _, g := range h.gaps {
 		w.own.Gaps = addGap(w.own.Gaps, g)
 	}
-	h.queue, h.gaps = [loose + 1][]*chunk{}, nil
+	h.queue = [loose + 1][]*chunk{}
+	h.gaps = nil
 	if now := time.Now().UnixMilli(); h.cfg.Nodes != nil && now-reached.Time >= heartbeat {
 		reached.Time = now
 	}
@@ -93,7 +95,8 @@ func (w *writer) drain(ctx context.Context) (err error) {
 	defer func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.queued, h.stats.Written = h.queued-bytes, h.stats.Written+count
+		h.queued = h.queued - bytes
+		h.stats.Written = h.stats.Written + count
 		for class := range queue {
 			h.queue[class] = slices.Concat(queue[class], h.queue[class])
 		}
@@ -104,7 +107,8 @@ func (w *writer) drain(ctx context.Context) (err error) {
 			if err := w.write(ctx, c); err != nil {
 				return err
 			}
-			if bytes += len(c.raw); class != loose {
+			bytes += len(c.raw)
+			if class != loose {
 				count += c.count
 			}
 		}
@@ -141,7 +145,8 @@ func (w *writer) put(ctx context.Context, c *chunk) (archive.Block, error) {
 	if err == nil {
 		w.used += b.Bytes
 	}
-	b.Filter, b.Data = nil, nil
+	b.Filter = nil
+	b.Data = nil
 	return b, err
 }
 

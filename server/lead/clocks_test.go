@@ -36,10 +36,12 @@ func (s *services) Send(_, _ string, _ txn.Reach, order protocol.Message, _ time
 	var answer protocol.Message
 	switch m := order.(type) {
 	case *protocol.BranchCommit:
-		o, what = m.BranchOrder, "commit"
+		o = m.BranchOrder
+		what = "commit"
 		answer = &protocol.BranchCommitResult{BranchOutcome: outcome(o, protocol.BranchPhaseTwoCommitted)}
 	case *protocol.BranchRollback:
-		o, what = m.BranchOrder, "rollback"
+		o = m.BranchOrder
+		what = "rollback"
 		answer = &protocol.BranchRollbackResult{BranchOutcome: outcome(o, protocol.BranchPhaseTwoRollbacked)}
 	}
 	if before := s.did[o.BranchID]; before != "" && before != what {
@@ -69,7 +71,8 @@ type apart struct {
 // lead has a node lead whose clock is off by so much.
 func (a *apart) lead(worker int, off time.Duration) {
 	a.elect("")
-	a.node.Address, a.node.WorkerID = fmt.Sprintf("10.0.0.%d:8091", worker), worker
+	a.node.Address = fmt.Sprintf("10.0.0.%d:8091", worker)
+	a.node.WorkerID = worker
 	a.node.Clock = func() time.Time { return time.Now().Add(off) }
 	a.elect("here:1")
 }
@@ -123,7 +126,9 @@ func TestTimeoutsWhereClocksDiffer(t *testing.T) {
 		t.Run(off.String(), func(t *testing.T) {
 			withClocksApart(t, func(a *apart) {
 				a.lead(1, 0)
-				short, long, committed := a.begin(30*time.Second), a.begin(90*time.Second), a.begin(time.Hour)
+				short := a.begin(30 * time.Second)
+				long := a.begin(90 * time.Second)
+				committed := a.begin(time.Hour)
 				require.Equal(t, protocol.StatusCommitted, a.commit(committed))
 				pass(10 * time.Second)
 				a.lead(2, off)
@@ -153,7 +158,8 @@ func TestPhaseTwoGoesOnWhereClocksDiffer(t *testing.T) {
 		t.Run(off.String(), func(t *testing.T) {
 			withClocksApart(t, func(a *apart) {
 				a.lead(1, off)
-				committing, open := a.begin(time.Hour), a.begin(30*time.Second)
+				committing := a.begin(time.Hour)
+				open := a.begin(30 * time.Second)
 				a.services.goAway(true)
 				a.ask(&protocol.GlobalCommit{Global: protocol.Global{XID: committing}}, nil)
 				pass(2 * time.Minute) // the time between two attempts has become long

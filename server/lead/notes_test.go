@@ -43,7 +43,8 @@ func TestNotesReachTheLeader(t *testing.T) {
 
 		older = true
 		require.ErrorContains(t, swap("one", "two"), "upgrade all nodes")
-		older, broken = false, errUnsent
+		older = false
+		broken = errUnsent
 		require.ErrorIs(t, swap("one", "two"), storage.ErrUnavailable)
 		broken = errBroke
 		require.ErrorIs(t, swap("one", "two"), storage.ErrUnknown)

@@ -56,7 +56,8 @@ func TestOperatorsReachTheLeader(t *testing.T) {
 		require.Equal(t, "unavailable", act("", operator.Rollback).Code)
 		older = true
 		require.Contains(t, act("here:1", operator.Rollback).Message, "nothing was done")
-		older, broken = false, errUnsent
+		older = false
+		broken = errUnsent
 		require.Contains(t, act("here:1", operator.Rollback).Message, "nothing was done")
 		broken = errBroke
 		require.Contains(t, act("here:1", operator.Rollback).Remedy, "may have been carried out")

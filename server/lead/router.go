@@ -314,9 +314,11 @@ func (r *Router) wait(q *request, why error) {
 
 // giveUp fails q with an error that says whether it may have been carried out.
 func (r *Router) giveUp(q *request) {
-	why, answer := "nothing was done; ask again, or another node", coordinator.Elsewhere
+	why := "nothing was done; ask again, or another node"
+	answer := coordinator.Elsewhere
 	if q.doubtful {
-		why, answer = "this may have been carried out, and the answer was lost; ask again", coordinator.Failed
+		why = "this may have been carried out, and the answer was lost; ask again"
+		answer = coordinator.Failed
 	}
 	r.finish(q, answer(q.m, fmt.Sprintf("%s: %v", why, q.why)), q.unknownOutcomeHead())
 }
@@ -399,7 +401,8 @@ func (r *Router) lead(ctx context.Context) {
 		r.local.Store(nil)
 		c.Close()
 		r.mu.Lock()
-		r.past, r.counted = c.Stats().Over().Plus(r.past), nil
+		r.past = c.Stats().Over().Plus(r.past)
+		r.counted = nil
 		r.mu.Unlock()
 	}
 }
@@ -408,7 +411,8 @@ func (r *Router) lead(ctx context.Context) {
 // errors disappear once the change of leader is complete, so it logs only an error that lasts for logAfter, and only
 // once.
 func (r *Router) take(ctx context.Context, t Term) *coordinator.Coordinator {
-	began, told := time.Now(), false
+	began := time.Now()
+	told := false
 	for {
 		c, err := r.cfg.Coordinator(ctx, t)
 		if err == nil {

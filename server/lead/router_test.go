@@ -91,7 +91,8 @@ func (w *world) Leader() (string, <-chan struct{}) {
 func (w *world) Lead(ctx context.Context) (Term, error) {
 	for {
 		w.mu.Lock()
-		t, changed := w.term, w.changed
+		t := w.term
+		changed := w.changed
 		w.mu.Unlock()
 		if t != nil {
 			return t, nil
@@ -184,7 +185,8 @@ func (w *world) ask(m protocol.Message, head map[string]string) *asked {
 func (a *asked) take(m protocol.Message, head map[string]string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.answers, a.head = append(a.answers, m), head
+	a.answers = append(a.answers, m)
+	a.head = head
 }
 
 func (a *asked) count() int {
@@ -410,7 +412,8 @@ func TestWhatTheLogHearsOfANewLeader(t *testing.T) {
 		inWorld(t, func(w *world) {
 			var log bytes.Buffer
 			w.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
-			began, make := time.Now(), w.cfg.Coordinator
+			began := time.Now()
+			make := w.cfg.Coordinator
 			w.cfg.Coordinator = func(ctx context.Context, t Term) (*coordinator.Coordinator, error) {
 				if time.Since(began) < lasts {
 					return nil, storage.ErrUnavailable
@@ -635,7 +638,8 @@ func TestDrainingWaitsForADecision(t *testing.T) {
 		w.still = true
 		w.elect("far:1")
 		slow := w.ask(&protocol.GlobalRollback{}, nil)
-		w.still, w.far = false, func(protocol.Message) (protocol.Message, map[string]string, error) {
+		w.still = false
+		w.far = func(protocol.Message) (protocol.Message, map[string]string, error) {
 			return &protocol.GlobalStatusResult{TxResult: protocol.OK(), Status: protocol.StatusBegin}, nil, nil
 		}
 		drained := make(chan error, 1)
@@ -652,7 +656,8 @@ func TestAStoppingNodePassesTheVerdictOn(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.still = true
 		w.elect("far:1")
-		slow, verdict := &asked{}, ext.Verdict{Compared: true, Mismatch: "branch 7", Kind: ext.HazardOrphan}
+		slow := &asked{}
+		verdict := ext.Verdict{Compared: true, Mismatch: "branch 7", Kind: ext.HazardOrphan}
 		w.Handle(coordinator.Caller{Qiao: true}, &protocol.GlobalCommit{}, ext.Commit{Receipt: &ext.Receipt{}, Checked: true}.Head(), slow.take)
 		w.still, w.far = false, func(m protocol.Message) (protocol.Message, map[string]string, error) {
 			if _, asks := m.(*protocol.GlobalStatusRequest); asks {
@@ -684,7 +689,8 @@ func TestALeaderThatStandsStillIsNotWaitedFor(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.still = true
 		w.elect("far:1")
-		commit, register := w.ask(&protocol.GlobalCommit{}, nil), w.ask(&protocol.BranchRegister{}, nil)
+		commit := w.ask(&protocol.GlobalCommit{}, nil)
+		register := w.ask(&protocol.BranchRegister{}, nil)
 		w.elect("")
 		time.Sleep(2 * time.Second)
 		require.Zero(t, commit.count(), "nobody else may have it yet")

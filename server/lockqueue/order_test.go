@@ -147,8 +147,11 @@ func (m *model) holders() (all []string) {
 
 // A transaction that was told that its row is free asks for the lock at once, whoever came meanwhile.
 func TestTheOneCalledIsNotBehindItself(t *testing.T) {
-	q, rows := lines{New()}, []storage.RowKey{"row"}
-	question, other, registration := &Waiter{XID: "b", Rows: rows}, &Waiter{XID: "c", Rows: rows}, &Waiter{XID: "b", Rows: rows}
+	q := lines{New()}
+	rows := []storage.RowKey{"row"}
+	question := &Waiter{XID: "b", Rows: rows}
+	other := &Waiter{XID: "c", Rows: rows}
+	registration := &Waiter{XID: "b", Rows: rows}
 	require.Equal(t, []*Waiter{question}, q.Add(question))
 	require.Empty(t, q.Refused(question, "a"))
 	require.Equal(t, []*Waiter{question}, q.Released("a"))
@@ -165,8 +168,10 @@ func TestTheOneCalledIsNotBehindItself(t *testing.T) {
 
 // Two requests read the store at the same time, and both find the row free.
 func TestAnOvertakenRequestIsTriedAgain(t *testing.T) {
-	q, rows := lines{New()}, []storage.RowKey{"row"}
-	first, late := &Waiter{XID: "a", Rows: rows, AnswerBy: 9}, &Waiter{XID: "b", Rows: rows, AnswerBy: 1}
+	q := lines{New()}
+	rows := []storage.RowKey{"row"}
+	first := &Waiter{XID: "a", Rows: rows, AnswerBy: 9}
+	late := &Waiter{XID: "b", Rows: rows, AnswerBy: 1}
 	q.Add(first)
 	q.Add(late)
 	require.Equal(t, []*Waiter{late}, q.Expire(1))
@@ -197,7 +202,8 @@ func TestAReleaseCostsTheSameHoweverManyAreTried(t *testing.T) {
 }
 
 func TestAnAdoptedRequestMayHaveMissedARelease(t *testing.T) {
-	q, w := lines{New()}, &Waiter{XID: "b", Rows: []storage.RowKey{"row"}, AnswerBy: 1}
+	q := lines{New()}
+	w := &Waiter{XID: "b", Rows: []storage.RowKey{"row"}, AnswerBy: 1}
 	q.Step(Adopt{Waiter: w})
 	require.Equal(t, []*Waiter{w}, q.Refused(w, "a"))
 	require.Empty(t, q.Refused(w, "a"))
@@ -218,7 +224,8 @@ func TestATransactionThatIsWaitedForPassesTheQueue(t *testing.T) {
 
 // The head of a line that is being tried again waits for nobody, so no cycle leads through the one that it waited for.
 func TestAReleasedGrantClosesNoCycle(t *testing.T) {
-	q, row := New(), storage.NewRowKey("db", "t", "1")
+	q := New()
+	row := storage.NewRowKey("db", "t", "1")
 	reservation := func(xid string, answerBy int64) *Waiter {
 		return &Waiter{Kind: Reservation, XID: xid, Holder: xid, Rows: []storage.RowKey{row}, AnswerBy: answerBy}
 	}

@@ -83,7 +83,8 @@ type Times struct {
 // snapshots of a histogram. The estimate is accurate to a factor of two. ok is false if nothing was counted between the
 // snapshots.
 func Quantile(before, now []Times, q float64) (below time.Duration, ok bool) {
-	counts, total := make([]uint64, len(now)), uint64(0)
+	counts := make([]uint64, len(now))
+	total := uint64(0)
 	for i := range now {
 		counts[i] = now[i].Count
 		if i < len(before) {
@@ -93,7 +94,8 @@ func Quantile(before, now []Times, q float64) (below time.Duration, ok bool) {
 	}
 	sum := uint64(0)
 	for i, n := range counts {
-		if sum += n; total > 0 && float64(sum) >= q*float64(total) {
+		sum += n
+		if total > 0 && float64(sum) >= q*float64(total) {
 			if now[i].Micros == 0 && i > 0 {
 				i-- // The last bucket has no upper bound, so return its lower bound.
 			}

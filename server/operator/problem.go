@@ -56,7 +56,8 @@ type Problems struct {
 // GroupByProblem groups stuck transactions by their Problem, the largest group first. Each transaction without a
 // Problem forms a separate group.
 func GroupByProblem(stuck []Transaction) []ProblemGroup {
-	groups, places := []ProblemGroup{}, map[Problem]int{}
+	groups := []ProblemGroup{}
+	places := map[Problem]int{}
 	for _, t := range stuck {
 		p := t.Problem
 		p.EnlistedBy = ""
@@ -65,7 +66,8 @@ func GroupByProblem(stuck []Transaction) []ProblemGroup {
 			i, places[p] = len(groups), len(groups)
 			groups = append(groups, ProblemGroup{Problem: p, Example: t})
 		}
-		if groups[i].Count++; t.Began.Before(groups[i].Example.Began) {
+		groups[i].Count++
+		if t.Began.Before(groups[i].Example.Began) {
 			groups[i].Example = t
 		}
 	}

@@ -15,7 +15,8 @@ const narrowestName = 64
 // It also matches if it is the full form of a name that an SQL store has truncated. Long names are common, because Java
 // clients name transactions by their method signatures.
 func MatchesName(name, search string) bool {
-	name, search = strings.ToLower(name), strings.ToLower(search)
+	name = strings.ToLower(name)
+	search = strings.ToLower(search)
 	return strings.Contains(name, search) || strings.HasPrefix(search, name) && utf8.RuneCountInString(name) >= narrowestName
 }
 

@@ -73,7 +73,8 @@ func (r *Registry) send(s *request, ended []*Channel) {
 			r.failed.record(c, s.resourceID, branch, sent, answer)
 		}
 		if err == nil {
-			if err = checkAnswer(s.order, answer); err != nil {
+			err = checkAnswer(s.order, answer)
+			if err != nil {
 				r.logger.Warn("a resource manager gave an invalid answer", "client", c.Identity().ClientID,
 					"resource", protocol.HideCredentials(s.resourceID), "order", fmt.Sprintf("%T", s.order), "error", err)
 			}
@@ -154,7 +155,8 @@ func (r *Registry) nearest(resource string, wanted hostKey, hostFits func(hostKe
 		}
 		for c := range h.latest() {
 			if rank := rankOf(key, wanted, c.serves(resource)); rank < limit && fits(c) {
-				best, limit = c, rank
+				best = c
+				limit = rank
 			}
 		}
 	}

@@ -103,7 +103,8 @@ func (f *failures) record(c *Channel, resource string, o *protocol.BranchOrder, 
 	if !failed && !f.any.Load() && !c.failing.Load() {
 		return
 	}
-	now, key := time.Now(), branchKey{o.XID, o.BranchID}
+	now := time.Now()
+	key := branchKey{o.XID, o.BranchID}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.sweep(now)
@@ -172,7 +173,8 @@ func (r *Registry) avoidFailing(first *Channel, s *request, o *protocol.BranchOr
 	defer r.mu.RUnlock()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	now, resource := time.Now(), s.resourceID
+	now := time.Now()
+	resource := s.resourceID
 	b := f.branches[branchKey{o.XID, o.BranchID}]
 	if b == nil {
 		b = new(failedBranch)

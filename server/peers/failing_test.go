@@ -111,7 +111,8 @@ func TestEveryReplicaIsTriedInTurn(t *testing.T) {
 }
 
 func TestAffinityIsKeptWhereItMatters(t *testing.T) {
-	xa, local := newReplicas(t, protocol.TypeXA, true), newReplicas(t, protocol.TypeAT, true)
+	xa := newReplicas(t, protocol.TypeXA, true)
+	local := newReplicas(t, protocol.TypeAT, true)
 	local.resource = localDatabase
 	for _, r := range []*replicas{xa, local} {
 		r.add("q", "", "app", "10.0.0.2:1001")

@@ -40,7 +40,8 @@ func (r *Registry) Inquire(q ext.Inquiry, clientID string) ext.Report {
 		all.Error, all.Awaits = cmp.Or(all.Error, one.Error), cmp.Or(all.Awaits, one.Awaits)
 		all.Advances = all.Advances || one.Advances
 		all.Failed = all.Failed && one.Failed
-		all.NoForward, all.NoUndo = all.NoForward && one.NoForward, all.NoUndo && one.NoUndo
+		all.NoForward = all.NoForward && one.NoForward
+		all.NoUndo = all.NoUndo && one.NoUndo
 	}
 	return all
 }

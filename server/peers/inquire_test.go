@@ -12,7 +12,8 @@ import (
 )
 
 func TestEveryProcessHasToAnswerAnInquiry(t *testing.T) {
-	w, asked := newWorld(), 0
+	w := newWorld()
+	asked := 0
 	connect := func(address string, qiao bool, report *ext.Report) *Channel {
 		c := w.Open(&fakeConn{answer: func(m protocol.Message) (protocol.Message, error) {
 			if report == nil {

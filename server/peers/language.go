@@ -58,7 +58,8 @@ func (r *Registry) ClientKindOf(application string) (kind ext.ClientKind) {
 		switch {
 		case c.Identity().ApplicationID != application:
 		case first:
-			kind, first = c.clientKind(), false
+			kind = c.clientKind()
+			first = false
 		default:
 			kind = kind.With(c.clientKind())
 		}

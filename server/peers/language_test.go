@@ -53,7 +53,8 @@ func TestWhoUndoesABranchOfGo(t *testing.T) {
 			w.undoer(t, c.node, c.application, c.can, protocol.BranchPhaseTwoRollbackFailedUnretryable)
 			result, err := w.undo(txn.GoFirst)
 			require.NoError(t, err)
-			if _, err = w.undo(txn.GoOnly); c.isGo {
+			_, err = w.undo(txn.GoOnly)
+			if c.isGo {
 				require.NoError(t, err)
 				require.Equal(t, protocol.BranchPhaseTwoRollbackFailedUnretryable, result.Status)
 				return

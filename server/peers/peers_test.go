@@ -200,7 +200,8 @@ func TestReconnectFromTheSamePort(t *testing.T) {
 // other gets the orders.
 func TestTwoClientsBehindOneConnection(t *testing.T) {
 	w := newWorld()
-	first, second := w.rm(t, "app", "10.0.0.1:1001", "db"), w.rm(t, "app", "10.0.0.1:1001", "db")
+	first := w.rm(t, "app", "10.0.0.1:1001", "db")
+	second := w.rm(t, "app", "10.0.0.1:1001", "db")
 	second.Close()
 	require.Same(t, first, w.choose("db", "app:10.0.0.1:1001", txn.SameApplication))
 	require.Same(t, first, w.choose("db", "app:10.0.0.2:1", txn.SameApplication))
@@ -271,8 +272,12 @@ var order = &protocol.BranchCommit{BranchOrder: protocol.BranchOrder{XID: "h:1:2
 
 func TestSend(t *testing.T) {
 	good := protocol.BranchOutcome{TxResult: protocol.OK(), XID: "h:1:2", BranchID: 3, Status: protocol.BranchPhaseTwoCommitted}
-	otherBranch, otherXID, noStatus := good, good, good
-	otherBranch.BranchID, otherXID.XID, noStatus.Status = 4, "h:1:9", 99
+	otherBranch := good
+	otherXID := good
+	noStatus := good
+	otherBranch.BranchID = 4
+	otherXID.XID = "h:1:9"
+	noStatus.Status = 99
 	for _, test := range []struct {
 		name   string
 		answer protocol.Message
@@ -422,7 +427,8 @@ func TestAnyHistory(t *testing.T) {
 		var open []registered
 		name := func(kind string, n int) string { return fmt.Sprint(kind, rapid.IntRange(1, n).Draw(t, kind)) }
 		for port := range rapid.IntRange(1, 40).Draw(t, "steps") {
-			step, resource := rapid.IntRange(0, 4).Draw(t, "step"), name("db", 3)
+			step := rapid.IntRange(0, 4).Draw(t, "step")
+			resource := name("db", 3)
 			if step <= 1 || len(open) == 0 {
 				address := fmt.Sprintf("10.0.0.%d:%d", rapid.IntRange(1, 2).Draw(t, "ip"), port+1)
 				open = append(open, registered{w.rm(t, name("app", 2), address, resource), map[string]bool{resource: true}})

@@ -52,7 +52,8 @@ func (c *Channel) provable(of protocol.BranchType, resource string) bool {
 // the channel's own ID. If its application cannot be serving the action, and exactly one other application serves it,
 // Provider returns a client of that application.
 func (c *Channel) Provider(action string) (clientID string) {
-	own, r := c.identity.Load(), c.registry
+	own := c.identity.Load()
+	r := c.registry
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	if len(r.unnamed[own.ApplicationID]) > 0 {
@@ -114,7 +115,8 @@ func (r *Registry) unnamedOf(wanted hostKey, fits func(*Channel) bool) *Channel 
 	bestRank := rankNone
 	for c := range r.unnamed[wanted.application] {
 		if rank := rankOf(c.hostKey, wanted, true); rank < bestRank && fits(c) {
-			best, bestRank = c, rank
+			best = c
+			bestRank = rank
 		}
 	}
 	return best

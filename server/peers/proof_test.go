@@ -12,7 +12,8 @@ import (
 func TestWhoNamesNoResourcesIsAskedLast(t *testing.T) {
 	w := newWorld()
 	who := &protocol.Identity{Version: "1.1.0", ApplicationID: "app"}
-	near, far := w.open("10.0.0.1:2"), w.open("10.0.0.2:2")
+	near := w.open("10.0.0.1:2")
+	far := w.open("10.0.0.2:2")
 	for _, c := range []*Channel{far, near} {
 		require.NoError(t, c.RegisterUnnamed(who))
 		require.NoError(t, c.RegisterUnnamed(who))
@@ -46,7 +47,8 @@ func TestNothingIsProvedOfWhoWithdrawsResources(t *testing.T) {
 // Java's consumers of a TCC service register its branches up to 2.0, and could not confirm them: only the provider has the action.
 func TestABranchProvesNothingOfWhoNamesItsResources(t *testing.T) {
 	w := newWorld()
-	consumer, provider := w.rm(t, "shop", "10.0.0.1:1", "db"), w.rm(t, "shop", "10.0.0.2:1", "db,reserve")
+	consumer := w.rm(t, "shop", "10.0.0.1:1", "db")
+	provider := w.rm(t, "shop", "10.0.0.2:1", "db,reserve")
 	require.False(t, consumer.Prove(protocol.TypeTCC, "reserve"))
 	require.Same(t, provider, w.choose("reserve", consumer.Identity().ClientID, txn.SameApplication))
 }
@@ -73,7 +75,8 @@ func TestAResourceWithACommaIsKnownByItsParts(t *testing.T) {
 
 func TestTheProviderOfAnAction(t *testing.T) {
 	w := newWorld()
-	consumer, colleague := w.rm(t, "web", "10.0.0.1:1", "db"), w.rm(t, "stock", "10.0.0.2:1", "db")
+	consumer := w.rm(t, "web", "10.0.0.1:1", "db")
+	colleague := w.rm(t, "stock", "10.0.0.2:1", "db")
 	const itself = "web:10.0.0.1:1"
 	require.Equal(t, itself, consumer.Provider("reserve"), "nobody has it")
 	provider := w.rm(t, "stock", "10.0.0.3:1", "reserve")

@@ -346,7 +346,8 @@ func (c *Channel) join(key hostKey) {
 		r.hosts[key] = h
 	}
 	h.channels[c.remote.Port()] = append(h.channels[c.remote.Port()], c)
-	c.host, c.hostKey = h, key
+	c.host = h
+	c.hostKey = key
 	r.addClient(key.clientID(c.remote.Port()), c)
 	for resource := range c.resources {
 		r.serve(key, h, resource)
@@ -366,7 +367,8 @@ func (c *Channel) leave() {
 	id := c.hostKey.clientID(port)
 	r.removeClient(id, c)
 	left := slices.DeleteFunc(h.channels[port], func(other *Channel) bool { return other == c })
-	if h.channels[port] = left; len(left) == 0 {
+	h.channels[port] = left
+	if len(left) == 0 {
 		delete(h.channels, port)
 	} else {
 		r.addClient(id, left[len(left)-1])
@@ -399,7 +401,8 @@ func (r *Registry) addClient(id string, c *Channel) {
 // removeClient undoes addClient. The caller must hold r.mu.
 func (r *Registry) removeClient(id string, c *Channel) {
 	all := slices.DeleteFunc(r.clients[id], func(other *Channel) bool { return other == c })
-	if r.clients[id] = all; len(all) == 0 {
+	r.clients[id] = all
+	if len(all) == 0 {
 		delete(r.clients, id)
 	}
 }

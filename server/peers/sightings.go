@@ -67,7 +67,8 @@ func (c *Channel) noteLocations(resourceIDs string, hello ext.Hello) (moved []st
 // location. Only AT resources have a location.
 func locationsOf(resourceIDs string, hello ext.Hello) iter.Seq2[string, Location] {
 	return func(yield func(string, Location) bool) {
-		databases, servers := strings.Split(hello.Databases, ","), strings.Split(hello.Servers, ",")
+		databases := strings.Split(hello.Databases, ",")
+		servers := strings.Split(hello.Servers, ",")
 		for i, resource := range splitResources(resourceIDs) {
 			if i >= len(databases) || databases[i] == "" {
 				continue
@@ -124,12 +125,15 @@ func (c *Channel) askForLocation(resource string) {
 // sight records the database servers that a registration reports. It returns a failover hazard if a new process sees a
 // different server than its predecessor did. A process that lives through a failover reports the hazard itself.
 func (c *Channel) sight(resourceIDs, servers string) (hazards []ext.Hazard) {
-	r, now := c.registry, time.Now()
+	r := c.registry
+	now := time.Now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	ids, texts := splitResources(resourceIDs), strings.Split(servers, ",")
+	ids := splitResources(resourceIDs)
+	texts := strings.Split(servers, ",")
 	for i, resource := range ids[:min(len(ids), len(texts))] {
-		key, seen := keyOfSighting(c.hostKey, resource), ext.ParseSighting(texts[i], now)
+		key := keyOfSighting(c.hostKey, resource)
+		seen := ext.ParseSighting(texts[i], now)
 		before := r.sightings[key]
 		if seen.Server == "" || seen.At.Before(before.At) {
 			continue

@@ -99,7 +99,8 @@ func TestNamesakesAreDatabasesThatExistAtTheSameTime(t *testing.T) {
 		{"a distributed database", "@%d", "@%d", false},
 	} {
 		w := newWorld()
-		one, two := w.rm(t, "stock", "10.0.0.1:1", name), w.rm(t, "billing", "10.0.0.2:1", name)
+		one := w.rm(t, "stock", "10.0.0.1:1", name)
+		two := w.rm(t, "billing", "10.0.0.2:1", name)
 		one.Observe(name, ext.Hello{Databases: "one", Servers: fmt.Sprintf(c.first, 60_000)})
 		two.Observe(name, ext.Hello{Databases: "two", Servers: fmt.Sprintf(c.second, 30_000)})
 		require.Empty(t, w.Namesakes(), "%s: the first may have been replaced", c.why)

@@ -94,9 +94,11 @@ type Double struct {
 func (r *Registry) Doubles() (all []Double) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	located, spelled := make(map[string]string), make(map[database]string)
+	located := make(map[string]string)
+	spelled := make(map[database]string)
 	for _, resource := range slices.Sorted(maps.Keys(r.resources)) {
-		place, cluster := r.databases[resource].Database, r.databases[resource].Server.Cluster
+		place := r.databases[resource].Database
+		cluster := r.databases[resource].Server.Cluster
 		first := cmp.Or(located[place], located[cluster])
 		sure := first != ""
 		for _, id := range []string{place, cluster} {
@@ -105,7 +107,8 @@ func (r *Registry) Doubles() (all []Double) {
 			}
 		}
 		if name, ok := databaseOf(resource); ok && !sure {
-			if first = spelled[name]; first == "" {
+			first = spelled[name]
+			if first == "" {
 				spelled[name] = resource
 			} else if name.host == "localhost" && place != "" && r.databases[first].Database != "" { // The services report different databases, each on their own machine.
 				first = ""
@@ -172,7 +175,8 @@ func databaseOf(resource string) (database, bool) {
 	address = address[strings.LastIndexByte(address, '@')+1:]
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
-		host, port = strings.Trim(address, "[]"), known.port
+		host = strings.Trim(address, "[]")
+		port = known.port
 	}
 	host = strings.TrimSuffix(host, ".")
 	if host == "127.0.0.1" || host == "::1" {

@@ -73,7 +73,8 @@ func (t *tableUses) note(resource, table string, writes bool) (others []string) 
 	defer t.mu.Unlock()
 	if t.users == nil || t.count == maxTableUses {
 		// Later requests record the tables that are still in use again.
-		t.users, t.count = make(map[string]map[string]tableUse), 0
+		t.users = make(map[string]map[string]tableUse)
+		t.count = 0
 	}
 	users := t.users[table]
 	if users == nil {

@@ -32,7 +32,8 @@ func (r *Registry) DeleteUndoLogsEvery(ctx context.Context, delay, period time.D
 // The request has no response. If it cannot be sent, the next call makes up for it. Clients older than Seata 0.8 do not
 // know the message, and are never sent it.
 func (r *Registry) DeleteUndoLogs(days int16) {
-	cleaners, silent := make(map[string]*Channel), 0
+	cleaners := make(map[string]*Channel)
+	silent := 0
 	r.mu.RLock()
 	for resource := range r.resources {
 		c := r.cleanerOf(resource)

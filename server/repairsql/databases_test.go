@@ -78,7 +78,8 @@ func (s *shop) unusual(dsn string) string {
 	case schema.MySQL:
 		cfg, err := mysql.ParseDSN(dsn)
 		require.NoError(s, err)
-		cfg.MultiStatements, cfg.Collation = true, "latin1_swedish_ci"
+		cfg.MultiStatements = true
+		cfg.Collation = "latin1_swedish_ci"
 		cfg.Params = map[string]string{"time_zone": "'+09:00'", "sql_mode": "'ANSI,NO_BACKSLASH_ESCAPES'"}
 		return cfg.FormatDSN()
 	}
@@ -102,13 +103,15 @@ func (s *shop) rows(query string) string {
 	require.NoError(s, err)
 	var lines []string
 	for rows.Next() {
-		into, line := make([]any, len(names)), make([]string, len(names))
+		into := make([]any, len(names))
+		line := make([]string, len(names))
 		for i := range into {
 			into[i] = new(sql.NullString)
 		}
 		require.NoError(s, rows.Scan(into...))
 		for i, v := range into {
-			if line[i] = "NULL"; v.(*sql.NullString).Valid {
+			line[i] = "NULL"
+			if v.(*sql.NullString).Valid {
 				line[i] = v.(*sql.NullString).String
 			}
 		}
@@ -141,7 +144,8 @@ func (s *shop) dirty(other string, branch ...string) (x string) {
 func (s *shop) script() operator.Repair {
 	options := operator.RepairOptions{Amounts: []string{"n"}}
 	r, err := s.api.RepairSQL(s.Context(), operator.Filter{}, options)
-	if options.Values = r.Undecided; len(r.Undecided) > 0 {
+	options.Values = r.Undecided
+	if len(r.Undecided) > 0 {
 		require.Empty(s, r.SQL)
 		r, err = s.api.RepairSQL(s.Context(), operator.Filter{}, options)
 	}

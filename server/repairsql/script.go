@@ -93,7 +93,8 @@ type script struct {
 // addRow writes the statements that repair the nth row of a report. It returns false if the row must be repaired by
 // hand.
 func (s *script) addRow(d *dialect, r *Report, n int) bool {
-	row, q := &r.Rows[n], quoter{dialect: d}
+	row := &r.Rows[n]
+	q := quoter{dialect: d}
 	if row.Manual || len(row.Key) == 0 {
 		return false
 	}

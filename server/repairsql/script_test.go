@@ -19,7 +19,8 @@ func TestMalformedValuesYieldNoSQL(t *testing.T) {
 			values := []rowdiff.ColumnValue{one, one, one, one}
 			values[place] = bad
 			report := Report{XID: "a:1:7"}
-			report.Dialect, report.Rows = "MySQL", []rowdiff.ChangedRow{{
+			report.Dialect = "MySQL"
+			report.Rows = []rowdiff.ChangedRow{{
 				Table: "stock", Change: rowdiff.Updated, Key: []rowdiff.KeyColumn{{Name: "id", Value: values[0]}},
 				Columns: []rowdiff.ChangedColumn{{Name: "n", Before: values[1], After: values[2], Found: values[3]}},
 			}}

@@ -42,7 +42,8 @@ func UndoScript(transactions []Lost, options operator.RepairOptions, keep ...str
 	for i := range transactions {
 		t := &transactions[i]
 		if len(t.Records) > 0 {
-			s.Dialect, undoTable = t.Records[0].Dialect, t.Records[0].UndoTable
+			s.Dialect = t.Records[0].Dialect
+			undoTable = t.Records[0].UndoTable
 			d = dialects[s.Dialect]
 		}
 		fmt.Fprintf(&s.body, "\n-- %s: %s\n", ascii(t.XID), ascii(t.Comment))
@@ -71,7 +72,8 @@ func (s *script) addLost(d *dialect, t *Lost, keep []string) bool {
 		return false
 	}
 	q := quoter{dialect: d}
-	xid, rows := d.text(t.XID), 0
+	xid := d.text(t.XID)
+	rows := 0
 	note := func(about string) string {
 		return fmt.Sprintf("INSERT INTO qiao_undo (xid, obstacle) SELECT %s, %s%s WHERE", xid, d.text(about), d.dual)
 	}

@@ -43,7 +43,8 @@ func (*forgetful) CheckLocks(context.Context, string, protocol.BranchType, strin
 // lose runs each statement as a branch of a transaction that nobody ends. stock.sold is a counter, if it exists.
 func (s *shop) lose(statements ...string) repairsql.Lost {
 	s.Helper()
-	c, cfg := new(forgetful), s.config
+	c := new(forgetful)
+	cfg := s.config
 	cfg.Counters = "stock.sold"
 	db, err := datasource.Open(s.Context(), c, cfg)
 	require.NoError(s, err)
@@ -126,7 +127,8 @@ func TestATransactionIsUndoneCompletelyOrNotAtAll(t *testing.T) {
 			{"INSERT INTO sale VALUES (6, 'h')", "INSERT INTO line VALUES (1, 6)"},
 		} {
 			s.exec("DELETE FROM undo_log", "UPDATE stock SET n = 100")
-			blocked, free := s.lose(take, c.lost, take), s.lose("UPDATE stock SET n = n - 9 WHERE id = 2")
+			blocked := s.lose(take, c.lost, take)
+			free := s.lose("UPDATE stock SET n = n - 9 WHERE id = 2")
 			s.exec(c.later)
 			const others = "SELECT sale.*, line.id FROM sale LEFT JOIN line ON line.sale = sale.id ORDER BY sale.id"
 			before := s.rows(others)
@@ -173,8 +175,10 @@ func TestUndoOfAwkwardNamesTypesAndValues(t *testing.T) {
 
 func TestATransactionWithoutSafeSQLIsLeftAlone(t *testing.T) {
 	onEachDatabase(t, func(s *shop) {
-		manual, unreadable := s.lose(take, "UPDATE stock SET note = 'b' WHERE id = 1"), s.lose("UPDATE stock SET n = 0 WHERE id = 2")
-		manual.Records[1].Rows[0].Manual, unreadable.Unreadable = true, "only Java reads it"
+		manual := s.lose(take, "UPDATE stock SET note = 'b' WHERE id = 1")
+		unreadable := s.lose("UPDATE stock SET n = 0 WHERE id = 2")
+		manual.Records[1].Rows[0].Manual = true
+		unreadable.Unreadable = "only Java reads it"
 		r := s.undo(unreadable, manual)
 		require.Equal(s, []string{unreadable.XID, manual.XID}, r.Manual)
 		require.Contains(s, r.SQL, `--     n: before "100", after "99"`)

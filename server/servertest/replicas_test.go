@@ -22,7 +22,8 @@ func TestAHealthyReplicaConfirmsForOneThatFails(t *testing.T) {
 		c, err := client.Open(t.Context(), client.Config{Addresses: []string{address}, ApplicationID: "shop", Logger: slog.New(slog.DiscardHandler)})
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, c.Close(context.Background())) })
-		confirms, nothing := new(atomic.Int64), func(context.Context, int) error { return nil }
+		confirms := new(atomic.Int64)
+		nothing := func(context.Context, int) error { return nil }
 		action, err := tcc.Register(t.Context(), c.RM(), tcc.Action[int]{Name: "reserve", Try: nothing, Cancel: nothing,
 			Confirm: func(context.Context, int) error {
 				confirms.Add(1)

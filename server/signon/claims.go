@@ -38,7 +38,8 @@ func (p *Provider) lacksRoleScope(provider *oidc.Provider) bool {
 func (p *Provider) roleClaim(ctx context.Context, provider *oidc.Provider, tokens *oauth2.Token, subject string,
 	id map[string]any) (values []string, missing string) {
 	name := p.cfg.RoleClaim
-	if values = texts(id, name); values != nil || !p.needsRoleClaim() {
+	values = texts(id, name)
+	if values != nil || !p.needsRoleClaim() {
 		return values, ""
 	}
 	found := func(in interface{ Claims(any) error }) bool {

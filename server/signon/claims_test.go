@@ -52,7 +52,8 @@ func TestWhereTheRoleClaimIs(t *testing.T) {
 			var log strings.Builder
 			cfg := withGroups(t, at)
 			cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
-			at.access, at.userInfo = cmp.Or(test.access, "opaque"), test.userInfo
+			at.access = cmp.Or(test.access, "opaque")
+			at.userInfo = test.userInfo
 			address, kept, err := New(cfg).Begin(t.Context())
 			require.NoError(t, err)
 			_, role, err := New(cfg).End(t.Context(), kept, at.agree(t, address, test.id))

@@ -80,7 +80,8 @@ func (p *Provider) client(ctx context.Context) (context.Context, *oauth2.Config,
 	if found == nil {
 		// Concurrent logins may each run discovery. With a lock, they would have to wait for each other's timeouts.
 		var err error
-		if found, err = oidc.NewProvider(context.WithoutCancel(ctx), p.cfg.Issuer); err != nil {
+		found, err = oidc.NewProvider(context.WithoutCancel(ctx), p.cfg.Issuer)
+		if err != nil {
 			return ctx, nil, nil, unavailable(err)
 		}
 		p.found.Store(found)

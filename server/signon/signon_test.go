@@ -162,7 +162,8 @@ func TestLogin(t *testing.T) {
 func TestNobodyWaitsForOthers(t *testing.T) {
 	at := newProvider(t)
 	var asked atomic.Int32
-	hangs, end := make(chan struct{}), make(chan struct{})
+	hangs := make(chan struct{})
+	end := make(chan struct{})
 	hanging := roundTrip(func(r *http.Request) (*http.Response, error) {
 		if asked.Add(1) == 1 {
 			close(hangs)

@@ -120,7 +120,8 @@ func (d *database) try(in scope, row int, delta int64, tries int, done func(bool
 		case d.w.chance(0.05):
 			// The local transaction fails, or its COMMIT takes effect but gets no response. Java clients report both as
 			// a failure.
-			if d.locked[row] = false; r.BranchID%2 == 0 {
+			d.locked[row] = false
+			if r.BranchID%2 == 0 {
 				d.commitLocally(row, before, delta, r.BranchID, d.isDebit(delta))
 			}
 			d.reportFailed(m, r.BranchID)
@@ -159,7 +160,8 @@ func (d *database) isDebit(delta int64) bool { return d.w.plan.Counters && delta
 // exception is two changes of a counter in the same direction. A credit can therefore not be spent before it commits.
 func (d *database) checkPending(row int, delta, branchID int64, byAmount bool) {
 	for _, id := range slices.Sorted(maps.Keys(d.undo)) {
-		u, x := d.undo[id], d.w.truth.ids[id]
+		u := d.undo[id]
+		x := d.w.truth.ids[id]
 		if u.row != row || x == d.w.truth.ids[branchID] || byAmount && u.byAmount && (delta < 0) == (u.after < u.before) {
 			continue
 		}

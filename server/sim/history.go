@@ -30,13 +30,16 @@ func (w *world) observe(m protocol.Message) (answered func(protocol.Message)) {
 	o := &operation{called: int64(w.now), returned: never}
 	switch m := m.(type) {
 	case *protocol.GlobalCommit:
-		o.xid, o.wants = m.XID, commit
+		o.xid = m.XID
+		o.wants = commit
 	case *protocol.GlobalRollback:
-		o.xid, o.wants = m.XID, rollback
+		o.xid = m.XID
+		o.wants = rollback
 	case *protocol.GlobalStatusRequest:
 		o.xid = m.XID
 	case *protocol.BranchRegister:
-		o.xid, o.registers = m.XID, true
+		o.xid = m.XID
+		o.registers = true
 	default:
 		return func(protocol.Message) {}
 	}
@@ -48,7 +51,8 @@ func (w *world) observe(m protocol.Message) (answered func(protocol.Message)) {
 		if result, _ := protocol.ResultOf(m); result.Code != protocol.ResultSuccess {
 			return
 		}
-		o.answered, o.returned = true, int64(w.now)
+		o.answered = true
+		o.returned = int64(w.now)
 		switch m := m.(type) {
 		case *protocol.GlobalCommitResult:
 			o.tell(m.Status, saidToJava(m.Status))
@@ -61,5 +65,6 @@ func (w *world) observe(m protocol.Message) (answered func(protocol.Message)) {
 }
 
 func (o *operation) tell(s protocol.GlobalStatus, said decision) {
-	o.said, o.forgotten = said, s == protocol.StatusFinished
+	o.said = said
+	o.forgotten = s == protocol.StatusFinished
 }

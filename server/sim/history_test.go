@@ -26,7 +26,8 @@ var asClientsSee = porcupine.Model{
 	},
 	Init: func() any { return undecided },
 	Step: func(state, input, _ any) (bool, any) {
-		is, o := state.(decision), input.(*operation)
+		is := state.(decision)
+		o := input.(*operation)
 		next := is
 		if is == undecided {
 			next = o.wants

@@ -56,11 +56,13 @@ func (s *javaStatement) poll() {
 }
 
 func (s *javaStatement) answered(answer protocol.Message) {
-	d, retries := s.d, s.style != javaTransactional
+	d := s.d
+	retries := s.style != javaTransactional
 	switch r := answer.(type) {
 	case *protocol.GlobalLockQueryResult:
 		if r.Lockable {
-			s.style, s.refusals = javaTransactional, 0
+			s.style = javaTransactional
+			s.refusals = 0
 			s.poll()
 			return
 		}
@@ -74,7 +76,8 @@ func (s *javaStatement) answered(answer protocol.Message) {
 		}
 		retries = retries || r.Exception == protocol.ExceptionLockKeyConflict
 	}
-	if s.refusals++; !retries || s.refusals > javaRetries {
+	s.refusals++
+	if !retries || s.refusals > javaRetries {
 		s.unlock()
 		s.end(false)
 		return

@@ -51,7 +51,8 @@ func (t *truth) heard(n *node, r request, answer protocol.Message) {
 		return
 	}
 	if m, ok := answer.(*protocol.GlobalBeginResult); ok {
-		if x = m.XID; x == "" {
+		x = m.XID
+		if x == "" {
 			return
 		}
 	}

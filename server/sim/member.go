@@ -90,9 +90,16 @@ func (m *member) Clock() time.Duration { return time.Hour + m.n.w.now*time.Durat
 // start starts the process, and recovers its state from the disk.
 func (m *member) start() {
 	m.life++
-	m.messages, m.requests, m.arrived, m.failed = nil, nil, nil, nil
-	m.busy, m.next, m.leads, m.finish = 0, 0, nil, nil
-	m.applying, m.landed = 0, nil
+	m.messages = nil
+	m.requests = nil
+	m.arrived = nil
+	m.failed = nil
+	m.busy = 0
+	m.next = 0
+	m.leads = nil
+	m.finish = nil
+	m.applying = 0
+	m.landed = nil
 	m.machine = replica.NewMachine(m)
 	if from := m.n.w.plan.BackgroundFrom; from > 0 {
 		m.machine.ApplyInBackground(from, m.background)
@@ -192,7 +199,8 @@ func (m *member) round() {
 		m.raft.Receive(msg, now)
 	}
 	m.machine.Propose(m.raft, now, m.requests)
-	m.messages, m.requests = m.messages[:0], nil
+	m.messages = m.messages[:0]
+	m.requests = nil
 	synced := m.disk.Syncs
 	err := m.raft.Turn(now)
 	if err == nil {
@@ -221,7 +229,8 @@ func (m *member) save() error {
 	if err != nil {
 		return err
 	}
-	base, life := m.raft.Applied(), m.life
+	base := m.raft.Applied()
+	life := m.life
 	m.finish = func() {
 		m.finish = nil
 		var text bytes.Buffer
@@ -274,7 +283,8 @@ func (m *member) Send(msg quorum.Message) {
 		w.deliver(false, func() { to.receive(msg) })
 		return
 	}
-	content, life := m.saved, m.life
+	content := m.saved
+	life := m.life
 	w.after(w.latency(), func() {
 		arrives := to.raft != nil
 		if arrives {
@@ -292,7 +302,8 @@ func (m *member) sent(msg *quorum.Message, arrived bool) {
 	if msg.Type != raftpb.MsgSnap {
 		return
 	}
-	life, to := m.life, msg.To
+	life := m.life
+	to := msg.To
 	m.n.w.after(0, func() {
 		if m.life == life {
 			m.raft.SnapshotSent(to, arrived)
@@ -312,7 +323,9 @@ func (m *member) receive(msg quorum.Message) {
 func (m *member) Install(base journal.Base) error {
 	for _, s := range m.arrived {
 		if s.base.Index == base.Index && s.base.Term == base.Term {
-			m.saved, m.arrived, m.applied = s, nil, base.Index
+			m.saved = s
+			m.arrived = nil
+			m.applied = base.Index
 			return m.machine.Restore(bytes.NewReader(s.content))
 		}
 	}
@@ -331,8 +344,10 @@ func (m *member) Apply(entries []quorum.Committed) {
 // background replaces the goroutine that applies an entry in production. If several entries are pending, they start in
 // random order.
 func (m *member) background(apply func()) {
-	w, life := m.n.w, m.life
-	if m.applying++; m.applying > 1 {
+	w := m.n.w
+	life := m.life
+	m.applying++
+	if m.applying > 1 {
 		w.reach("several entries are applied in the background")
 	}
 	w.after(m.n.storeLatency(), func() {
@@ -357,7 +372,8 @@ func (m *member) Stands(now quorum.Standing) {
 		return
 	}
 	m.leads = leads
-	w, life := m.n.w, m.life
+	w := m.n.w
+	life := m.life
 	notices := w.between(0, 10*time.Millisecond)
 	if leads == nil {
 		notices = w.between(0, time.Second)
@@ -399,7 +415,8 @@ func (m *member) Queue(r *replica.Request) bool {
 
 // Land implements replica.Host.
 func (m *member) Land(f *replica.Flight) {
-	w, life := m.n.w, m.life
+	w := m.n.w
+	life := m.life
 	if w.strikes(standstill, w.plan.Standstill) {
 		m.n.standStill()
 	}

@@ -148,7 +148,9 @@ func (m *member) operate() {
 func (m *member) empty() {
 	m.n.w.lastID++
 	m.id = m.n.w.lastID
-	m.disk, m.saved, m.founds = simdisk.New(), saved{}, false
+	m.disk = simdisk.New()
+	m.saved = saved{}
+	m.founds = false
 	m.rotten = false
 }
 

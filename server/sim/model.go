@@ -41,10 +41,14 @@ func (t *truth) checkRows(r *record, before *storage.State) {
 }
 
 func (t *truth) checkRow(r *record, row storage.RowKey) {
-	got, others, exclusive := false, false, false
+	got := false
+	others := false
+	exclusive := false
 	_ = t.Store.ScanLocks(context.Background(), func(locked storage.RowKey, l storage.Lock) bool {
 		if locked == row {
-			got, others, exclusive = got || l.XID == r.state.XID, others || l.XID != r.state.XID, exclusive || !l.Shared
+			got = got || l.XID == r.state.XID
+			others = others || l.XID != r.state.XID
+			exclusive = exclusive || !l.Shared
 		}
 		return true
 	})

@@ -101,7 +101,8 @@ func (s *brokenStore) change(b *storage.Batch) *storage.Batch {
 			g := *b.Global
 			g.Evidence = ""
 			if s.mutant == DirtyRetried {
-				g.Status, g.DueAt = protocol.StatusRollbackRetrying, b.At+1000
+				g.Status = protocol.StatusRollbackRetrying
+				g.DueAt = b.At + 1000
 			}
 			c.Global = &g
 		}

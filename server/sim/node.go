@@ -124,7 +124,8 @@ func (n *node) decide(store storage.Store, orders coordinator.Dispatcher) {
 				}
 			})
 		default:
-			n.up, n.coordinator = true, c
+			n.up = true
+			n.coordinator = c
 			n.poll(life)
 		}
 	})
@@ -152,7 +153,10 @@ func (n *node) poll(life int) {
 // stop ends the coordinator abruptly. Pending requests get no response.
 func (n *node) stop() {
 	n.life++
-	n.up, n.coordinator, n.unanswered, n.pending = false, nil, nil, 0
+	n.up = false
+	n.coordinator = nil
+	n.unanswered = nil
+	n.pending = 0
 	n.kill()
 }
 
@@ -232,7 +236,8 @@ func (n *node) take(r request, answer func(protocol.Message, map[string]string))
 
 // answered checks a response as it leaves the node.
 func (n *node) answered(id uint64, r request, m protocol.Message, head ext.Head) {
-	w, life := n.w, n.life
+	w := n.w
+	life := n.life
 	if _, open := n.unanswered[id]; !open {
 		w.violate("answers", "node %d answers %T%+v twice", n.index, r.message, r.message)
 	}

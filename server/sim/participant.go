@@ -91,7 +91,8 @@ func (p *process) register(m *protocol.BranchRegister, key string, answered func
 func (p *process) registerWith(e ext.Register, m *protocol.BranchRegister, answered func(*protocol.BranchRegisterResult)) {
 	c := call{request: request{from: p.caller(), message: m, head: e.Head()}, tries: 3}
 	if e.RequestKey == "" && m.Type != protocol.TypeAT { // Without a request key, a duplicate would register a second branch.
-		c.tries, c.request.once = 1, true
+		c.tries = 1
+		c.request.once = true
 	}
 	life := p.life
 	p.w.call(c, func(answer protocol.Message) {

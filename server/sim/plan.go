@@ -153,8 +153,12 @@ func newPlan(rng *rand.Rand) plan {
 
 // ledApart changes the plan to three nodes that take turns as leader, with clocks that permanently differ by up to d.
 func (p *plan) ledApart(d time.Duration) {
-	p.Nodes, p.Log, p.Election = 3, true, 4*time.Second
-	p.MaxSkew, p.ClocksStay, p.ClockJump = d/2, true, 0
+	p.Nodes = 3
+	p.Log = true
+	p.Election = 4 * time.Second
+	p.MaxSkew = d / 2
+	p.ClocksStay = true
+	p.ClockJump = 0
 }
 
 // suspends changes the plan to three nodes whose only fault is that the leader is suspended, with the given

@@ -105,7 +105,8 @@ func Run(seed uint64, o Options) Report {
 			quiet = -1
 		}
 	}
-	if settled = true; w.plan.Reserves && w.atRest() && len(w.broken) == 0 {
+	settled = true
+	if w.plan.Reserves && w.atRest() && len(w.broken) == 0 {
 		w.runRush(false)
 		if w.rng.IntN(4) == 0 && len(w.broken) == 0 {
 			w.runRush(true)

@@ -54,7 +54,8 @@ func (w *world) turnOf(r request) turn {
 	m, e := r.message.(*protocol.GlobalLockQuery), ext.ParseReserve(r.head)
 	t := turn{m.XID, e.Holder, map[storage.RowKey]bool{}, ""}
 	for end, group := range e.Groups.All() { // A statement has either a shared prefix or one lock group.
-		e.Shared, t.group = end, group
+		e.Shared = end
+		t.group = group
 	}
 	for _, row := range rowKeys(m.ResourceID, m.LockKey) {
 		t.rows[row] = w.plan.Log && slices.Contains(rowKeys(m.ResourceID, m.LockKey[:e.Shared]), row)
@@ -129,7 +130,8 @@ func (r *rush) probe() (free []step) {
 // newWriter returns a transfer between two of the rows.
 func (r *rush) newWriter(rows []step) *transaction {
 	w := r.w
-	i, j := w.rng.IntN(len(rows)), w.rng.IntN(len(rows))
+	i := w.rng.IntN(len(rows))
+	j := w.rng.IntN(len(rows))
 	if w.plan.Counters {
 		j = max(j, min(1, len(rows)-1))
 	}

@@ -16,7 +16,8 @@ func (n *node) drained() bool {
 
 // shutDown stops the process gracefully, as on SIGTERM. It waits until the deadline for the coordinator to drain.
 func (n *node) shutDown(deadline time.Duration) {
-	w, life := n.w, n.life
+	w := n.w
+	life := n.life
 	if n.stillUntil > w.now || !n.drained() && w.now < deadline {
 		w.after(20*time.Millisecond, func() {
 			if n.life == life {

@@ -143,7 +143,8 @@ func (t *transaction) together() {
 				left = 0
 				t.decide(rollback)
 			default:
-				if left--; left == 0 {
+				left--
+				if left == 0 {
 					t.decide(t.wants)
 				}
 			}
@@ -254,7 +255,8 @@ func (w *world) try(c call, answered func(protocol.Message)) {
 		return
 	}
 	c.tries--
-	open, first := true, c.first
+	open := true
+	first := c.first
 	c.first = nil
 	w.nodes[w.rng.IntN(len(w.nodes))].request(c.request, func(m protocol.Message, head map[string]string) {
 		if open {

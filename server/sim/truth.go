@@ -389,7 +389,8 @@ func (t *truth) answered(n *node, r request, answer protocol.Message, head ext.H
 // answeredBegin checks that a begin returns a new XID. The begin must also be durable, unless the store is the Raft
 // log, which writes it before any later Batch. A saga's begin must always be durable.
 func (t *truth) answeredBegin(xid, name string) {
-	if t.answers[xid]++; t.answers[xid] > 1 {
+	t.answers[xid]++
+	if t.answers[xid] > 1 {
 		t.w.violate("I8", "%s was given to two clients", xid)
 	}
 	if t.records[xid] != nil {

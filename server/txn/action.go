@@ -281,6 +281,7 @@ func (st *step) sendPhaseTwo(rollback bool) {
 
 // backoff returns the delay before the next round of phase two, in milliseconds, given the number of failed attempts.
 func (m Machine) backoff(attempts int32) int64 {
-	first, limit := time.Duration(m.RetryMillis)*time.Millisecond, time.Duration(m.RetryMaxMillis)*time.Millisecond
+	first := time.Duration(m.RetryMillis) * time.Millisecond
+	limit := time.Duration(m.RetryMaxMillis) * time.Millisecond
 	return backoff.Delay(int(attempts)-1, first, limit).Milliseconds()
 }

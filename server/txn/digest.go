@@ -30,7 +30,8 @@ type digest struct {
 func digestAnswers(st *step, e *Answers) digest {
 	d := digest{saga: protocol.BranchUnknown, done: make([]int64, 0, len(e.Answers))}
 	var problems []Problem
-	saga, answers := IsSaga(st.s), e.Answers
+	saga := IsSaga(st.s)
+	answers := e.Answers
 	if saga { // The response applies to the whole saga, even if the request named one step.
 		answers = slices.Clone(answers)
 		for i := range answers {

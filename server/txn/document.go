@@ -102,7 +102,8 @@ func stateName(s protocol.GlobalStatus) string {
 func (t transition) target(from protocol.GlobalStatus) (to protocol.GlobalStatus, moves bool) {
 	for _, a := range t.do {
 		if a.to != nil {
-			to, moves = a.to(from), true
+			to = a.to(from)
+			moves = true
 		}
 	}
 	return to, moves

@@ -11,7 +11,8 @@ func (st *step) refusesForHTTP() bool {
 	switch e := st.event.(type) {
 	case Report:
 		if b := st.s.Branch(e.BranchID); b != nil && protocol.IsHTTPClient(b.ClientID) {
-			code, why = protocol.ExceptionBranchReportFailed, "the branch was enlisted over HTTP, and cannot be changed"
+			code = protocol.ExceptionBranchReportFailed
+			why = "the branch was enlisted over HTTP, and cannot be changed"
 		}
 	case *Register:
 		if protocol.IsHTTPClient(e.ClientID) {

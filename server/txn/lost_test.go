@@ -33,7 +33,8 @@ func TestABranchIsLostOnlyIfNobodyElseWasAsked(t *testing.T) {
 		return sent
 	}
 	commit := func() Send {
-		s, lost = new(storage.State), nil
+		s = new(storage.State)
+		lost = nil
 		step(&Begin{XID: "x", ID: 9})
 		step(&Register{ID: 1, Type: protocol.TypeXA, ResourceID: "orders"})
 		step(&Register{ID: 2, Type: protocol.TypeAT, ResourceID: "stock"})

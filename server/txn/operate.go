@@ -232,7 +232,8 @@ func (st *step) refuseAt(obstacle Obstacle, remedy, message string) {
 // do instead.
 func (st *step) refusalReason() (why, remedy string) {
 	const retry = "try its outstanding orders again (retry)"
-	status, ask := Status(st.s), st.asked()
+	status := Status(st.s)
+	ask := st.asked()
 	switch {
 	case phaseOf(st.s) == undecided:
 		return "is not decided yet", "roll it back (rollback), or leave it to its client until its time-out"

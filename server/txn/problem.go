@@ -112,7 +112,8 @@ func parseProblem(line string) Problem {
 	name, rest, _ := strings.Cut(text, " ")
 	for status := protocol.BranchRegistered; status <= protocol.BranchStopRetry; status++ {
 		if status.String() == name {
-			p.Status, p.Text = status, rest
+			p.Status = status
+			p.Text = rest
 		}
 	}
 	return p
@@ -157,7 +158,8 @@ func (st *step) evidence(found []Problem, answers []Answer) string {
 			found = append(found, p)
 		}
 	}
-	texts, limit := make([]string, len(found)), maxEvidence
+	texts := make([]string, len(found))
+	limit := maxEvidence
 	for i, p := range found {
 		texts[i] = p.stored()
 		limit = max(limit, maxEvidence+len(p.Rows))

@@ -27,7 +27,8 @@ func TestEverySequenceOfEvents(t *testing.T) {
 			e := anyEvent(t, saga, &nextID)
 			made, err := stepper.Step(&m, &state, now, e)
 			require.NoError(t, err)
-			batch, effects := made.Batch, made.Effects
+			batch := made.Batch
+			effects := made.Effects
 			next := state
 			if batch != nil {
 				next, err = state.Apply(batch)
@@ -146,7 +147,8 @@ func checkStep(t *rapid.T, saga bool, before, after *storage.State, b *storage.B
 
 // checkBranch checks what may become of one branch, and of its locks, in a step.
 func checkBranch(t *rapid.T, before, after *storage.State, old *storage.Branch, e Event, saga bool, story string) {
-	is, now := way(after), after.Branch(old.ID)
+	is := way(after)
+	now := after.Branch(old.ID)
 	if now != nil && is == "commit" && !saga {
 		require.False(t, now.Locked, "%s: commit is decided, branch %d keeps its locks", story, old.ID)
 	}

@@ -37,9 +37,11 @@ var (
 	}}
 	reportMismatch = action{effect: true, name: "report a receipt that differs", run: func(st *step) {
 		if h := st.mismatch; h != nil {
-			kind, outcome := h.Kind, "committed, although "
+			kind := h.Kind
+			outcome := "committed, although "
 			if mismatched.holds(st) {
-				kind, outcome = kind.WhenRefused(), "refused to commit, because "
+				kind = kind.WhenRefused()
+				outcome = "refused to commit, because "
 			}
 			found := st.hazard(kind, outcome+h.Cause)
 			found.Service = h.Service
@@ -156,7 +158,8 @@ func compare(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mismatch {
 		}
 		t, seen := scopes[mark.Scope]
 		if !seen {
-			if t.exempt = isBelow(mark.Path, unverified); !t.exempt {
+			t.exempt = isBelow(mark.Path, unverified)
+			if !t.exempt {
 				unlisted = append(unlisted, mark.Scope)
 			} else if r.Folded.Count > 0 {
 				excused = append(excused, mark.Scope)
@@ -184,7 +187,8 @@ func compare(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mismatch {
 	// it did not. So look for a subset of these scopes that explains the rest of the sum.
 	found := uint64(len(unlisted) + len(excused))
 	optional := slices.DeleteFunc(unlisted, func(scope uint64) bool { return scopes[scope].works })
-	count, sum := r.Folded.Count-working.Count, r.Folded.Sum-working.Sum
+	count := r.Folded.Count - working.Count
+	sum := r.Folded.Sum - working.Sum
 	switch {
 	case hasSubset(optional, count, sum), len(excused) > 0 && hasSubset(append(excused, optional...), count, sum):
 		return nil
@@ -275,7 +279,8 @@ func hasSubset(ids []uint64, count, sum uint64) bool {
 	var search func(from int, count, sum uint64) bool
 	search = func(from int, count, sum uint64) bool {
 		for i := from; count > 0 && i < len(ids) && steps < maxSearch; i++ {
-			if steps++; search(i+1, count-1, sum-ids[i]) {
+			steps++
+			if search(i+1, count-1, sum-ids[i]) {
 				return true
 			}
 		}

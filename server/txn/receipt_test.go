@@ -25,7 +25,9 @@ func withBranches(words string) *storage.State {
 			"": protocol.BranchRegistered, "failed": protocol.BranchPhaseOneFailed, "read": protocol.BranchPhaseOneRDONLY,
 		}[state]
 		if state == "locks" {
-			b.Type, b.Status, b.ApplicationData = protocol.TypeAT, protocol.BranchRegistered, ext.LocksOnlyData
+			b.Type = protocol.TypeAT
+			b.Status = protocol.BranchRegistered
+			b.ApplicationData = ext.LocksOnlyData
 		}
 		s.Branches = append(s.Branches, b)
 	}

@@ -17,7 +17,8 @@ import (
 // locks.
 func Restored(s storage.State, at time.Time) storage.State {
 	g := &s.Global
-	then, remedy := "waited for an operator", "an operator may have ended it since; end it in the same way"
+	then := "waited for an operator"
+	remedy := "an operator may have ended it since; end it in the same way"
 	switch phaseOf(&s) {
 	case undecided:
 		g.Labels = withParticipants(&s).With(storage.LabelRestored, at.UTC().Format(time.RFC3339))
@@ -34,7 +35,8 @@ func Restored(s storage.State, at time.Time) storage.State {
 	if phaseOf(&s) != parked {
 		g.Attempts = ^g.Attempts
 	}
-	g.Status, g.DueAt = RestoredStatus(g.Status), 0
+	g.Status = RestoredStatus(g.Status)
+	g.DueAt = 0
 	reason := fmt.Sprintf("restored from a backup of %s, when it %s; %s", at.UTC().Format(time.RFC3339), then, remedy)
 	if g.Evidence != "" {
 		reason += "\n" + g.Evidence

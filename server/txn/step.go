@@ -167,7 +167,8 @@ func (st *step) run() error {
 	if st.isForeign() || st.refusesForHTTP() {
 		return nil
 	}
-	phase, on := phaseOf(st.s), st.event.kind()
+	phase := phaseOf(st.s)
+	on := st.event.kind()
 	for i := range table[phase] {
 		row := &table[phase][i]
 		if row.on != on || row.when != nil && !row.when.holds(st) {
@@ -233,7 +234,9 @@ func (st *step) statusAfter() protocol.GlobalStatus {
 
 // sealed fills in the batch's XID, expected revision and time, and returns the batch.
 func (st *step) sealed() *storage.Batch {
-	st.batch.XID, st.batch.Revision, st.batch.At = st.s.XID, st.s.Revision, st.now
+	st.batch.XID = st.s.XID
+	st.batch.Revision = st.s.Revision
+	st.batch.At = st.now
 	st.batch.ComputedFrom(st.s)
 	return st.batch
 }

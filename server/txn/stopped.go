@@ -58,7 +58,8 @@ var (
 	stayStopped = action{name: "stay stopped", run: func(st *step) { st.global() }}
 	turnBack    = action{name: "become RollbackFailed, marked as stopped", to: always(protocol.StatusStopRollbackOrRollbackRetry), run: func(st *step) {
 		g := st.global()
-		g.Status, g.Attempts = protocol.StatusRollbackFailed, min(g.Attempts, ^g.Attempts)
+		g.Status = protocol.StatusRollbackFailed
+		g.Attempts = min(g.Attempts, ^g.Attempts)
 	}}
 	refuseStep = action{effect: true, name: "refuse: the step does not fail", run: func(st *step) {
 		st.refuseAt(OtherStepFails, "resolve the step that fails",

@@ -20,7 +20,8 @@ func TestTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/transcripts", func(t *testing.T, path string) {
 		x := &transcript{machine: Machine{}.WithDefaults()}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
-			x.t, x.d = t, d
+			x.t = t
+			x.d = d
 			return x.run()
 		})
 	})

@@ -127,7 +127,8 @@ func (c comparison) subtract(rows, others []row) (rest []row) {
 	}
 	for _, r := range rows {
 		text := c.text(r, c.columns...)
-		if count[text]--; count[text] < 0 {
+		count[text]--
+		if count[text] < 0 {
 			rest = append(rest, r)
 		}
 	}

@@ -39,9 +39,12 @@ func Start(t testing.TB) *Coordinator {
 	s, err := inprocess.Listen(t.Context(), io.Discard, inprocess.Hooks{
 		Configure: func(cfg *coordinator.Config) {
 			c.store = watchedStore{cfg.Store, make(chan struct{}, 1)}
-			cfg.Store, cfg.Dispatcher = c.store, faultyDispatcher{cfg.Dispatcher, &c.injector}
+			cfg.Store = c.store
+			cfg.Dispatcher = faultyDispatcher{cfg.Dispatcher, &c.injector}
 			cfg.Hazards.Observe(c.injector.noteHazard)
-			cfg.PollEvery, cfg.Machine.RetryMillis, cfg.Machine.RetryMaxMillis = 10*time.Millisecond, 5, 200
+			cfg.PollEvery = 10 * time.Millisecond
+			cfg.Machine.RetryMillis = 5
+			cfg.Machine.RetryMaxMillis = 200
 		},
 		Wrap: func(inner *coordinator.Coordinator) gateway.Coordinator {
 			return faultyRequests{inner, &c.injector}
@@ -177,7 +180,8 @@ func (f faultyDispatcher) Send(resourceID, clientID string, reach txn.Reach, ord
 	}
 	f.Dispatcher.Send(resourceID, clientID, reach, order, timeout, func(answer protocol.Message, err error) {
 		if lost {
-			answer, err = nil, errors.New("txtest has lost the answer")
+			answer = nil
+			err = errors.New("txtest has lost the answer")
 		}
 		done(answer, err)
 	})

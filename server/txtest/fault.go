@@ -111,7 +111,8 @@ func (f fault) String() string {
 	default:
 		text = "lost reply of "
 	}
-	if text += f.at.String(); f.phaseTwoTwice {
+	text += f.at.String()
+	if f.phaseTwoTwice {
 		text += ", with repeated phase two"
 	}
 	return text
@@ -198,7 +199,8 @@ func (in *injector) reach(k kind, name string) (f fault, hit bool) {
 		}
 	}
 	hit = in.fault.hits(p)
-	in.seen.points, in.seen.injected = append(in.seen.points, p), in.seen.injected || hit
+	in.seen.points = append(in.seen.points, p)
+	in.seen.injected = in.seen.injected || hit
 	return in.fault, hit
 }
 

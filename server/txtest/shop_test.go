@@ -187,7 +187,8 @@ func (s *shop) fenced(try, cancel string) work {
 func (s *shop) overHTTP(w work) work {
 	server := httptest.NewServer(qiaohttp.Middleware(http.HandlerFunc(func(reply http.ResponseWriter, r *http.Request) {
 		order, err := io.ReadAll(r.Body)
-		if err = errors.Join(err, w(r.Context(), string(order))); err != nil {
+		err = errors.Join(err, w(r.Context(), string(order)))
+		if err != nil {
 			http.Error(reply, err.Error(), http.StatusInternalServerError)
 		}
 		if len(order) == 0 {

@@ -158,11 +158,13 @@ func query[T any](ctx context.Context, db *sql.DB, text string) (columns []strin
 		return nil, nil, err
 	}
 	defer rows.Close()
-	if columns, err = rows.Columns(); err != nil {
+	columns, err = rows.Columns()
+	if err != nil {
 		return nil, nil, err
 	}
 	for rows.Next() {
-		values, targets := make([]T, len(columns)), make([]any, len(columns))
+		values := make([]T, len(columns))
+		targets := make([]any, len(columns))
 		for i := range values {
 			targets[i] = &values[i]
 		}

@@ -202,7 +202,8 @@ func (k *check) runClean() (err error) {
 	if k.Run == nil || k.Reset == nil {
 		return errors.New("set Flow.Run and Flow.Reset")
 	}
-	switch k.clean, err = k.run(fault{}, true); {
+	k.clean, err = k.run(fault{}, true)
+	switch {
 	case err != nil:
 		return fmt.Errorf("clean run: %w", err)
 	case k.clean.err != nil:
@@ -232,7 +233,8 @@ func (k *check) run(f fault, reset bool) (r *result, err error) {
 	ctx, cancel := context.WithTimeout(k.t.Context(), k.Timeout)
 	defer cancel()
 	r = &result{fault: f}
-	if r.before, err = k.prepare(ctx, reset); err != nil {
+	r.before, err = k.prepare(ctx, reset)
+	if err != nil {
 		return nil, err
 	}
 	k.c.injector.arm(f)
@@ -285,7 +287,8 @@ func (k *check) generatedColumns() (columns, error) {
 	var last *result
 	var err error
 	if undone != nil {
-		if undone, err = k.runWith(undone.fault); err == nil && len(k.leftovers(undone)) == 0 {
+		undone, err = k.runWith(undone.fault)
+		if err == nil && len(k.leftovers(undone)) == 0 {
 			last, err = k.run(fault{}, false)
 		}
 	}

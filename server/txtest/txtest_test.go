@@ -191,7 +191,8 @@ func TestAGeneratedKeyDoesNotHideItsRow(t *testing.T) {
 	s := openShop(t, sqlite, datasource.AT, true)
 	assert.NoError(t, exec(t.Context(), s.plain, `CREATE TABLE "an ""order""" ("select" BLOB)`))
 	s.retries = 1
-	remote, price := s.overHTTP(take(s.db)), 0
+	remote := s.overHTTP(take(s.db))
+	price := 0
 	f := s.flow(func(ctx context.Context, order string) error {
 		price += 5 // it survives a retry
 		_, err := s.db.ExecContext(ctx, "UPDATE line SET price = ? WHERE pos = 1", price)

@@ -168,7 +168,9 @@ func beforeRotation(t *testing.T, whole files) files {
 		m.Log.Segments = m.Log.Segments[:1]
 		m.Log.NextSegmentID--
 		last := &m.Log.Segments[0]
-		last.SealTime, last.IndexStart, last.MaxIndex = time.Time{}, 0, 0
+		last.SealTime = time.Time{}
+		last.IndexStart = 0
+		last.MaxIndex = 0
 	})
 }
 

@@ -58,7 +58,8 @@ type msgpackReader struct {
 }
 
 func (p *msgpackReader) next(n int) []byte {
-	if p.bad = p.bad || n > len(p.data); p.bad {
+	p.bad = p.bad || n > len(p.data)
+	if p.bad {
 		p.data = nil
 		return make([]byte, min(n, 4))
 	}
@@ -70,7 +71,8 @@ func (p *msgpackReader) next(n int) []byte {
 // size reads the header of an array (kind 0x90) or a map (kind 0x80), and returns the number of elements.
 func (p *msgpackReader) size(kind byte) int {
 	head := p.next(1)[0]
-	if p.bad = p.bad || head&0xf0 != kind; p.bad {
+	p.bad = p.bad || head&0xf0 != kind
+	if p.bad {
 		return 0
 	}
 	return int(head & 0x0f)

@@ -80,10 +80,12 @@ func (n *Node) scanSnapshot() error {
 		return err
 	}
 	defer file.Close()
-	if n.read.chain.held, err = readSnapshotHead(file); err != nil {
+	n.read.chain.held, err = readSnapshotHead(file)
+	if err != nil {
 		return fmt.Errorf("%w: snapshot %s: %w", ErrDamaged, file.name, err)
 	}
-	n.Snapshot, n.SnapshotBytes = Place{file.meta.Index, file.meta.Term}, file.meta.Size
+	n.Snapshot = Place{file.meta.Index, file.meta.Term}
+	n.SnapshotBytes = file.meta.Size
 	n.SnapshotAt = time.UnixMilli(n.read.snapshots[0].millis)
 	n.Last, n.Members = n.Snapshot, membersOf(file.meta.Configuration.Servers)
 	return file.check()
@@ -110,7 +112,8 @@ func (n *Node) take(e *Entry) (err error) {
 // finish reads the term and the vote from the metadata, and verifies that they are consistent with the log.
 func (n *Node) finish() error {
 	meta := &n.read.meta
-	n.Term, n.Joined = meta.number("CurrentTerm"), n.Node == "" || len(meta.Stable["qiao-joined"]) > 0
+	n.Term = meta.number("CurrentTerm")
+	n.Joined = n.Node == "" || len(meta.Stable["qiao-joined"]) > 0
 	if n.Last.Index == 0 && n.Term > 1 {
 		return fmt.Errorf("%w: the log is empty, though its term is %d already", ErrDamaged, n.Term)
 	}
@@ -190,13 +193,16 @@ type readPass struct {
 // begin loads the node's identity, the list of snapshots and the log's metadata. It also adds up the file sizes for
 // progress reports.
 func (r *readPass) begin(dir string, progress func(done, total int64)) (err error) {
-	r.dir, r.progress = dir, progress
+	r.dir = dir
+	r.progress = progress
 	r.identity, r.identityErr = readIdentity(dir)
-	if r.snapshots, err = listSnapshots(filepath.Join(dir, snapshotsDir)); err != nil {
+	r.snapshots, err = listSnapshots(filepath.Join(dir, snapshotsDir))
+	if err != nil {
 		return err
 	}
 	log := filepath.Join(dir, LogDir)
-	if r.meta, err = readMetadata(log); err != nil {
+	r.meta, err = readMetadata(log)
+	if err != nil {
 		return err
 	}
 	paths, err := filepath.Glob(filepath.Join(log, "*.wal"))
@@ -236,14 +242,16 @@ func (r *readPass) openSnapshot() (*snapshotFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.chain.snapshotIndex, file.progress = r.snapshots[0].index, r.at
+	r.chain.snapshotIndex = r.snapshots[0].index
+	file.progress = r.at
 	return file, nil
 }
 
 // log verifies the log, and calls visit for each entry. It skips an obsolete log, which remains if the node installed a
 // leader's snapshot and crashed before it deleted its old entries.
 func (r *readPass) log(visit func(*Entry) error) error {
-	if r.chain.installed = r.meta.number("qiao-installed"); r.chain.installed != 0 && r.chain.installed == r.chain.snapshotIndex &&
+	r.chain.installed = r.meta.number("qiao-installed")
+	if r.chain.installed != 0 && r.chain.installed == r.chain.snapshotIndex &&
 		len(r.meta.Log.Segments) > 0 && r.meta.Log.Segments[0].MinIndex <= r.chain.snapshotIndex {
 		return nil
 	}

@@ -70,7 +70,9 @@ func (f *segmentFile) read(offset int64, n int) ([]byte, error) {
 		if length > cap(f.window) {
 			f.window = make([]byte, length)
 		}
-		f.window, f.windowAt, from = f.window[:length], offset, 0
+		f.window = f.window[:length]
+		f.windowAt = offset
+		from = 0
 		if _, err := f.file.ReadAt(f.window, offset); err != nil {
 			f.window = f.window[:0]
 			return nil, fmt.Errorf("read segment %s at offset %d: %w", f.name, offset, err)
@@ -180,12 +182,15 @@ func parseEntry(payload []byte) (e Entry, ok bool) {
 	var numbers [3]uint64 // index, term, kind
 	for i := range numbers {
 		n := 0
-		if numbers[i], n = binary.Uvarint(payload); n <= 0 {
+		numbers[i], n = binary.Uvarint(payload)
+		if n <= 0 {
 			return e, false
 		}
 		payload = payload[n:]
 	}
-	e.Index, e.Term, e.Kind = numbers[0], numbers[1], Kind(numbers[2])
+	e.Index = numbers[0]
+	e.Term = numbers[1]
+	e.Kind = Kind(numbers[2])
 	for _, field := range []*[]byte{&e.Data, &e.extensions} {
 		size, n := binary.Uvarint(payload)
 		if n <= 0 || size > uint64(len(payload)-n) {

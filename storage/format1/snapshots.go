@@ -99,7 +99,8 @@ func openSnapshot(dir string, s snapshotName, nodeID string) (*snapshotFile, err
 	if err != nil || !f.meta.describes(s, nodeID) {
 		return nil, errors.Join(fmt.Errorf("%w: meta.json of snapshot %s cannot be read or describes another", ErrDamaged, s.name), err)
 	}
-	if f.File, err = os.Open(filepath.Join(dir, s.name, stateName)); err != nil {
+	f.File, err = os.Open(filepath.Join(dir, s.name, stateName))
+	if err != nil {
 		return nil, fmt.Errorf("%w: snapshot %s: %w", ErrDamaged, s.name, err)
 	}
 	return f, nil

@@ -57,7 +57,8 @@ func (f *File) frames(in io.ReaderAt, size int64, skipDamaged bool, each func(*r
 			return f.unreadable(at, unreadable)
 		}
 		err = fmt.Errorf("%s, offset %d: %w", f.Name, at, err)
-		whole, end := 0 < n && n <= size-at-lengthBytes, at+lengthBytes+n
+		whole := 0 < n && n <= size-at-lengthBytes
+		end := at + lengthBytes + n
 		switch {
 		case isRecord(in, at+lengthBytes, next):
 			// The body is intact, so the write was complete and the length field is corrupt.
@@ -143,7 +144,8 @@ func resume(in io.ReaderAt, at, size int64) (int64, error) {
 			return 0, err
 		}
 		if n := int64(binary.BigEndian.Uint32(found)); 0 < n && n <= min(maxTorn, size-at-lengthBytes) {
-			if found, err = r.Peek(int(lengthBytes + n)); err != nil {
+			found, err = r.Peek(int(lengthBytes + n))
+			if err != nil {
 				return 0, err
 			}
 			if _, err := decode(found[lengthBytes:]); err == nil {

@@ -86,5 +86,6 @@ func (s *session) commit() {
 
 // park marks the transaction as failed, so that it keeps its row locks and waits for an operator.
 func (s *session) park(why string) {
-	s.global.status, s.evidence = protocol.StatusRollbackFailed, why
+	s.global.status = protocol.StatusRollbackFailed
+	s.evidence = why
 }

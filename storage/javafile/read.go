@@ -104,12 +104,14 @@ func Read(ctx context.Context, dir string, o Options) (*memory.Store, Report, er
 		}
 	}
 	p.finish()
-	if report.PassedLocks, err = p.lock(); err != nil {
+	report.PassedLocks, err = p.lock()
+	if err != nil {
 		return nil, report, err
 	}
 	lastWrite := slices.MaxFunc(before, func(a, b stamp) int { return a.modified.Compare(b.modified) })
 	p.resolveOpen(lastWrite.modified.UnixMilli(), o.ParkDoubtful, &report)
-	report.Ended, report.Ignored = int64(len(p.ended)), p.ignored
+	report.Ended = int64(len(p.ended))
+	report.Ignored = p.ignored
 	after, err := stamps(dir)
 	if err != nil {
 		return nil, report, err
@@ -126,12 +128,14 @@ func Read(ctx context.Context, dir string, o Options) (*memory.Store, Report, er
 // belongs to the store in dir.
 func (r *Report) groups(dir, file string) (names []string, err error) {
 	if file == "" {
-		if file, err = groupsFile(dir); err != nil || file == "" {
+		file, err = groupsFile(dir)
+		if err != nil || file == "" {
 			return nil, err
 		}
 	}
 	names, err = readGroups(file)
-	r.Groups, r.GroupsFile = len(names), file
+	r.Groups = len(names)
+	r.GroupsFile = file
 	return names, err
 }
 

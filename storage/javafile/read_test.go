@@ -212,7 +212,8 @@ func lastOf(bodies [][]byte) (last uint64) {
 
 // Wherever a write was cut off, what was written before is there, and the place is told.
 func TestTornEnd(t *testing.T) {
-	first, second := framed(global(addGlobal, 1, protocol.StatusBegin)), framed(branch(addBranch, 2, 1, "t:1", protocol.BranchRegistered))
+	first := framed(global(addGlobal, 1, protocol.StatusBegin))
+	second := framed(branch(addBranch, 2, 1, "t:1", protocol.BranchRegistered))
 	for n := range len(second) {
 		store, report, err := read(t, nil, append(bytes.Clone(first), second[:n]...), Options{})
 		require.NoError(t, err, "%d bytes", n)
@@ -230,7 +231,8 @@ func TestTornEnd(t *testing.T) {
 // A coordinator that is started again goes on where the file ends, also after a write in which it was killed. What it has written since
 // counts.
 func TestAWriteThatWasCutOffBeforeAnotherStart(t *testing.T) {
-	first, second := framed(global(addGlobal, 1, protocol.StatusBegin)), framed(branch(addBranch, 2, 1, "t:1", protocol.BranchRegistered))
+	first := framed(global(addGlobal, 1, protocol.StatusBegin))
+	second := framed(branch(addBranch, 2, 1, "t:1", protocol.BranchRegistered))
 	later := framed(global(updateGlobal, 1, protocol.StatusRollbacking), global(addGlobal, 3, protocol.StatusBegin))
 	for n := 1; n < len(second); n++ {
 		store, report, err := read(t, nil, slices.Concat(first, second[:n], later), Options{})
@@ -244,7 +246,8 @@ func TestAWriteThatWasCutOffBeforeAnotherStart(t *testing.T) {
 
 // A length that is too large looks like a write that was cut off. But its record is whole, and may be a decision.
 func TestADamagedLength(t *testing.T) {
-	first, decision := framed(global(addGlobal, 1, protocol.StatusBegin)), framed(global(updateGlobal, 1, protocol.StatusCommitting))
+	first := framed(global(addGlobal, 1, protocol.StatusBegin))
+	decision := framed(global(updateGlobal, 1, protocol.StatusCommitting))
 	for name, later := range map[string][]byte{"in the middle": framed(global(addGlobal, 3, protocol.StatusBegin)), "at the end": nil} {
 		for bit := range 8 * lengthBytes {
 			file := slices.Concat(first, decision, later)
@@ -261,7 +264,9 @@ func TestADamagedLength(t *testing.T) {
 
 func TestDamage(t *testing.T) {
 	good := global(addGlobal, 1, protocol.StatusBegin)
-	badOperation, badStatus, badType := bytes.Clone(good), bytes.Clone(good), branch(addBranch, 2, 1, "", 1)
+	badOperation := bytes.Clone(good)
+	badStatus := bytes.Clone(good)
+	badType := branch(addBranch, 2, 1, "", 1)
 	badOperation[len(good)-1] = 9
 	badStatus[len(good)-2] = 77
 	badType[len(badType)-4] = 200

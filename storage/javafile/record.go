@@ -97,7 +97,8 @@ func (d *decoder) take(n int) []byte {
 		return nil
 	}
 	taken := d.data[:n]
-	d.data, d.read = d.data[n:], d.read+n
+	d.data = d.data[n:]
+	d.read = d.read + n
 	return taken
 }
 
@@ -159,7 +160,8 @@ func (d *decoder) branch(r *record) {
 	b.resource, b.lockKey = d.long(), d.lockKey()
 	b.client, b.application = d.short(), d.long()
 	r.xid = d.long()
-	if b.kind = protocol.BranchType(d.byte()); b.kind < 0 || b.kind > protocol.TypeSagaAnnotation {
+	b.kind = protocol.BranchType(d.byte())
+	if b.kind < 0 || b.kind > protocol.TypeSagaAnnotation {
 		d.fail(fmt.Sprintf("Seata has no branch type %d", b.kind))
 	}
 	b.status = protocol.BranchStatus(d.byte())

@@ -120,7 +120,8 @@ func (p *replay) putBranch(s *session, r *record) {
 	}
 	for i := range s.branches {
 		if b := &s.branches[i]; b.ID == r.branch.id {
-			b.Status, b.ApplicationData = r.branch.status, r.branch.application
+			b.Status = r.branch.status
+			b.ApplicationData = r.branch.application
 			return
 		}
 	}
@@ -172,7 +173,8 @@ func (s *session) state(now int64) (*storage.State, error) {
 	g := s.global
 	if slices.ContainsFunc(s.branches, func(b storage.Branch) bool { return b.Status == protocol.BranchStopRetry }) {
 		// An operator has stopped a branch's retries in Java's console. Qiao can only stop a whole transaction.
-		if g.status = protocol.StatusStopCommitOrCommitRetry; keepsLocks(s.global.status) {
+		g.status = protocol.StatusStopCommitOrCommitRetry
+		if keepsLocks(s.global.status) {
 			g.status = protocol.StatusStopRollbackOrRollbackRetry
 		}
 	}

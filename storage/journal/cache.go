@@ -44,7 +44,8 @@ func (c *cache) get(lo, hi, limit uint64) []raftpb.Entry {
 	from := lo - c.entries[0].Index
 	to, bytes := from, uint64(0)
 	for to < from+hi-lo {
-		if bytes += uint64(len(c.entries[to].Data)); to > from && bytes > limit {
+		bytes += uint64(len(c.entries[to].Data))
+		if to > from && bytes > limit {
 			break
 		}
 		to++

@@ -14,14 +14,16 @@ import (
 
 // written is a log of several segments, and how it was before its last append.
 func written(t *testing.T, random *rand.Rand) (disk *simdisk.Disk, now, before *model) {
-	disk, now = simdisk.New(), &model{}
+	disk = simdisk.New()
+	now = &model{}
 	j := open(t, disk)
 	for range 25 {
 		before = now.clone()
 		state := raftpb.HardState{Term: 3, Vote: 1, Commit: now.last()}
 		entries := append(randomEntries(random, now.last()+2, 3), raftpb.Entry{})
 		for i := range entries { // at least one
-			entries[i].Index, entries[i].Term = now.last()+1+uint64(i), 3
+			entries[i].Index = now.last() + 1 + uint64(i)
+			entries[i].Term = 3
 		}
 		require.NoError(t, j.Append(state, entries))
 		now.append(state, entries)

@@ -27,7 +27,8 @@ func (d Directory) Create(name string, size int64) (File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err = disk.Allocate(file, size); err == nil {
+	err = disk.Allocate(file, size)
+	if err == nil {
 		err = errors.Join(file.Sync(), disk.SyncNames(string(d)))
 	}
 	if err != nil {

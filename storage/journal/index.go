@@ -45,5 +45,6 @@ func (x *index) compact(to uint64) {
 	if len(rest) < cap(rest)/2 {
 		rest = append([]location(nil), rest...)
 	}
-	x.places, x.base = rest, Base{Index: to, Term: term}
+	x.places = rest
+	x.base = Base{Index: to, Term: term}
 }

@@ -116,12 +116,14 @@ func (j *Journal) write(state raftpb.HardState, reset *Base, entries []raftpb.En
 	if err := target.file.Sync(); err != nil {
 		return j.fail("make the log durable", err)
 	}
-	j.offset, j.state = end, state
+	j.offset = end
+	j.state = state
 	if cap(j.seals.data) > keptBytes {
 		j.seals.data = nil
 	}
 	if reset != nil {
-		j.log, j.cache = index{base: *reset}, cache{}
+		j.log = index{base: *reset}
+		j.cache = cache{}
 	}
 	if len(entries) > 0 {
 		j.log.put(entries[0].Index, places)
@@ -188,7 +190,8 @@ func (j *Journal) nextSegment(size int64) error {
 	if err != nil {
 		return err
 	}
-	j.segments, j.offset = append(j.segments, &segment{number: number, file: file}), 0
+	j.segments = append(j.segments, &segment{number: number, file: file})
+	j.offset = 0
 	s := &j.seals
 	at := s.begin(kindSegment)
 	s.data = append(s.data, version)
@@ -263,7 +266,8 @@ func (j *Journal) Entries(lo, hi, limit uint64) ([]raftpb.Entry, error) {
 		if err != nil {
 			return nil, err
 		}
-		if bytes += uint64(len(e.Data)); len(entries) > 0 && bytes > limit {
+		bytes += uint64(len(e.Data))
+		if len(entries) > 0 && bytes > limit {
 			break
 		}
 		entries = append(entries, e)

@@ -127,12 +127,14 @@ func TestCrashes(t *testing.T) {
 			case random.IntN(10) == 0 && now.last() > now.base:
 				to := now.base + 1 + uint64(random.IntN(int(now.last()-now.base)))
 				require.NoError(t, j.Compact(to))
-				now.entries, now.base = now.entries[to-now.base:], to
+				now.entries = now.entries[to-now.base:]
+				now.base = to
 			case random.IntN(30) == 0:
 				base := journal.Base{Index: now.last() + uint64(random.IntN(9)), Term: term, Members: raftpb.ConfState{Voters: []uint64{3, 4}}}
 				require.NoError(t, j.Reset(state, base))
 				require.Equal(t, base, j.Base())
-				now.base, now.entries = base.Index, nil
+				now.base = base.Index
+				now.entries = nil
 			}
 			require.NoError(t, now.has(j), "seed %d", seed)
 		}
@@ -149,7 +151,8 @@ func TestWhatAStartHasReadIsDurable(t *testing.T) {
 		j := open(t, disk)
 		now := &model{}
 		for i := range uint64(segment) {
-			state, entries := raftpb.HardState{Term: i + 1, Vote: 2}, []raftpb.Entry{{Index: i + 1, Term: i + 1, Data: make([]byte, 3000)}}
+			state := raftpb.HardState{Term: i + 1, Vote: 2}
+			entries := []raftpb.Entry{{Index: i + 1, Term: i + 1, Data: make([]byte, 3000)}}
 			if now.append(state, entries); i+1 == uint64(segment) {
 				disk.Fail = func(operation, _ string) error {
 					if operation == "sync" {

@@ -115,7 +115,8 @@ func (s *sealer) begin(k kind) (at int) {
 // seal completes the record that begins at offset at. It fills in the length, flags and checksum, and adds the padding.
 // last must be true for the last record of the append.
 func (s *sealer) seal(at int, last bool) {
-	head, payload := s.data[at:at+headBytes], s.data[at+headBytes:]
+	head := s.data[at : at+headBytes]
+	payload := s.data[at+headBytes:]
 	binary.LittleEndian.PutUint32(head, uint32(len(payload)))
 	if at == 0 {
 		head[5] |= flagFirst
@@ -138,7 +139,8 @@ type fields struct {
 func (f *fields) uvarint() uint64 {
 	v, n := binary.Uvarint(f.data)
 	if n <= 0 {
-		f.bad, f.data = true, nil
+		f.bad = true
+		f.data = nil
 		return 0
 	}
 	f.data = f.data[n:]

@@ -66,7 +66,8 @@ func (s *scan) all() (end ending, err error) {
 		if i > 0 && end.garbage > 0 {
 			return end, damaged(j.segments[i-1], end.offset, "an unreadable record")
 		}
-		if end, err = s.segment(next, i == 0); err != nil {
+		end, err = s.segment(next, i == 0)
+		if err != nil {
 			return end, err
 		}
 		if end.durable < 0 && s.cutShort(end.offset) {
@@ -136,7 +137,8 @@ func (s *scan) take(r *record, p location, begins bool) (wrong string) {
 	case kindSegment:
 		return s.head(f, p, begins)
 	case kindState:
-		if j.state = f.state(); f.bad {
+		j.state = f.state()
+		if f.bad {
 			return "a state of an unknown form"
 		}
 	case kindReset:
@@ -162,14 +164,17 @@ func (s *scan) head(f fields, p location, begins bool) (wrong string) {
 		return "the form of another version of the program"
 	}
 	f.data = f.data[1:]
-	number, state, last := f.uvarint(), f.state(), f.base()
+	number := f.uvarint()
+	state := f.state()
+	last := f.base()
 	switch {
 	case f.bad:
 		return "a head of an unknown form"
 	case p.offset != 0 || number != p.segment:
 		return fmt.Sprintf("the head of segment %d", number)
 	case begins:
-		j.state, j.log.base = state, last
+		j.state = state
+		j.log.base = last
 		return ""
 	}
 	if term, err := j.log.term(last.Index); err != nil || last.Index != j.Last() || last.Term != term || state != j.state {

@@ -43,7 +43,8 @@ func readFrame(in *bufio.Reader) (log string, m quorum.Message, err error) {
 	if _, err := io.ReadFull(in, head[:]); err != nil {
 		return "", m, err
 	}
-	size, named := int64(binary.LittleEndian.Uint32(head[:]))-frameHead+4, int64(head[frameHead-1])
+	size := int64(binary.LittleEndian.Uint32(head[:])) - frameHead + 4
+	named := int64(head[frameHead-1])
 	if size < named || size > maxFrame {
 		return "", m, fmt.Errorf("a message of %d bytes; at most %d are allowed", size, maxFrame)
 	}

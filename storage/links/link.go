@@ -78,7 +78,9 @@ func (k *link) put(m quorum.Message) bool {
 // run dials the node and sends the queued messages until ctx ends. When the connection fails, it reconnects with
 // backoff. It logs one warning if the node stays unreachable.
 func (k *link) run(ctx context.Context) {
-	answered, told, place := time.Now(), false, 0
+	answered := time.Now()
+	told := false
+	place := 0
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		k.selectAddress(place)
 		mine := k.of.hello(k.peer.Name)
@@ -92,7 +94,9 @@ func (k *link) run(ctx context.Context) {
 			k.recordStatus(&theirs, errEnded)
 			k.of.drop(nc)
 			k.of.node.Unreachable(theirs.ID)
-			answered, told, attempt = time.Now(), false, 0
+			answered = time.Now()
+			told = false
+			attempt = 0
 		} else if theirs.Name != k.peer.Name { // try the next address, unless the right node has refused
 			place++
 		}
@@ -132,9 +136,13 @@ func (k *link) recordStatus(theirs *Hello, away error) {
 	l := k.of
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	k.peer.Away, k.peer.Excludes = away, theirs.Stranger
+	k.peer.Away = away
+	k.peer.Excludes = theirs.Stranger
 	if theirs.ID != 0 && theirs.Refused == "" {
-		k.peer.ID, k.peer.Log, k.peer.Duty, k.peer.SharedLocks = theirs.ID, theirs.Log, theirs.Duty, theirs.SharedLocks
+		k.peer.ID = theirs.ID
+		k.peer.Log = theirs.Log
+		k.peer.Duty = theirs.Duty
+		k.peer.SharedLocks = theirs.SharedLocks
 		k.peer.LockGroups = theirs.LockGroups
 		k.peer.TracksReads = theirs.TracksReads
 	}
@@ -147,7 +155,8 @@ func (k *link) recordStatus(theirs *Hello, away error) {
 // write sends queued messages over nc until the connection or ctx ends.
 func (k *link) write(ctx context.Context, nc net.Conn) error {
 	// Copy the Member for the goroutines started below, because run may change the address while they are running.
-	open, to := untilItEnds(ctx, nc), k.peer.Member
+	open := untilItEnds(ctx, nc)
+	to := k.peer.Member
 	var buffer []byte
 	var sent entries
 	for {
@@ -165,7 +174,8 @@ func (k *link) write(ctx context.Context, nc net.Conn) error {
 			k.of.running.Go(func() { k.of.node.Sent(m.To, k.of.sendSnapshot(ctx, to, &m)) })
 		} else if !repeated {
 			var err error
-			if buffer, err = appendFrame(buffer, k.of.node.Hello().Log, &m); err != nil {
+			buffer, err = appendFrame(buffer, k.of.node.Hello().Log, &m)
+			if err != nil {
 				return fmt.Errorf("encode a message: %w", err)
 			}
 		}
@@ -183,7 +193,8 @@ func (k *link) write(ctx context.Context, nc net.Conn) error {
 			return err
 		}
 		sent.queued = len(k.waiting)
-		if buffer = buffer[:0]; cap(buffer) > 4*togetherBytes {
+		buffer = buffer[:0]
+		if cap(buffer) > 4*togetherBytes {
 			buffer = nil
 		}
 	}

@@ -197,7 +197,8 @@ func (l *Links) Itself(theirs *Hello) bool { return theirs.Process == l.process 
 func (l *Links) dialPeer(ctx context.Context, to Member, mine *Hello) (nc net.Conn, theirs Hello, err error) {
 	opening, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	if nc, err = l.dial(opening, "tcp", to.Address); err != nil {
+	nc, err = l.dial(opening, "tcp", to.Address)
+	if err != nil {
 		return nil, theirs, err
 	}
 	if !l.track(nc) {
@@ -207,7 +208,8 @@ func (l *Links) dialPeer(ctx context.Context, to Member, mine *Hello) (nc net.Co
 		// A snapshot's connection gets no such timeout, because the receiver may stall while it waits for its disk.
 		setUserTimeout(nc, patience)
 	}
-	if err = nc.SetDeadline(time.Now().Add(patience)); err == nil {
+	err = nc.SetDeadline(time.Now().Add(patience))
+	if err == nil {
 		err = writeHello(nc, Opening, mine)
 	}
 	if err == nil {
@@ -283,11 +285,13 @@ func (l *Links) acceptHandshake(nc net.Conn, in *bufio.Reader) (*Hello, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err = mine.check(&theirs); err == nil {
+	err = mine.check(&theirs)
+	if err == nil {
 		err = l.node.Admit(&theirs)
 	}
 	if err == nil && mine.Log == "" && theirs.Log != "" {
-		if err = l.node.Adopt(theirs.Log); err == nil {
+		err = l.node.Adopt(theirs.Log)
+		if err == nil {
 			mine.Log = theirs.Log
 		}
 	}
@@ -362,7 +366,8 @@ func (l *Links) called(theirs *Hello, change int) {
 		c = new(caller)
 		l.callers[theirs.Name] = c
 	}
-	c.calls, c.says = c.calls+change, theirs.Address
+	c.calls = c.calls + change
+	c.says = theirs.Address
 	if c.calls == 0 {
 		delete(l.callers, theirs.Name)
 	}

@@ -74,7 +74,8 @@ func (f *fake) Arrive(_ *raftpb.Snapshot, content io.Reader) error { return io.E
 func TestMessagesOfAnotherLogAreRefused(t *testing.T) {
 	heartbeat := quorum.Message{Message: raftpb.Message{Type: raftpb.MsgHeartbeat, From: 2, To: 1}}
 	stranger, snapshot := heartbeat, heartbeat
-	stranger.From, snapshot.Type = 3, raftpb.MsgSnap
+	stranger.From = 3
+	snapshot.Type = raftpb.MsgSnap
 	for _, test := range []struct {
 		log  string
 		m    quorum.Message
@@ -204,7 +205,8 @@ func TestHeartbeatsOvertakeALargeEntry(t *testing.T) {
 		_, err := bufio.NewReader(aside).ReadSlice('\n')
 		require.NoError(t, err)
 		require.NoError(t, writeHello(aside, "", &Hello{Member: Member{Name: "b"}, Cluster: "shop", ID: 2, Log: "L"}))
-		beats, in := bufio.NewReader(aside), bufio.NewReader(theirs)
+		beats := bufio.NewReader(aside)
+		in := bufio.NewReader(theirs)
 		for range 3 {
 			l.Send(quorum.Message{Message: raftpb.Message{Type: raftpb.MsgHeartbeat, From: 1, To: 2}})
 			_, m, err := readFrame(beats)

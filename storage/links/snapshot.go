@@ -53,7 +53,8 @@ func (l *Links) copySnapshot(ctx context.Context, to Member, m *quorum.Message) 
 		return err
 	}
 	out := &chunkWriter{nc: nc}
-	if err = writeAll(nc, frame); err == nil {
+	err = writeAll(nc, frame)
+	if err == nil {
 		_, err = io.CopyBuffer(out, content, make([]byte, piece))
 	}
 	if err == nil {
@@ -97,7 +98,8 @@ func (r *chunkReader) Read(b []byte) (int, error) {
 		if _, err := io.ReadFull(r.in, head[:]); err != nil {
 			return 0, errors.Join(io.ErrUnexpectedEOF, err)
 		}
-		switch r.left = int(binary.LittleEndian.Uint32(head[:])); {
+		r.left = int(binary.LittleEndian.Uint32(head[:]))
+		switch {
 		case r.left > piece:
 			return 0, fmt.Errorf("a piece of %d bytes; at most %d are allowed", r.left, piece)
 		case r.left == 0:

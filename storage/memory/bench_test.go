@@ -29,7 +29,8 @@ func lifecycle(id, at int64) []*storage.Batch {
 		BeganAt: at, TimeoutMillis: 60_000, DueAt: at + 60_000,
 	}
 	decided := global
-	decided.Status, decided.DueAt = protocol.StatusCommitting, at+1_000
+	decided.Status = protocol.StatusCommitting
+	decided.DueAt = at + 1_000
 	return []*storage.Batch{
 		{XID: testXID(id), At: at, Global: &global},
 		branch(1, 1),

@@ -76,7 +76,8 @@ func (l *lockTable) bulkOf(b *storage.Branch) (*bulk, error) {
 		for slots*3 < set.count*4 {
 			slots *= 2
 		}
-		set.slots, set.count = make([]uint64, slots), 0
+		set.slots = make([]uint64, slots)
+		set.count = 0
 	}
 	_ = made.each(b, func(set *rowSet, row string, at int) { set.add(row, at) })
 	l.made.Store(made)
@@ -91,7 +92,8 @@ func (k *bulk) each(b *storage.Branch, f func(set *rowSet, row string, at int)) 
 	return storage.EachRowAt(b.LockKey, func(name, pk string, at int) error {
 		if set == nil || name != last {
 			last = name
-			if set = k.sets[table{b.ResourceID, name}]; set == nil {
+			set = k.sets[table{b.ResourceID, name}]
+			if set == nil {
 				set = &rowSet{branch: b.ID, lockKey: b.LockKey}
 				k.sets[table{b.ResourceID, name}] = set
 			}

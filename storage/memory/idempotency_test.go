@@ -48,7 +48,8 @@ func TestFullStoreLetsIdempotencyKeysExpire(t *testing.T) {
 	s := New()
 	s.idempotencyKeys.add(storage.Claim{ExpiresAt: 5000})
 	r := NewReserve(s, slog.New(slog.DiscardHandler))
-	r.limit, r.live = func() int64 { return 1 << 20 }, func() uint64 { return 1 << 20 }
+	r.limit = func() int64 { return 1 << 20 }
+	r.live = func() uint64 { return 1 << 20 }
 	b := &storage.Batch{XID: "a:1:1", At: 4000, Global: &storage.Global{ID: 1}}
 	require.ErrorIs(t, r.Refuse(b), storage.ErrFull)
 	b.At = 6000

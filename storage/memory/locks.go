@@ -279,7 +279,8 @@ func (l *lockTable) parts(mu *sync.RWMutex, here *tableLocks, at table) iter.Seq
 			}
 		}
 		mu.RLock()
-		many, shared := slices.Clone(here.many), here.sharers
+		many := slices.Clone(here.many)
+		shared := here.sharers
 		mu.RUnlock()
 		for part := range parts(mu, shared, sharedRows) {
 			if !yield(slices.Concat(part...)) {

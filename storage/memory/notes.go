@@ -32,7 +32,8 @@ func (c *content) keepNotes(all []storage.Note) {
 	}
 	for _, n := range all {
 		at := note{n.Kind, n.Key}
-		if notes[at] = n.Value; n.Value == "" {
+		notes[at] = n.Value
+		if n.Value == "" {
 			delete(notes, at)
 		}
 	}

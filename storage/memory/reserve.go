@@ -117,12 +117,14 @@ func (r *Reserve) Watch(stop <-chan struct{}) {
 func (r *Reserve) measure() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	limit, live := r.limit(), r.live()
+	limit := r.limit()
+	live := r.live()
 	r.store.mu.RLock()
 	held := r.store.holdings.all
 	r.store.mu.RUnlock()
 	if live != r.collected {
-		r.collected, r.heldThen = live, held
+		r.collected = live
+		r.heldThen = held
 	}
 	used := 0.0
 	if limit != math.MaxInt64 {
@@ -147,7 +149,8 @@ func (s *Store) largest() (application string) {
 	most := int64(-1)
 	for _, h := range s.holdings.of {
 		if h.bytes > most {
-			application, most = h.application, h.bytes
+			application = h.application
+			most = h.bytes
 		}
 	}
 	return application

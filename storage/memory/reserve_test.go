@@ -28,7 +28,8 @@ func sized(application string, id int64, data int) *storage.Batch {
 func reserved(live *uint64, log *bytes.Buffer) (*Store, *Reserve) {
 	s := New()
 	r := NewReserve(s, slog.New(slog.NewTextHandler(log, nil)))
-	r.live, r.limit = func() uint64 { return *live }, func() int64 { return 100 << 20 }
+	r.live = func() uint64 { return *live }
+	r.limit = func() int64 { return 100 << 20 }
 	r.nextAsk.Store(time.Now().UnixNano() + int64(reserveEvery)) // in a bubble the test says when it is measured, as no time passes
 	return s, r
 }
@@ -139,7 +140,8 @@ func TestMemoryIsMeasuredWhenTheClockWasSetBack(t *testing.T) {
 
 func TestRefusalsEndSoonAfterAPeak(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		live, collections := uint64(73<<20), 0
+		live := uint64(73 << 20)
+		collections := 0
 		_, r := reserved(&live, new(bytes.Buffer))
 		r.collect = func() { live, collections = 10<<20, collections+1 }
 		r.measure()

@@ -17,7 +17,8 @@ type sharer struct {
 
 func (s sharer) lock() storage.Lock {
 	l := lockOf(s.txn, s.branch)
-	l.Shared, l.Group = true, s.group
+	l.Shared = true
+	l.Group = s.group
 	return l
 }
 

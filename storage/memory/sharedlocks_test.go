@@ -47,7 +47,8 @@ func ungrouped(locks []heldLock) (all []heldLock) {
 // The lock table answers as the stored branches say, also after a snapshot is restored.
 func TestSharedLocksFollowTheBranches(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		ctx, s := context.Background(), New()
+		ctx := context.Background()
+		s := New()
 		var held []heldLock
 		for id := range int64(4) {
 			require.NoError(t, s.Apply(ctx, begin(id+1, 0, 0)))

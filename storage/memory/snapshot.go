@@ -237,7 +237,8 @@ func readContent(r io.Reader) (*content, error) {
 	c.clock = in.varint()
 	c.lastID = int64(in.uvarint())
 	// Decoding the transactions takes about as long as indexing them, so the two run concurrently.
-	states, restored := make(chan []*storage.State, 4), make(chan error, 1)
+	states := make(chan []*storage.State, 4)
+	restored := make(chan error, 1)
 	go func() { restored <- c.restoreAll(states) }()
 	in.states(states)
 	if err := <-restored; err != nil && in.err == nil {
@@ -372,7 +373,8 @@ func (r *reader) states(to chan<- []*storage.State) {
 		if r.err != nil {
 			return
 		}
-		if part = append(part, state); len(part) == partSize {
+		part = append(part, state)
+		if len(part) == partSize {
 			to <- part
 			part = make([]*storage.State, 0, partSize)
 		}
@@ -394,7 +396,8 @@ func (r *reader) state(n uint64) *storage.State {
 func (r *reader) cohort(n uint64) *cohort {
 	g := newCohort(r.varint())
 	for ; n > 0 && r.err == nil; n-- {
-		id, outcome := int64(r.uvarint()), protocol.GlobalStatus(r.byte())
+		id := int64(r.uvarint())
+		outcome := protocol.GlobalStatus(r.byte())
 		if r.err != nil {
 			break
 		}

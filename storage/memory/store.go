@@ -102,7 +102,8 @@ func (s *Store) ApplyAll(batches []*storage.Batch, errs []error) {
 			errs[i] = step
 		}
 		s.mu.Unlock()
-		batches, errs = batches[n:], errs[n:]
+		batches = batches[n:]
+		errs = errs[n:]
 	}
 }
 

@@ -221,7 +221,9 @@ func TestSnapshotLetsBatchesInBetween(t *testing.T) {
 
 	n, err := s.Snapshot()
 	require.NoError(t, err)
-	parts, next, newest := 0, 0, finished
+	parts := 0
+	next := 0
+	newest := finished
 	n.between = func() {
 		parts++
 		require.True(t, s.mu.TryLock(), "the store is locked between two parts")

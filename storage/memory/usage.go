@@ -59,7 +59,8 @@ func sizeOf(b *storage.Batch) (bytes int) {
 func (h *memoryUsage) add(t *txn, b *storage.Batch) {
 	if t.holder == nil {
 		application := t.state.Global.ApplicationID
-		if t.holder = h.of[application]; t.holder == nil {
+		t.holder = h.of[application]
+		if t.holder == nil {
 			t.holder = &holding{application: application}
 			h.of[application] = t.holder
 		}
@@ -75,7 +76,8 @@ func (h *memoryUsage) add(t *txn, b *storage.Batch) {
 func (h *memoryUsage) drop(t *txn) {
 	h.all -= t.bytes
 	t.holder.bytes -= t.bytes
-	if t.holder.transactions--; t.holder.transactions == 0 {
+	t.holder.transactions--
+	if t.holder.transactions == 0 {
 		delete(h.of, t.holder.application)
 	}
 }

@@ -138,7 +138,8 @@ func (c *copier) checkExclusive(ctx context.Context) error {
 // checkSharedLocks returns an error if the source has shared row locks or lock groups that the destination cannot
 // store.
 func (c *copier) checkSharedLocks(ctx context.Context) (refused error) {
-	shares, groups := storage.SharesLocks(c.to.Movable), storage.GroupsLocks(c.to.Movable)
+	shares := storage.SharesLocks(c.to.Movable)
+	groups := storage.GroupsLocks(c.to.Movable)
 	if shares && groups {
 		return nil
 	}

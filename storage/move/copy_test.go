@@ -50,10 +50,14 @@ func filled(t testing.TB) *memory.Store {
 		later := g
 		switch i % 4 {
 		case 0:
-			later.Status, later.Attempts, later.DueAt = protocol.StatusRollbackRetrying, 3, now+5
+			later.Status = protocol.StatusRollbackRetrying
+			later.Attempts = 3
+			later.DueAt = now + 5
 			apply(&storage.Batch{XID: x, Revision: 1, At: now, Global: &later, Remove: []int64{id + 3}})
 		case 1:
-			later.Status, later.Evidence, later.DueAt = protocol.StatusRollbackFailed, "foreign write in row 7", 0
+			later.Status = protocol.StatusRollbackFailed
+			later.Evidence = "foreign write in row 7"
+			later.DueAt = 0
 			apply(&storage.Batch{XID: x, Revision: 1, At: now, Global: &later, Unlock: []int64{id + 1}})
 		case 2:
 			apply(&storage.Batch{XID: x, Revision: 1, At: now, Finish: &storage.Tombstone{Outcome: protocol.StatusCommitted, ExpiresAt: now + 180_000}})
@@ -159,7 +163,8 @@ type slow struct {
 }
 
 func (s *slow) Scan(ctx context.Context, after int64, f func(storage.State) bool) error {
-	n, first := 0, !s.broken
+	n := 0
+	first := !s.broken
 	s.broken = true
 	err := s.Store.Scan(ctx, after, func(state storage.State) bool {
 		time.Sleep(4 * time.Minute)
@@ -189,7 +194,8 @@ type stuck struct {
 }
 
 func (s *stuck) ScanLocks(ctx context.Context, f func(storage.RowKey, storage.Lock) bool) error {
-	if s.tries++; s.tries > 10_000 {
+	s.tries++
+	if s.tries > 10_000 {
 		return s.Store.ScanLocks(ctx, f)
 	}
 	_ = s.Store.ScanLocks(ctx, func(row storage.RowKey, l storage.Lock) bool { f(row, l); return false })
@@ -225,7 +231,8 @@ func (m *mute) breaks(what string) bool {
 }
 
 func (m *mute) Scan(ctx context.Context, after int64, f func(storage.State) bool) error {
-	first, n := m.breaks("scan"), 0
+	first := m.breaks("scan")
+	n := 0
 	err := m.Store.Scan(ctx, after, func(s storage.State) bool { n++; return f(s) && !(first && n == 3) })
 	if first {
 		return errMute
@@ -234,7 +241,8 @@ func (m *mute) Scan(ctx context.Context, after int64, f func(storage.State) bool
 }
 
 func (m *mute) ScanLocks(ctx context.Context, f func(storage.RowKey, storage.Lock) bool) error {
-	first, n := m.breaks("locks"), 0
+	first := m.breaks("locks")
+	n := 0
 	err := m.Store.ScanLocks(ctx, func(r storage.RowKey, l storage.Lock) bool { n++; return f(r, l) && !(first && n == 3) })
 	if first {
 		return errMute
@@ -243,7 +251,8 @@ func (m *mute) ScanLocks(ctx context.Context, f func(storage.RowKey, storage.Loc
 }
 
 func (m *mute) Outcomes(ctx context.Context, f func(storage.Outcome) bool) error {
-	first, n := m.breaks("outcomes"), 0
+	first := m.breaks("outcomes")
+	n := 0
 	err := m.Store.Outcomes(ctx, func(o storage.Outcome) bool { n++; return f(o) && !(first && n == 3) })
 	if first {
 		return errMute
@@ -429,7 +438,8 @@ func (l liar) Apply(ctx context.Context, b *storage.Batch) error {
 
 // A token that is withdrawn between two attempts gives no access to the copy.
 func TestCopyWithdrawsTokens(t *testing.T) {
-	from, to := filled(t), &frail{Store: memory.New()}
+	from := filled(t)
+	to := &frail{Store: memory.New()}
 	token := func(key, value string) storage.Note {
 		return storage.Note{Kind: storage.NoteToken, Key: key, Value: value}
 	}

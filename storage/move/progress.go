@@ -42,7 +42,8 @@ func (p *Progress) add(n int64) {
 func (p *Progress) wait(store, why string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.step.Waits = ""; why != "" {
+	p.step.Waits = ""
+	if why != "" {
 		p.step.Waits = "the " + store + " does not answer: " + why
 	}
 }

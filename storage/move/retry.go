@@ -38,10 +38,12 @@ func (p *retryingStore) retry(ctx context.Context, try func() error) error {
 // The time limit restarts whenever the scan gets further than it has before. So a scan that starts over and always
 // fails at the same item still times out.
 func (p *retryingStore) list(ctx context.Context, try func(heard func(n int)) error) error {
-	last, furthest := time.Now(), 0
+	last := time.Now()
+	furthest := 0
 	heard := func(n int) {
 		if n > furthest {
-			last, furthest = time.Now(), n
+			last = time.Now()
+			furthest = n
 		}
 	}
 	for waits := false; ; waits = true {

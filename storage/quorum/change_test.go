@@ -36,10 +36,14 @@ func TestAnyMajorityGoesOnAfterAChange(t *testing.T) {
 			}
 		}
 		voters := w.settled()
-		failing, w.loss = false, 0
+		failing = false
+		w.loss = 0
 		clear(w.cut)
 		for _, m := range w.nodes {
-			m.disk.Fail, m.node, m.life, m.asleep = nil, nil, m.life+1, 0
+			m.disk.Fail = nil
+			m.node = nil
+			m.life = m.life + 1
+			m.asleep = 0
 			m.disk.Crash(w.random)
 		}
 		w.run(w.now + 10*time.Millisecond) // what was on its way is lost

@@ -66,7 +66,11 @@ func (n *Node) extendPromise(m *Message) {
 	p := &n.promises
 	p.until = n.now + n.promiseDuration()
 	if m.Term != p.term || m.From != p.leader {
-		p.term, p.leader, p.asked, p.disconnectedAt, p.nextCampaign = m.Term, m.From, 0, 0, 0
+		p.term = m.Term
+		p.leader = m.From
+		p.asked = 0
+		p.disconnectedAt = 0
+		p.nextCampaign = 0
 	}
 	p.asked = max(p.asked, m.Asked)
 }

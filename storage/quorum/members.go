@@ -53,7 +53,8 @@ func (n *Node) applyChange(e *raftpb.Entry) error {
 		return fmt.Errorf("%w: entry %d, a change of members: %w", journal.ErrDamaged, e.Index, err)
 	}
 	n.applied.Members = *n.raw.ApplyConfChange(change)
-	n.changed, n.changing = n.now, false
+	n.changed = n.now
+	n.changing = false
 	n.publishStatus()
 	return nil
 }

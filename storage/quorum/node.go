@@ -125,12 +125,14 @@ func Open(config Config) (node *Node, err error) {
 		// A restarted node has forgotten its promise to the leader, so it refuses to vote for one whole timeout.
 		promises: promises{until: config.Now + config.Timeout, acked: map[uint64]time.Duration{}},
 	}
-	if n.applied, err = StartingPoint(config.Journal, config.Snapshot); err != nil {
+	n.applied, err = StartingPoint(config.Journal, config.Snapshot)
+	if err != nil {
 		return nil, err
 	}
 	defer func() {
 		if n.failOnPanic(recover()); n.failed != nil {
-			node, err = nil, n.failed
+			node = nil
+			err = n.failed
 		}
 	}()
 	n.state = config.Journal.State()
@@ -315,7 +317,8 @@ func (n *Node) Turn(now time.Duration) (err error) {
 	if n.failed != nil {
 		return n.failed
 	}
-	n.now, n.answered = max(n.now, now), n.answered[:0]
+	n.now = max(n.now, now)
+	n.answered = n.answered[:0]
 	for i := 0; n.now >= n.ticked+n.tick(); i++ {
 		n.ticked += n.tick()
 		if i >= maxTicks {
@@ -451,7 +454,9 @@ func (n *Node) apply(entries []raftpb.Entry) error {
 		case n.isLeader && e.Term == n.status.Term && n.status.Leads == nil && n.transferredTerm != e.Term:
 			// This is the first entry of this leader's term, so all earlier committed entries are applied, and the
 			// leadership can begin.
-			n.status.Leads, n.leaderSince, n.changing = &Leadership{Term: e.Term}, n.now, false
+			n.status.Leads = &Leadership{Term: e.Term}
+			n.leaderSince = n.now
+			n.changing = false
 			n.renewLease()
 			n.publishStatus()
 		default: // Raft replaces a membership change that it refuses with an empty entry.
@@ -494,7 +499,8 @@ func (n *Node) updateStatus(ready *raft.Ready) {
 		clear(n.promises.acked)
 	}
 	if s := ready.SoftState; s != nil {
-		if n.isLeader = s.RaftState == raft.StateLeader; !n.isLeader {
+		n.isLeader = s.RaftState == raft.StateLeader
+		if !n.isLeader {
 			n.endLeadership()
 		}
 		n.status.Leader = s.Lead

@@ -66,7 +66,8 @@ func TestNobodyElseGivesTheLeadAway(t *testing.T) {
 // Two nodes that were given older copies of their directories are a majority. The third keeps what was decided.
 func TestWhatWasDecidedIsNotReplaced(t *testing.T) {
 	_, leader, others := started(t, 3, 0)
-	node, later := others[0].node, leader.standing.Term+5
+	node := others[0].node
+	later := leader.standing.Term + 5
 	last := others[0].log.Last()
 	node.Receive(Message{Message: raftpb.Message{Type: raftpb.MsgApp, From: leader.id, To: others[0].id, Term: later, Index: 2, LogTerm: later - 1,
 		Entries: []raftpb.Entry{{Index: 3, Term: later}}, Commit: 2}}, others[0].clock())
@@ -126,7 +127,8 @@ func TestTheLeadStaysWhileMembersChange(t *testing.T) {
 		require.NoError(t, leader.node.ChangeMembers(raftpb.ConfChangeSingle{Type: raftpb.ConfChangeAddLearnerNode, NodeID: 4}))
 	})
 	w.run(w.now + time.Second)
-	lost.node, lost.life = nil, lost.life+1
+	lost.node = nil
+	lost.life = lost.life + 1
 	leader.run(func() {
 		require.NoError(t, leader.node.ChangeMembers(
 			raftpb.ConfChangeSingle{Type: raftpb.ConfChangeAddNode, NodeID: 4}, raftpb.ConfChangeSingle{Type: raftpb.ConfChangeRemoveNode, NodeID: lost.id}))
@@ -145,7 +147,8 @@ func TestTheLeadStaysWhileMembersChange(t *testing.T) {
 	for next.standing.Leader != next.id {
 		w.step(t, time.Millisecond)
 	}
-	leader.node, leader.life = nil, leader.life+1
+	leader.node = nil
+	leader.life = leader.life + 1
 	w.run(w.now + 5*time.Second)
 	require.NoError(t, w.wrong)
 	require.Len(t, w.sure(), 1)
@@ -155,7 +158,9 @@ func TestTheLeadStaysWhileMembersChange(t *testing.T) {
 // to a time when their votes were needed.
 func TestNodesRememberWhoTakesPart(t *testing.T) {
 	w, leader, others := started(t, 3, 1)
-	stays, lost, comes := others[0], others[1], w.nodes[3]
+	stays := others[0]
+	lost := others[1]
+	comes := w.nodes[3]
 	end := func(m *member) { m.node, m.life = nil, m.life+1 }
 	end(lost)
 	change := func(changes ...raftpb.ConfChangeSingle) {
@@ -189,7 +194,8 @@ func TestWhoIsLeftAloneLeadsAtOnce(t *testing.T) {
 		w.step(t, time.Millisecond)
 	}
 	for _, m := range w.nodes {
-		m.node, m.life = nil, m.life+1
+		m.node = nil
+		m.life = m.life + 1
 	}
 	leader.start()
 	w.run(w.now + simTimeout/5)
@@ -207,7 +213,8 @@ func TestAStoppedNodeKnowsWhatWasDecided(t *testing.T) {
 	}
 	require.NoError(t, last.node.Stop())
 	for _, m := range w.nodes {
-		m.node, m.life = nil, m.life+1
+		m.node = nil
+		m.life = m.life + 1
 	}
 	last.start()
 	require.NoError(t, w.wrong)
@@ -365,7 +372,8 @@ func TestADeadLeaderIsReplacedWhenThePromisesEnd(t *testing.T) {
 		w.run(5 * time.Second)
 		require.Len(t, w.sure(), 1)
 		leader := w.sure()[0]
-		leader.node, leader.life = nil, leader.life+1
+		leader.node = nil
+		leader.life = leader.life + 1
 		for _, o := range w.nodes {
 			o.run(func() { o.node.Unreachable(leader.id) })
 		}

@@ -118,7 +118,8 @@ func (m *member) clock() time.Duration { return time.Hour + m.world.now*time.Dur
 func (m *member) start() {
 	m.life++
 	m.applied, m.values = m.snapshot.applied, clone(m.snapshot.values)
-	m.standing, m.proposed = Standing{}, nil
+	m.standing = Standing{}
+	m.proposed = nil
 	var err error
 	m.log, err = journal.Open(m.disk, journal.Options{SegmentBytes: 2048, CacheBytes: 512})
 	if err == nil && m.id <= uint64(m.world.begun) && m.log.Last() == 0 && m.snapshot.base.Index == 0 {
@@ -247,7 +248,8 @@ func (m *member) Send(msg Message) {
 		if w.chance(3) {
 			delay = w.upTo(3 * time.Second)
 		}
-		sent, release := m.snapshot, m.release
+		sent := m.snapshot
+		release := m.release
 		w.after(delay, func() {
 			to := w.nodes[slices.IndexFunc(w.nodes, func(o *member) bool { return o.id == msg.To })]
 			if to.release != release {
@@ -267,7 +269,8 @@ func (m *member) Send(msg Message) {
 
 // durable reports whether the node's disk has what a message says.
 func (m *member) durable(msg *Message) bool {
-	state, last := m.log.State(), m.log.Last()
+	state := m.log.State()
+	last := m.log.Last()
 	switch msg.Type {
 	case raftpb.MsgVoteResp:
 		return state.Term > msg.Term || state.Term == msg.Term && (msg.Reject || state.Vote == msg.To)
@@ -444,7 +447,8 @@ func (w *world) change(m, other *member) {
 		if m.standing.Leads == nil || len(now.VotersOutgoing) > 0 {
 			return
 		}
-		votes, learns := slices.Contains(now.Voters, other.id), slices.Contains(now.Learners, other.id)
+		votes := slices.Contains(now.Voters, other.id)
+		learns := slices.Contains(now.Learners, other.id)
 		var changes []raftpb.ConfChangeSingle
 		switch {
 		case learns:
@@ -567,7 +571,10 @@ func (w *world) agree() {
 // Whatever happens to nodes, disks, clocks and the network: no acknowledged value is lost, all nodes apply
 // the same entries, and who is sure to lead knows all that was acknowledged.
 func TestSimulatedClusters(t *testing.T) {
-	acknowledged, reads, leads, changes := 0, 0, 0, 0
+	acknowledged := 0
+	reads := 0
+	leads := 0
+	changes := 0
 	for seed := *seedFrom; seed < *seedFrom+*seeds; seed++ {
 		w := simulate(t, seed)
 		require.NoError(t, w.wrong, "repeat it with: go test ./storage/quorum -run SimulatedClusters -quorum-seeds 1 -quorum-seed %d", seed)
@@ -586,7 +593,8 @@ func TestARestartedNodeKeepsItsPromise(t *testing.T) {
 		w.run(5 * time.Second)
 		require.Len(t, w.sure(), 1)
 		leader := w.sure()[0]
-		follower, rival := w.nodes[leader.id%3], w.nodes[(leader.id+1)%3]
+		follower := w.nodes[leader.id%3]
+		rival := w.nodes[(leader.id+1)%3]
 		w.part(leader, rival, true)
 		w.run(w.now + 3*time.Second + w.upTo(time.Second)) // the rival asks for votes by now
 		w.part(leader, follower, true)

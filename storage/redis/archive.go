@@ -45,7 +45,8 @@ func (a *blocks) Put(ctx context.Context, b *archive.Block) error {
 
 func (a *blocks) List(ctx context.Context, r archive.Range) (list []archive.Block, err error) {
 	err = a.server.withRetry(ctx, func(c *goredis.Client) error {
-		if list, err = a.readIndex(ctx, c, r); err != nil || r.Term == 0 || len(list) == 0 {
+		list, err = a.readIndex(ctx, c, r)
+		if err != nil || r.Term == 0 || len(list) == 0 {
 			return err
 		}
 		fields := make([]string, len(list))
@@ -84,8 +85,10 @@ func (a *blocks) readIndex(ctx context.Context, c *goredis.Client, r archive.Ran
 
 func (a *blocks) Read(ctx context.Context, id int64) (data []byte, err error) {
 	err = a.server.withRetry(ctx, func(c *goredis.Client) error {
-		if data, err = c.HGet(ctx, a.content, dataField(id)).Bytes(); errors.Is(err, goredis.Nil) {
-			data, err = nil, nil
+		data, err = c.HGet(ctx, a.content, dataField(id)).Bytes()
+		if errors.Is(err, goredis.Nil) {
+			data = nil
+			err = nil
 		}
 		return err
 	})

@@ -41,7 +41,8 @@ func TestConformance(t *testing.T) {
 	all := maps.Clone(kinds)
 	all["Valkey"] = func(t testing.TB) (Config, []*testenv.RedisServer) {
 		cfg, servers := behindSentinel(t, testenv.Valkey(t))
-		cfg.WaitReplicas, cfg.WaitAllReplicas = 0, true
+		cfg.WaitReplicas = 0
+		cfg.WaitAllReplicas = true
 		return cfg, servers
 	}
 	for name, kind := range all {

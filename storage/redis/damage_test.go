@@ -21,7 +21,8 @@ func TestADamagedTransactionWaits(t *testing.T) {
 	server := testenv.Redis(t)
 	cfg := Config{Address: server.Addr()}
 	s := open(t, cfg)
-	damaged, fine := begin(t, s, 100, "t:1"), begin(t, s, 200, "t:2")
+	damaged := begin(t, s, 100, "t:1")
+	fine := begin(t, s, 200, "t:2")
 	dueNow := func() []string {
 		s.node.Hurry() // which looks again at what is damaged
 		xids, err := s.Due(t.Context(), time.Now().UnixMilli(), 10)

@@ -54,7 +54,8 @@ func (s *Store) whileLast(f func(ctx context.Context) (more bool, err error)) (l
 		return f(ctx)
 	}
 	for more := true; more; {
-		if more, err = page(); errors.Is(err, errNotLast) || errors.Is(err, ErrLeaseLost) {
+		more, err = page()
+		if errors.Is(err, errNotLast) || errors.Is(err, ErrLeaseLost) {
 			return false, nil
 		} else if err != nil {
 			return false, err
@@ -100,7 +101,8 @@ func (s *Store) removeLists(ctx context.Context) (more bool, err error) {
 func (s *Store) adoptAll(ctx context.Context) (found int, err error) {
 	for status := protocol.StatusUnKnown; status <= allStatuses; status++ {
 		n, err := s.takeUpList(ctx, s.keys.status(status))
-		if found += n; err != nil {
+		found += n
+		if err != nil {
 			return found, fmt.Errorf("look for transactions that another program left: %w", err)
 		}
 	}

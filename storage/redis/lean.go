@@ -37,7 +37,8 @@ func (r *record) unpack(packed string) error {
 	if err != nil {
 		return err
 	}
-	r.State, r.lean = *state, true
+	r.State = *state
+	r.lean = true
 	for i := range r.Branches {
 		r.created = max(r.created, r.Branches[i].RegisteredAt)
 	}
@@ -90,7 +91,8 @@ func (p *plan) expand(r *record, at int64) {
 // so the revision, stays the same.
 func (n planner) handOver(r *record) *plan {
 	listed := *r
-	listed.lean, listed.listed = false, len(r.Branches)
+	listed.lean = false
+	listed.listed = len(r.Branches)
 	p := n.start(r, &listed, r.XID, expected{mark: r.mark, branches: r.listed})
 	p.words.number(0)
 	p.expand(&listed, r.Global.BeganAt)
@@ -118,7 +120,8 @@ func (s *Store) expandAll() (last bool, err error) {
 		} else if err != nil {
 			return false, err
 		}
-		if after, err = strconv.ParseInt(members[len(members)-1], 10, 64); err != nil {
+		after, err = strconv.ParseInt(members[len(members)-1], 10, 64)
+		if err != nil {
 			return false, fmt.Errorf("%w: %q in %s", ErrDamaged, members[len(members)-1], s.keys.live())
 		}
 		return true, nil

@@ -113,7 +113,8 @@ func (s *Store) Notes(ctx context.Context, kind string) ([]storage.Note, error) 
 	}
 	var notes []storage.Note
 	if kind == storage.NoteGroup {
-		if notes, err = s.groups(ctx); err != nil {
+		notes, err = s.groups(ctx)
+		if err != nil {
 			return nil, s.failedRead("read the transaction groups", err)
 		}
 	}
@@ -154,7 +155,8 @@ func (s *Store) groups(ctx context.Context) (groups []storage.Note, err error) {
 				groups = append(groups, storage.Group{Name: name, Namespace: strings.TrimPrefix(key, prefix), Cluster: cluster}.Note())
 			}
 		}
-		if cursor, _ = page[0].(string); cursor == "0" || cursor == "" {
+		cursor, _ = page[0].(string)
+		if cursor == "0" || cursor == "" {
 			return groups, nil
 		}
 	}
@@ -189,7 +191,8 @@ func (s *Store) Outcomes(ctx context.Context, f func(storage.Outcome) bool) erro
 			}
 			score := strconv.FormatInt(int64(z.Score), 10)
 			if score != from {
-				from, seen = score, 0
+				from = score
+				seen = 0
 			}
 			seen++
 		}
@@ -202,11 +205,13 @@ func (s *Store) Outcomes(ctx context.Context, f func(storage.Outcome) bool) erro
 // tombstoneOf decodes an entry of the sorted set of tombstones.
 func tombstoneOf(z goredis.Z) (g storage.Outcome, err error) {
 	text, _ := z.Member.(string)
-	if g.ID, err = strconv.ParseInt(text, 10, 64); err != nil {
+	g.ID, err = strconv.ParseInt(text, 10, 64)
+	if err != nil {
 		return g, fmt.Errorf("%w: %.40q is no transaction's id", ErrDamaged, text)
 	}
 	score := int64(z.Score)
-	g.Outcome, g.ExpiresAt = tombstoneOutcome(score), score>>tombstoneBits
+	g.Outcome = tombstoneOutcome(score)
+	g.ExpiresAt = score >> tombstoneBits
 	return g, nil
 }
 

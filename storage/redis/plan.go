@@ -378,9 +378,11 @@ func (p *plan) lists(before, after *record, b *storage.Batch, freed []string) []
 	var gone []string
 	rest := after.Branches // in the same order as before.Branches
 	for i := range before.Branches {
-		was, stays := &before.Branches[i], false
+		was := &before.Branches[i]
+		stays := false
 		if len(rest) > 0 && rest[0].ID == was.ID {
-			stays, rest = listed(&rest[0]), rest[1:]
+			stays = listed(&rest[0])
+			rest = rest[1:]
 		}
 		if listed(was) && !stays {
 			gone = append(gone, strconv.FormatInt(was.ID, 10))
@@ -478,7 +480,8 @@ func (n planner) adopt(r *record, batch string) *plan {
 	}
 	p := n.start(r, &after, r.XID, expected{mark: mark, branches: r.listed})
 	p.words.number(0)
-	after.lean, after.listed = false, len(r.Branches)
+	after.lean = false
+	after.listed = len(r.Branches)
 	if r.lean {
 		p.expand(&after, r.Global.BeganAt)
 	} else {

@@ -44,7 +44,8 @@ func TestWhichReplicasMustHaveAWrite(t *testing.T) {
 func TestWaitAllReplicas(t *testing.T) {
 	t.Parallel()
 	primary := testenv.Redis(t)
-	promoted, other := testenv.RedisReplica(t, primary), testenv.RedisReplica(t, primary)
+	promoted := testenv.RedisReplica(t, primary)
+	other := testenv.RedisReplica(t, primary)
 	sentinels := testenv.RedisSentinels(t, primary, 2)
 	for _, sentinel := range sentinels {
 		sentinel.Do(t, "SENTINEL SET main quorum 4") // a busy machine is no reason for a fail-over

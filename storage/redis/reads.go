@@ -276,7 +276,8 @@ func (s *Store) scan(ctx context.Context, after int64, f func(*record) bool) err
 				return nil
 			}
 		}
-		if after, err = strconv.ParseInt(members[len(members)-1], 10, 64); err != nil {
+		after, err = strconv.ParseInt(members[len(members)-1], 10, 64)
+		if err != nil {
 			return fmt.Errorf("%w: %q in %s", ErrDamaged, members[len(members)-1], s.keys.live())
 		}
 		if len(members) < scanPage {
@@ -393,7 +394,8 @@ func (s *Store) Stats() storage.Stats {
 // queryCounts reads the numbers of transactions, tombstones, branches and locks from Redis.
 func (s *Store) queryCounts(ctx context.Context) (stats storage.Stats, err error) {
 	pipe := s.server.client.Load().Pipeline()
-	globals, tombstones := pipe.ZCard(ctx, s.keys.live()), pipe.ZCard(ctx, s.keys.tombstones())
+	globals := pipe.ZCard(ctx, s.keys.live())
+	tombstones := pipe.ZCard(ctx, s.keys.tombstones())
 	counted := s.counts(ctx, pipe)
 	counts := pipe.Get(ctx, s.keys.counts())
 	execute(ctx, pipe)

@@ -105,7 +105,8 @@ func decodeRecord(k keys, key string, global map[string]string, branches []map[s
 	}
 	if revision, _, some := strings.Cut(r.mark, " "); some {
 		var err error
-		if r.Revision, err = strconv.ParseUint(revision, 10, 64); err != nil {
+		r.Revision, err = strconv.ParseUint(revision, 10, 64)
+		if err != nil {
 			return nil, fmt.Errorf("field qiao_mark of %s is %.40q: delete the field", key, r.mark)
 		}
 	}
@@ -139,7 +140,8 @@ func decodeBranch(k keys, values, locks map[string]string) (b storage.Branch, cr
 	if f.text("qiao_registered") != "" {
 		b.RegisteredAt = f.number("qiao_registered", 64)
 	}
-	if b.Type, err = branchType(f.text("branchType")); err != nil {
+	b.Type, err = branchType(f.text("branchType"))
+	if err != nil {
 		return b, 0, fmt.Errorf("field branchType of %s is %w", f.key, err)
 	}
 	rows, locked := locks[values["branchId"]]
@@ -208,7 +210,8 @@ func decodeLoad(k keys, key string, reply any) (r *record, tombstone int64, err 
 		return nil, 0, nil
 	case len(list) == 1:
 		text, _ := list[0].(string)
-		if tombstone, err = strconv.ParseInt(text, 10, 64); err != nil {
+		tombstone, err = strconv.ParseInt(text, 10, 64)
+		if err != nil {
 			return nil, 0, fmt.Errorf("%w: a tombstone's score is %q", ErrDamaged, text)
 		}
 		return nil, tombstone, nil
@@ -223,11 +226,13 @@ func decodeLoad(k keys, key string, reply any) (r *record, tombstone int64, err 
 	}
 	branches := make([]map[string]string, len(hashes))
 	for i, hash := range hashes {
-		if branches[i], err = pairs(hash); err != nil {
+		branches[i], err = pairs(hash)
+		if err != nil {
 			return nil, 0, err
 		}
 	}
-	if r, err = decodeRecord(k, key, global, branches, locks); err != nil {
+	r, err = decodeRecord(k, key, global, branches, locks)
+	if err != nil {
 		return nil, 0, fmt.Errorf("%w: %w", storage.ErrDamaged, err)
 	}
 	return r, 0, nil

@@ -51,7 +51,8 @@ func TestReadyFollowsTheReplicas(t *testing.T) {
 
 // The replicas of another primary say nothing of what was read from this one.
 func TestAFailOverWhileAReadWaitsForReplicas(t *testing.T) {
-	old, successor := testenv.Redis(t), testenv.Redis(t)
+	old := testenv.Redis(t)
+	successor := testenv.Redis(t)
 	testenv.RedisReplica(t, successor)
 	hasty := open(t, Config{Address: old.Addr(), WaitReplicas: 1, WaitTimeout: 200 * time.Millisecond})
 	require.ErrorIs(t, hasty.Apply(t.Context(), begun(100)), storage.ErrUnknown)

@@ -49,8 +49,12 @@ func newSentinels(s *server) *sentinels {
 	all := &sentinels{masterName: s.cfg.MasterName, turn: make(chan struct{}, 1)}
 	for _, address := range s.cfg.Sentinels {
 		o := s.options(address)
-		o.Username, o.Password, o.CredentialsProviderContext = s.cfg.SentinelUser, s.cfg.SentinelPassword, nil
-		o.DB, o.OnConnect, o.PoolSize = 0, nil, 2
+		o.Username = s.cfg.SentinelUser
+		o.Password = s.cfg.SentinelPassword
+		o.CredentialsProviderContext = nil
+		o.DB = 0
+		o.OnConnect = nil
+		o.PoolSize = 2
 		all.clients = append(all.clients, goredis.NewClient(o))
 	}
 	return all
@@ -142,7 +146,8 @@ func newSurvey(began time.Time, reports []sentinelReport) *survey {
 			if !isServer(replica) {
 				continue
 			}
-			address, down := addressIn(replica), slices.Contains(strings.Split(replica["flags"], ","), "s_down")
+			address := addressIn(replica)
+			down := slices.Contains(strings.Split(replica["flags"], ","), "s_down")
 			s.up[address] = s.up[address] || !down
 			priorities[replica["slave-priority"]] = true
 		}

@@ -228,7 +228,8 @@ func (s *server) ask(ctx context.Context, seed string) (address string, err erro
 func completeAddress(host string, port int64, seed string) (string, error) {
 	if host == "" || host == "?" {
 		var err error
-		if host, _, err = net.SplitHostPort(seed); err != nil {
+		host, _, err = net.SplitHostPort(seed)
+		if err != nil {
 			return "", err
 		}
 	}

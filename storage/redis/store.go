@@ -163,7 +163,8 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if cfg.Mode == Cluster {
 		s.keys.prefix = "{" + cfg.HashTag + "}"
 	}
-	if s.server, err = newServer(ctx, cfg, s.keys, s.cache.invalidate); err != nil {
+	s.server, err = newServer(ctx, cfg, s.keys, s.cache.invalidate)
+	if err != nil {
 		return nil, explain(err)
 	}
 	if err := s.prepare(ctx); err != nil {
@@ -211,7 +212,8 @@ func (s *Store) prepare(ctx context.Context) error {
 	if s.cfg.Mode == Cluster {
 		log.Info("all keys are in one shard of the cluster, as every step must be atomic: more shards make it no faster", "hash-tag", s.cfg.HashTag)
 	}
-	if s.node, err = s.join(ctx, d); err != nil {
+	s.node, err = s.join(ctx, d)
+	if err != nil {
 		return err
 	}
 	s.planner = planner{keys: s.keys, lease: s.keys.lease(s.node.WorkerID()), token: s.node.token}
@@ -346,7 +348,8 @@ func (s *Store) Close() error {
 		s.flushCounts()
 		last, err := s.node.leaveUnlessLast()
 		if last {
-			if err = s.handOver(); err != nil {
+			err = s.handOver()
+			if err != nil {
 				err = fmt.Errorf("list the transactions for a Java coordinator, which cannot find them now; start a server and stop it before you start that one: %w", err)
 			}
 			err = errors.Join(err, s.node.leave())

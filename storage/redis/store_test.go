@@ -384,7 +384,8 @@ func TestAnErrorInTheMiddleOfTheHandOver(t *testing.T) {
 	server := testenv.Redis(t)
 	cfg := Config{Address: server.Addr()}
 	s := open(t, cfg)
-	half, whole := begin(t, s, 100, "t:1"), begin(t, s, 200, "t:2")
+	half := begin(t, s, 100, "t:1")
+	whole := begin(t, s, 200, "t:2")
 	server.Do(t, "RENAME SEATA_ROW_LOCK_db^^^t^^^1 kept")
 	server.Do(t, "SET SEATA_ROW_LOCK_db^^^t^^^1 text")
 	require.NoError(t, s.Close())
@@ -424,7 +425,8 @@ func TestAllNodesGoAtOnce(t *testing.T) {
 func TestANodeComesDuringTheHandOver(t *testing.T) {
 	cfg := Config{Address: testenv.Redis(t).Addr()}
 	one := open(t, cfg)
-	first, second := begin(t, one, 100, "t:1"), begin(t, one, 200, "t:2")
+	first := begin(t, one, 100, "t:1")
+	second := begin(t, one, 200, "t:2")
 	records, err := one.readPage(t.Context(), []string{member(100), member(200)})
 	require.NoError(t, err)
 	require.NoError(t, one.expandPage(t.Context(), records[:1]))
@@ -473,7 +475,8 @@ func TestATransactionOutgrowsTheLeanForm(t *testing.T) {
 func TestAnErrorInTheMiddleOfABatch(t *testing.T) {
 	s, server := onOne(t)
 	server.Do(t, "SET SEATA_ROW_LOCK_db^^^t^^^2 text")
-	group, answers := make([]*request, 3), make([]error, 3)
+	group := make([]*request, 3)
+	answers := make([]error, 3)
 	for i := range group {
 		b := begun(int64(100 * (i + 1)))
 		b.Add = []storage.Branch{locking(b.Global.ID+1, fmt.Sprintf("t:%d", i+1))}
@@ -648,7 +651,8 @@ func TestClocksThatDiffer(t *testing.T) {
 	const now, hour = 1_700_000_000_000, 3_600_000
 	first, second := begun(100), begun(200)
 	first.At, first.Global.DueAt = now, now+1000
-	second.At, second.Global.DueAt = now+hour, now+hour+1000
+	second.At = now + hour
+	second.Global.DueAt = now + hour + 1000
 	require.NoError(t, one.Apply(t.Context(), first))
 	require.NoError(t, two.Apply(t.Context(), second))
 	var due []string
@@ -670,7 +674,8 @@ func TestAFastClockForgetsNoOutcome(t *testing.T) {
 	right, fast := open(t, cfg), open(t, cfg)
 	now := time.Now().UnixMilli()
 	ended := finished(begin(t, right, 100, "t:1"))
-	ended.At, ended.Finish.ExpiresAt = now, now+600_000
+	ended.At = now
+	ended.Finish.ExpiresAt = now + 600_000
 	require.NoError(t, right.Apply(t.Context(), ended))
 	ahead := begun(200)
 	ahead.At = now + 3_600_000

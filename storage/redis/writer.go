@@ -110,7 +110,8 @@ func (s *Store) send(client *goredis.Client, requests []*request, tries int) (ag
 			reply, err := one.answer(i)
 			f, sendAgain, err := s.outcome(r, reply, err, tries)
 			if sendAgain {
-				again, why = append(again, r), f
+				again = append(again, r)
+				why = f
 				continue
 			}
 			if err == nil { // Update the statistics before the caller learns the result.
@@ -120,7 +121,8 @@ func (s *Store) send(client *goredis.Client, requests []*request, tries int) (ag
 				}
 				applied = true
 				s.pending.Add(r.count)
-				if err = short; err != nil {
+				err = short
+				if err != nil {
 					s.cache.drop(r.next.XID)
 				}
 			}
@@ -183,7 +185,8 @@ func (s *Store) outcome(r *request, reply any, err error, tries int) (f failure,
 		s.cache.drop(r.next.XID)
 		return 0, false, storage.ErrMoved // possibly changed by this request's unanswered attempt
 	case int64(answerFenced):
-		if err = s.fenced(); tries < fencedTries && s.node.Fit() == nil {
+		err = s.fenced()
+		if tries < fencedTries && s.node.Fit() == nil {
 			return absent, true, nil
 		}
 	default:

@@ -30,9 +30,11 @@ func (f *Flight) Answer() { f.answerOn(1) }
 // The callbacks of one transaction run in order. The coordinator does not wait for a begin to be written, and it must
 // learn the outcome of that begin before the outcome of the transaction's next Batch.
 func (f *Flight) answerOn(workers int) {
-	at, written := 0, uint64(0)
+	at := 0
+	written := uint64(0)
 	for _, r := range f.requests {
-		if r.result = f.err; f.err == nil {
+		r.result = f.err
+		if f.err == nil {
 			r.result = f.results[at]
 		}
 		at += len(r.parts)
@@ -58,7 +60,8 @@ func (f *Flight) answerOn(workers int) {
 // complete recycles each request and calls its callback with its result.
 func complete(requests []*Request) {
 	for _, r := range requests {
-		done, result := r.done, r.result
+		done := r.done
+		result := r.result
 		r.recycle()
 		done(result)
 	}

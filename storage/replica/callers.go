@@ -39,7 +39,8 @@ func (s *Store) contacts(v *View) []Member {
 	s.status.mu.Lock()
 	leader := s.status.now.Leader
 	s.status.mu.Unlock()
-	all, voters := v.members(), s.recoveredVoters.Load()
+	all := v.members()
+	voters := s.recoveredVoters.Load()
 	for _, c := range s.callers.list() {
 		needed := c.ID == leader || leader == 0 && !v.named && voters != nil && (*voters)[c.Name] == c.ID
 		if needed && !slices.ContainsFunc(all, func(m Member) bool { return m.Name == c.Name }) {

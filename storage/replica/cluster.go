@@ -110,7 +110,8 @@ func (s *Store) begin() error {
 	first := s.config.Cluster.Members[0].Name == s.config.Cluster.Self
 	told := time.Now()
 	for first && s.Identity().Log == "" {
-		others, missing := []uint64{}, []string{}
+		others := []uint64{}
+		missing := []string{}
 		for _, p := range s.links.Peers() {
 			switch {
 			case p.Log != "":
@@ -148,7 +149,8 @@ type peer Store
 var _ links.Node = (*peer)(nil)
 
 func (p *peer) Hello() links.Hello {
-	id, c := p.dir.identity(), p.config.Cluster
+	id := p.dir.identity()
+	c := p.config.Cluster
 	return links.Hello{
 		Member: c.self(), Cluster: c.Name, ID: id.number(), Log: id.Log, Timeout: c.ElectionTimeout, Duty: c.Duty,
 		SharedLocks: true, LockGroups: true, TracksReads: true, Applied: p.applied.Load(), HasLeader: p.hasLeader.Load(),

@@ -166,7 +166,8 @@ func TestALeaderWithoutAMajorityDoesNotHang(t *testing.T) {
 	// After a stall of the machine it does hang, until its next round. A fault would last until the lead is lost.
 	inARow, longest := 0, 0
 	eventually(t, "it leads no more", func() bool {
-		if inARow++; !left.get().Hangs() {
+		inARow++
+		if !left.get().Hangs() {
 			inARow = 0
 		}
 		longest = max(longest, inARow)

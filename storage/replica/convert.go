@@ -138,7 +138,10 @@ func (c *conversion) checkSpace(old *format1.Node) error {
 // identityFrom returns the identity that the node has after the conversion.
 func identityFrom(old *format1.Node) Identity {
 	next := newIdentity()
-	next.WorkerID, next.Epoch, next.Cluster, next.Node = old.WorkerID, old.Epoch, old.Cluster, old.Node
+	next.WorkerID = old.WorkerID
+	next.Epoch = old.Epoch
+	next.Cluster = old.Cluster
+	next.Node = old.Node
 	if old.Joined && old.Last.Index > 0 {
 		next.NodeID, next.Log = idText(numberOf(old.Cluster, raftIDOf(old))), logFrom(old)
 	}
@@ -264,7 +267,8 @@ func (c *conversion) copyLog(old *format1.Node, state raftpb.HardState, base jou
 			return nil
 		}
 		err := log.Append(log.State(), entries)
-		entries, size = nil, 0
+		entries = nil
+		size = 0
 		c.tell("copied", int64(log.Last()-base.Index), int64(old.Last.Index-base.Index))
 		return err
 	}
@@ -274,7 +278,8 @@ func (c *conversion) copyLog(old *format1.Node, state raftpb.HardState, base jou
 			next.Data = bytes.Clone(e.Data)
 		}
 		entries = append(entries, next)
-		if size += len(e.Data); size < copyBytes {
+		size += len(e.Data)
+		if size < copyBytes {
 			return nil
 		}
 		return write()

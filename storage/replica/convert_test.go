@@ -88,9 +88,12 @@ var errStopped = errors.New("the process was stopped here")
 func TestConversionIsStoppedAnywhere(t *testing.T) {
 	random := rand.New(rand.NewPCG(5, 6))
 	for stop := 0; ; stop++ {
-		dir, log, steps := ofFormat1(t), simdisk.New(), 0
+		dir := ofFormat1(t)
+		log := simdisk.New()
+		steps := 0
 		may := func(string, string) error {
-			if steps++; steps > stop {
+			steps++
+			if steps > stop {
 				return errStopped
 			}
 			return nil
@@ -113,7 +116,8 @@ func TestConversionIsStoppedAnywhere(t *testing.T) {
 			require.Equal(t, stop == 0, string(text) == format1.Text)
 			require.NotEqual(t, formatText, string(text))
 		}
-		log.Fail, steps = nil, -1<<30
+		log.Fail = nil
+		steps = -1 << 30
 		log.Crash(random)
 		require.NoError(t, convert(), "after a stop at %d", stop)
 		requireConverted(t, dir, log)
@@ -190,7 +194,8 @@ func TestConversionRefuses(t *testing.T) {
 // The nodes of a cluster find the same numbers for all of them, and the same name for their log.
 func TestConvertedNodesKnowEachOther(t *testing.T) {
 	members := []format1.Member{{Name: "a", Address: "h:1"}, {Name: "b", Address: "h:2"}, {Name: "c", Address: "h:3"}}
-	logs, numbers := map[string]bool{}, map[uint64]bool{}
+	logs := map[string]bool{}
+	numbers := map[uint64]bool{}
 	for _, m := range members {
 		old := &format1.Node{Identity: format1.Identity{NodeID: m.Address, Epoch: 1, Cluster: "shop", Node: m.Name}, Joined: true, Members: members, Last: format1.Place{Index: 2, Term: 2}}
 		id := identityFrom(old)

@@ -141,7 +141,8 @@ func takeLock(path string) (*os.File, error) {
 		return nil, inUse(path, file, err)
 	}
 	pid := fmt.Appendln(nil, os.Getpid())
-	if _, err = file.WriteAt(pid, 0); err == nil { // write before truncating: overwriting works even on a full disk
+	_, err = file.WriteAt(pid, 0)
+	if err == nil { // write before truncating: overwriting works even on a full disk
 		err = file.Truncate(int64(len(pid)))
 	}
 	if err != nil && !disk.IsFull(err) { // the pid is only informational
@@ -256,7 +257,8 @@ func Fill(config Config, fill func(*Store) error) error {
 	if err != nil {
 		return err
 	}
-	if err = fill(s); err == nil { // all writes of fill were acknowledged, so they are durable
+	err = fill(s)
+	if err == nil { // all writes of fill were acknowledged, so they are durable
 		err = disk.Replace(filepath.Join(config.Dir, formatFile), []byte(formatText))
 	}
 	return errors.Join(err, s.Close())

@@ -258,7 +258,8 @@ func TestEveryDiskOperationFails(t *testing.T) {
 				s, err := Open(config)
 				if err == nil {
 					for err == nil && acknowledged < 100 {
-						if err = s.Apply(ctx, begin(acknowledged+1)); err == nil {
+						err = s.Apply(ctx, begin(acknowledged+1))
+						if err == nil {
 							acknowledged++
 						}
 					}

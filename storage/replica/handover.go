@@ -31,15 +31,19 @@ func (s *Store) maybeTransferLeadership(ctx context.Context, leads *Leadership, 
 	case s.config.Cluster.Duty == links.Lend:
 		for _, p := range v.peers {
 			if p.Duty == links.Copy {
-				heir, why = v.Answers[p.Name], "it copies the store"
+				heir = v.Answers[p.Name]
+				why = "it copies the store"
 			}
 		}
 	case term == strconv.FormatUint(leads.Term(), 10) && v.canLead(named):
-		heir, why = v.Answers[named], "an operator wants that"
+		heir = v.Answers[named]
+		why = "an operator wants that"
 	case !v.wants(v.Self):
-		heir, why = v.Heir(), "this node leaves the cluster"
+		heir = v.Heir()
+		why = "this node leaves the cluster"
 	case full:
-		heir, why = v.Heir(), "the disk of this node is nearly full"
+		heir = v.Heir()
+		why = "the disk of this node is nearly full"
 	}
 	passed := heir != 0 && s.transferLeadership(ctx, heir) == nil
 	if full {

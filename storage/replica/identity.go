@@ -109,7 +109,8 @@ func (id Identity) text() []byte {
 func (d *directory) identify(isNew bool, c *Cluster) error {
 	now, err := readIdentity(filepath.Join(d.path, identityFile))
 	if errors.Is(err, fs.ErrNotExist) && isNew {
-		now, err = newIdentity(), nil
+		now = newIdentity()
+		err = nil
 	}
 	if err == nil {
 		err = now.check(c)

@@ -53,7 +53,8 @@ func (b *inbox) put(change func()) bool {
 // submit adds a request and wakes the loop. It returns false if the inbox is closing or closed.
 func (b *inbox) submit(r *Request) (taken bool) {
 	b.put(func() {
-		if taken = !b.closing; taken {
+		taken = !b.closing
+		if taken {
 			b.requests = append(b.requests, r)
 		}
 	})

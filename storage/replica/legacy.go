@@ -42,7 +42,8 @@ func (s *Store) sendLegacyHeartbeats(to Member) {
 		}
 		s.running.Go(func() { _, _ = io.Copy(io.Discard, nc) }) // ends when nc is closed
 		for leads := s.leads.Load(); leads != nil && err == nil; leads = s.leads.Load() {
-			if err = nc.SetWriteDeadline(time.Now().Add(timeout)); err == nil {
+			err = nc.SetWriteDeadline(time.Now().Add(timeout))
+			if err == nil {
 				_, err = nc.Write(legacyHeartbeat(leads.Term(), s.config.Cluster.self()))
 			}
 			if !s.pause(timeout / 5) {
@@ -67,7 +68,8 @@ func (s *Store) dialLegacy(to Member) (net.Conn, error) {
 		list[i] = m.Name + "=" + m.Address
 	}
 	digest := crc32.Checksum([]byte(strings.Join(list, ",")+" "+c.ElectionTimeout.String()), crc32.MakeTable(crc32.Castagnoli))
-	if err = nc.SetDeadline(time.Now().Add(c.ElectionTimeout)); err == nil {
+	err = nc.SetDeadline(time.Now().Add(c.ElectionTimeout))
+	if err == nil {
 		_, err = fmt.Fprintf(nc, "%s%s %08x %s %s\n", links.EarlierOpening, c.Name, digest, c.Self, to.Name)
 	}
 	const welcome = "welcome\n"

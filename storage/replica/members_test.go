@@ -61,7 +61,8 @@ func TestTheFirstMembersAreNotedAtOnce(t *testing.T) {
 // A node moves, and an operator removes it before the leader has noted where it is now.
 func TestARemovedNodeThatHasMovedStaysRemoved(t *testing.T) {
 	s, leads := sole(t)
-	old, moved := links.Member{Name: "b", Address: "nowhere:2"}, links.Member{Name: "b", Address: "nowhere:3"}
+	old := links.Member{Name: "b", Address: "nowhere:2"}
+	moved := links.Member{Name: "b", Address: "nowhere:3"}
 	v := View{named: true, Wanted: []links.Member{old}, peers: []links.Peer{{Member: moved}}}
 	require.ErrorIs(t, v.noteMoves(t.Context(), leads), storage.ErrMoved)
 	wish, now := s.WishMember("b", old.Address)
@@ -84,7 +85,8 @@ func TestALeadThatNobodyTakesKeepsNothingUp(t *testing.T) {
 
 // The links of a node that has just started follow from its log alone, which has no address of a node that is to leave.
 func TestWhoIsToLeaveAndStillVotesIsAMember(t *testing.T) {
-	a, b := links.Member{Name: "a", Address: "nowhere:1"}, links.Member{Name: "b", Address: "nowhere:2"}
+	a := links.Member{Name: "a", Address: "nowhere:1"}
+	b := links.Member{Name: "b", Address: "nowhere:2"}
 	v := View{Self: "a", Wanted: []links.Member{a, b}, Names: map[uint64]string{1: "a", 2: "b", 3: "c", 12: "b"}, Now: raftpb.ConfState{Voters: []uint64{1, 2, 3}}}
 	require.Equal(t, []links.Member{a, b, {Name: "c"}}, v.members())
 	s := &Store{status: clusterStatus{view: v}}

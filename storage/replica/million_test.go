@@ -60,7 +60,8 @@ func BenchmarkMillion(b *testing.B) {
 	require.NoError(b, s.Close())
 	defer debug.SetGCPercent(debug.SetGCPercent(400)) // as qiao server does
 	for b.Loop() {
-		before, began := heapBytes(), time.Now()
+		before := heapBytes()
+		began := time.Now()
 		s, err := replica.Open(config)
 		require.NoError(b, err)
 		b.ReportMetric(time.Since(began).Seconds(), "s/open")

@@ -109,7 +109,9 @@ func (s *Store) notifyCopyDone(m Member) error {
 // would then vote and lead as one node, so detectDuplicateNode fails this store.
 func (s *Store) detectDuplicateNode() {
 	const patience, longestPause = 10 * time.Second, 5 * time.Second
-	self, began, told := s.config.Cluster.self(), time.Now(), false
+	self := s.config.Cluster.self()
+	began := time.Now()
+	told := false
 	for attempt := 0; s.pause(backoff.Delay(attempt, 50*time.Millisecond, longestPause)); attempt++ {
 		theirs, err := s.links.Ask(context.Background(), self, s.config.Cluster.Duty)
 		switch {

@@ -131,7 +131,8 @@ func TestNothingIsRecoveredWhileAMajorityHasItsLogs(t *testing.T) {
 	c.votes(t, 3)
 	lost := c[0].get().Identity().NodeID
 	c[0].stop()
-	c[0].dir, c[0].recovers = t.TempDir(), true
+	c[0].dir = t.TempDir()
+	c[0].recovers = true
 	c[0].start(c.members()...)
 	c.votes(t, 3)
 	require.NotEqual(t, lost, c[0].get().Identity().NodeID)
@@ -230,7 +231,8 @@ func TestALeaderWithoutDiskSpaceIsReplaced(t *testing.T) {
 	t.Parallel()
 	c := cluster{newNode(t, "a"), newNode(t, "b"), newNode(t, "c")}
 	passed := &hearing{text: `reason="the disk of this node is nearly full"`}
-	c[0].reserve, c[0].log = math.MaxInt64, passed
+	c[0].reserve = math.MaxInt64
+	c[0].log = passed
 	for _, n := range c {
 		n.election = 4 * time.Second // so that nothing but the disk takes the lead from a node
 		n.start(c.members()...)

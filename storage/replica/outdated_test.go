@@ -12,7 +12,8 @@ import (
 
 // afterReplacement returns the nodes b, c and d of a cluster in which d has replaced a, and the list a, b, c.
 func afterReplacement(t *testing.T) (cluster, []links.Member) {
-	old, d := newCluster(t, "a", "b", "c"), newNode(t, "d")
+	old := newCluster(t, "a", "b", "c")
+	d := newNode(t, "d")
 	apply(t, old, 1)
 	old.votes(t, 3)
 	all := append(old[:3:3], d)
@@ -53,7 +54,8 @@ func TestAnEmptyNodeWithAnOutdatedListJoinsTheMajority(t *testing.T) {
 			c, d := nodes[1], nodes[2]
 			lost := c.get().Identity().NodeID
 			c.stop()
-			c.dir, c.recovers = t.TempDir(), test.recovers
+			c.dir = t.TempDir()
+			c.recovers = test.recovers
 			c.dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 				if s := c.get(); test.cutOff && address == d.Address && (s == nil || s.Recovering()) {
 					return nil, net.ErrClosed
@@ -76,7 +78,8 @@ func TestRecoveryFromANodeThatIsNotInTheList(t *testing.T) {
 		n.stop()
 	}
 	for _, n := range nodes[:2] {
-		n.dir, n.recovers = t.TempDir(), true
+		n.dir = t.TempDir()
+		n.recovers = true
 		n.start(nodes[:2].members()...)
 	}
 	apply(t, nodes, 100)

@@ -8,7 +8,8 @@ const pipelineFrom = 64
 // ApplyInBackground enables pipelining on the leader: an entry with at least from batches is applied in the background,
 // while the loop writes the next entry. The work is passed to spawn, which may run it at any time and in any order.
 func (m *Machine) ApplyInBackground(from int, spawn func(func())) {
-	m.backgroundFrom, m.spawn = from, spawn
+	m.backgroundFrom = from
+	m.spawn = spawn
 }
 
 func onGoroutine(f func()) { go f() }

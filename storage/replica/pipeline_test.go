@@ -34,7 +34,8 @@ func TestWhatFollowsALargeEntryWaitsForIt(t *testing.T) {
 				for i := range pipelineFrom + 1 {
 					batches = append(batches, &storage.Batch{Notes: []storage.Note{{Kind: "test", Value: strconv.Itoa(i)}}})
 				}
-				large, small := &Flight{batches: batches[:pipelineFrom]}, &Flight{batches: batches[pipelineFrom:]}
+				large := &Flight{batches: batches[:pipelineFrom]}
+				small := &Flight{batches: batches[pipelineFrom:]}
 				m.ApplyInBackground(pipelineFrom, onGoroutine)
 				m.pending = []*Flight{large, small}
 				m.Commit([]quorum.Committed{{Index: 1}, {Index: 2}})

@@ -98,12 +98,14 @@ func (f *Found) read(ctx context.Context, dir string, progress func(done, total 
 	if damage != nil { // fall back to the previous snapshot: the log may have all entries since then
 		var err error
 		f.State = memory.New()
-		if base, at, err = readNewest(filepath.Join(dir, snapshotsDir), 1, f.State.Restore); err != nil {
+		base, at, err = readNewest(filepath.Join(dir, snapshotsDir), 1, f.State.Restore)
+		if err != nil {
 			f.State = memory.New()
 			return damage
 		}
 	}
-	f.Last, f.LastAt = base.Index, at
+	f.Last = base.Index
+	f.LastAt = at
 	log, err := journal.Look(filepath.Join(dir, logDir))
 	defer func() { _ = log.Close() }() // nothing was written
 	if err != nil && !errors.Is(err, ErrDamaged) {
@@ -129,7 +131,8 @@ func (f *Found) read(ctx context.Context, dir string, progress func(done, total 
 		}
 		return err
 	}
-	f.Torn, f.Complete = log.Torn, true
+	f.Torn = log.Torn
+	f.Complete = true
 	return errors.Join(damage, identityErr)
 }
 

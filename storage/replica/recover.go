@@ -15,7 +15,8 @@ var errRecovers = errors.New("this node asks as whom it is to vote, as its disk 
 
 // Voters implements links.Node.
 func (p *peer) Voters() map[string]uint64 {
-	voters, v := map[string]uint64{}, (*Store)(p).currentView()
+	voters := map[string]uint64{}
+	v := (*Store)(p).currentView()
 	for _, id := range v.Now.Voters {
 		if name := v.Names[id]; name != "" {
 			voters[name] = id
@@ -33,7 +34,8 @@ func (p *peer) Voters() map[string]uint64 {
 //   - Only as many nodes adopt a lost vote as are needed to complete a majority. Otherwise the nodes with empty logs
 //     could elect a leader among themselves, without the node that still has its log.
 func (s *Store) recover() error {
-	began, self := time.Now(), s.config.Cluster.Self
+	began := time.Now()
+	self := s.config.Cluster.Self
 	leaderless := began // the last time at which no node reported a leader
 	for told := false; ; {
 		survivors, before, all := s.survivors()

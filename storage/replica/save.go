@@ -56,7 +56,8 @@ func (s *Store) Save() (*Saved, error) {
 			if s.writing == nil && n.Snapshot().Index < want {
 				s.snapshot(n.Applied())
 			}
-			newest, w = n.Snapshot(), s.writing
+			newest = n.Snapshot()
+			w = s.writing
 			return nil
 		})
 		switch {
@@ -140,7 +141,8 @@ func (f *Saved) head() error {
 		return errors.Join(err, io.ErrUnexpectedEOF)
 	}
 	described := make([]byte, length)
-	if _, err = io.ReadFull(f.in, described); err != nil {
+	_, err = io.ReadFull(f.in, described)
+	if err != nil {
 		return err
 	}
 	f.base, err = journal.ParseBase(described)
@@ -187,7 +189,8 @@ func readSnapshot(path string, restore func(io.Reader) error) (base journal.Base
 	}
 	defer f.Close()
 	restored := restore(f.in)
-	if err = f.check(); err == nil && restored != nil { // prefer a checksum error: it explains why restore failed
+	err = f.check()
+	if err == nil && restored != nil { // prefer a checksum error: it explains why restore failed
 		err = f.damaged(restored)
 	}
 	return f.base, f.At, err

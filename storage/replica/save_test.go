@@ -38,7 +38,8 @@ func TestAStartMakesItsSnapshotDurable(t *testing.T) {
 func TestSaveWhileBatchesGoOn(t *testing.T) {
 	s := open(t, small(t.TempDir()))
 	var acknowledged atomic.Int64
-	stop, stopped := make(chan struct{}), make(chan error, 1)
+	stop := make(chan struct{})
+	stopped := make(chan error, 1)
 	begun := make(chan struct{})
 	go func() {
 		for id := int64(1); ; id++ {

@@ -62,7 +62,8 @@ const snapshotRetryDelay = time.Minute
 // snapshot captures the current state, which ends at the entry base, and writes it to a file in the background. When
 // the file is complete, the log is compacted. It must be called on the Raft loop, and only while s.writing is nil.
 func (s *Store) snapshot(base journal.Base) {
-	grown, at := s.bytesSinceSnapshot, time.Now()
+	grown := s.bytesSinceSnapshot
+	at := time.Now()
 	content, _ := s.Content() // cannot fail, because no other snapshot is open
 	if latest := content.Latest(); s.leads.Load() == nil && latest > 0 {
 		at = time.UnixMilli(latest) // a follower's state may be old: the cluster may have moved on without it
@@ -117,7 +118,8 @@ type throttledWriter struct {
 const spaceCheckBytes = 16 << 20
 
 func (w *throttledWriter) Write(b []byte) (int, error) {
-	if w.unchecked += len(b); w.unchecked >= spaceCheckBytes {
+	w.unchecked += len(b)
+	if w.unchecked >= spaceCheckBytes {
 		w.unchecked = 0
 		if free, err := disk.FreeBytes(w.dir); err == nil && free < w.keeps {
 			// if the check itself fails, the next write reveals a full disk
@@ -145,7 +147,8 @@ func writeSnapshot(dir string, base journal.Base, at time.Time, content func(io.
 	if err == nil {
 		_, err = file.Write(sum.Sum(nil))
 	}
-	if err = errors.Join(err, file.Sync(), file.Close()); err != nil {
+	err = errors.Join(err, file.Sync(), file.Close())
+	if err != nil {
 		return errors.Join(err, os.Remove(path+unfinished)) // the log may need the space
 	}
 	if err := os.Rename(path+unfinished, path); err != nil {
@@ -206,7 +209,8 @@ func (r *readers) add(name string, change int) {
 	if r.of == nil {
 		r.of = map[string]int{}
 	}
-	if r.of[name] += change; r.of[name] == 0 {
+	r.of[name] += change
+	if r.of[name] == 0 {
 		delete(r.of, name)
 	}
 }
@@ -223,7 +227,8 @@ func (s *Store) restore() error {
 	if err != nil {
 		return err
 	}
-	if s.restored, _, err = readNewest(s.snapshotDir(), 0, s.state.Restore); err != nil || s.restored.Index == 0 {
+	s.restored, _, err = readNewest(s.snapshotDir(), 0, s.state.Restore)
+	if err != nil || s.restored.Index == 0 {
 		return err
 	}
 	s.observer.Restored(s.restored.Index)
@@ -250,7 +255,8 @@ func (s *Store) receiveSnapshot(base journal.Base, content io.Reader) error {
 	a := receivedSnapshot{base, file.Name(), memory.New()}
 	// No space is reserved here, because the old snapshots and the log free more space than the new snapshot takes.
 	_, err = io.Copy(disk.Paced(file), content)
-	if err = errors.Join(err, file.Sync(), file.Close()); err == nil {
+	err = errors.Join(err, file.Sync(), file.Close())
+	if err == nil {
 		err = s.check(&a)
 	}
 	if err != nil {

@@ -80,7 +80,8 @@ func (s *Store) maintainSpare() {
 
 // keepSpare creates the spare file if it is missing, provided that Config.ReserveBytes remain free afterwards.
 func (s *Store) keepSpare() error {
-	dir, size := s.dir.path, s.config.SegmentBytes
+	dir := s.dir.path
+	size := s.config.SegmentBytes
 	spare := filepath.Join(dir, spareFile)
 	if _, err := os.Stat(spare); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -103,7 +104,8 @@ func (s *Store) keepSpare() error {
 
 // spaceNeeded returns a message that says how much free space a new store needs in order to accept transactions.
 func (c *Config) spaceNeeded() string {
-	log, reserve := c.SegmentBytes, max(c.ReserveBytes, 0)
+	log := c.SegmentBytes
+	reserve := max(c.ReserveBytes, 0)
 	if reserve > 0 {
 		log += c.SegmentBytes // the spare file
 	}

@@ -86,7 +86,8 @@ func (s *Store) currentView() View {
 	}
 	s.status.mu.Lock()
 	defer s.status.mu.Unlock()
-	now, c := &s.status.now, s.config.Cluster
+	now := &s.status.now
+	c := s.config.Cluster
 	v := View{Self: c.Self, Wanted: c.Members, Names: map[uint64]string{}, Now: now.Members}
 	// Read the notes from memory, and only after the Raft status: if the status shows this node as the leader, it has
 	// applied the whole log.
@@ -94,7 +95,8 @@ func (s *Store) currentView() View {
 	directories, _ := s.state.Notes(context.Background(), noteDirectory)
 	// The first leader records members and directories in one entry. Before that, the log may contain only a member
 	// that an operator has added, and the configured members are still wanted too.
-	if v.named = len(members) > 0 && len(directories) > 0; v.named {
+	v.named = len(members) > 0 && len(directories) > 0
+	if v.named {
 		v.Wanted = nil
 		for _, n := range members {
 			v.Wanted = append(v.Wanted, Member{Name: n.Key, Address: n.Value})
@@ -129,7 +131,8 @@ func (s *Store) currentView() View {
 // far each lags behind.
 func (s *Store) leaderView(ctx context.Context) (View, error) {
 	v := s.currentView()
-	v.Answers, v.Behind = map[string]uint64{}, map[uint64]uint64{}
+	v.Answers = map[string]uint64{}
+	v.Behind = map[uint64]uint64{}
 	var silent []uint64
 	if err := s.callInLoop(ctx, func(n *quorum.Node) error {
 		v.Now, v.settled, silent = n.Applied().Members, n.Settled(), n.Silent()
@@ -310,7 +313,8 @@ const hangsAfter = time.Second
 // A leader that has merely lost its majority also has an expired lease for a while. It does not count as hanging,
 // because its loop keeps running.
 func (s *Store) Hangs() bool {
-	leads, now := s.leads.Load(), clock()
+	leads := s.leads.Load()
+	now := clock()
 	return leads != nil && min(leads.term.Overdue(now), now-time.Duration(s.now.Load())) > hangsAfter
 }
 

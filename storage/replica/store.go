@@ -159,7 +159,8 @@ func Open(config Config) (*Store, error) {
 	s.localReads, s.Reads = s.state, s.reads()
 	s.disk = disk.NewReserve(config.Dir, config.ReserveBytes, config.Logger)
 	s.memory = memory.NewReserve(s.state, config.Logger)
-	s.Machine.checkSpace, s.Machine.standalone = s.checkSpace, config.Cluster == nil
+	s.Machine.checkSpace = s.checkSpace
+	s.Machine.standalone = config.Cluster == nil
 	if err := s.open(); err != nil {
 		return nil, errors.Join(fmt.Errorf("open the store in %s: %w", config.Dir, config.advise(err)), s.release())
 	}
@@ -190,7 +191,8 @@ func Open(config Config) (*Store, error) {
 		}
 	})
 	if config.Cluster == nil {
-		if _, err = s.Lead(context.Background()); err != nil {
+		_, err = s.Lead(context.Background())
+		if err != nil {
 			return nil, errors.Join(err, s.Close())
 		}
 	}

@@ -111,7 +111,8 @@ func (q *Queue[R]) Serve(write func([]R)) {
 		if len(requests) == 0 {
 			return
 		}
-		late, began := time.AfterFunc(stalledAfter, q.done), time.Now()
+		late := time.AfterFunc(stalledAfter, q.done)
+		began := time.Now()
 		write(requests)
 		q.measure(len(requests), time.Since(began))
 		if late.Stop() {
@@ -175,7 +176,8 @@ func (q *Queue[R]) Gather(answered int, d time.Duration) {
 		return
 	}
 	enough := make(chan struct{})
-	q.enough, q.gathered = enough, min(q.limits.Requests, len(q.waiting)+answered)
+	q.enough = enough
+	q.gathered = min(q.limits.Requests, len(q.waiting)+answered)
 	q.tellEnough()
 	q.mu.Unlock()
 	late := time.NewTimer(d)

@@ -81,7 +81,8 @@ func TestGather(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := numbers(0)
 		gathers := func(answered int) (waited func() time.Duration) {
-			began, took := time.Now(), make(chan time.Duration, 1)
+			began := time.Now()
+			took := make(chan time.Duration, 1)
 			go func() {
 				q.Gather(answered, time.Second)
 				took <- time.Since(began)

@@ -48,7 +48,8 @@ func (e explained) Is(target error) bool {
 
 // loginFailed reports whether the database rejected the user or the password.
 func loginFailed(err error) bool {
-	number, state := sqlerr.MySQLNumber(err), sqlerr.SQLState(err)
+	number := sqlerr.MySQLNumber(err)
+	state := sqlerr.SQLState(err)
 	return number == 1045 || number == 1698 || state == "28P01" || state == noHBAEntry
 }
 

@@ -86,7 +86,8 @@ func rowOwnerOrder(a, b rowOwner) int {
 // change computes the writes of a decided group, by comparing each transaction's record before and after.
 func (g *group) change() *change {
 	c := &change{ids: make(map[int64]int64)}
-	was, is := make(map[rowOwner]lockRow), make(map[rowOwner]lockRow)
+	was := make(map[rowOwner]lockRow)
+	is := make(map[rowOwner]lockRow)
 	for _, x := range slices.Sorted(maps.Keys(g.after)) {
 		before, after := g.before[x], g.after[x]
 		if before == nil {
@@ -161,7 +162,8 @@ func (c *change) branches(x string, before, after *record) {
 		b := &after.Branches[i]
 		row := func() branchRow { return branchRow{b, x, after.Global.ID, after.created[b.ID]} }
 		for len(old) > 0 && old[0].ID != b.ID {
-			c.gone, old = append(c.gone, old[0].ID), old[1:]
+			c.gone = append(c.gone, old[0].ID)
+			old = old[1:]
 		}
 		if len(old) == 0 {
 			c.added = append(c.added, row())
@@ -200,7 +202,8 @@ func (c *change) locks(was, is map[rowOwner]lockRow, untouched map[string]int) {
 	for _, row := range is {
 		keeps[row.xid] = true
 	}
-	ends, branches := make(map[string]struct{}), make(map[int64]struct{})
+	ends := make(map[string]struct{})
+	branches := make(map[int64]struct{})
 	for _, e := range c.ended {
 		ends[e.xid] = struct{}{} // delete by XID, which includes locks that Java may have added meanwhile
 	}
@@ -219,7 +222,8 @@ func (c *change) locks(was, is map[rowOwner]lockRow, untouched map[string]int) {
 		_, one := branches[row.branch]
 		return all || one
 	})
-	if c.marks = inParts(was, func(row lockRow) bool { return slices.Contains(c.turned, row.xid) }); c.marks != nil {
+	c.marks = inParts(was, func(row lockRow) bool { return slices.Contains(c.turned, row.xid) })
+	if c.marks != nil {
 		c.turned = nil
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(is), rowOwnerOrder) {
@@ -262,7 +266,8 @@ func inParts(rows map[rowOwner]lockRow, pick func(lockRow) bool) (parts [][]int6
 	size := manyRows // locks in the current part; starts full, to open the first part
 	for _, id := range slices.Sorted(maps.Keys(held)) {
 		if size >= manyRows {
-			parts, size = append(parts, nil), 0
+			parts = append(parts, nil)
+			size = 0
 		}
 		parts[len(parts)-1] = append(parts[len(parts)-1], id)
 		size += held[id]

@@ -55,11 +55,13 @@ func checkID(r *record) error {
 
 // check validates the columns of a branch that may have been edited, and sets b.Status and b.Type from them.
 func (b *foundBranch) check(typ string, status int64) (err error) {
-	if b.Status = protocol.BranchStatus(status); int64(b.Status) != status {
+	b.Status = protocol.BranchStatus(status)
+	if int64(b.Status) != status {
 		// accept any value that fits the type: a client may have reported it
 		return fmt.Errorf("status in branch_table is %d: write the number that was there", status)
 	}
-	if b.Type, err = branchType(typ); err != nil {
+	b.Type, err = branchType(typ)
+	if err != nil {
 		return err
 	}
 	if b.Locked && storage.CheckRows(b.ResourceID, b.LockKey) != nil {

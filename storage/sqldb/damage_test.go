@@ -30,7 +30,8 @@ func TestADamagedTransactionWaits(t *testing.T) {
 			edits = append(slices.Clone(edits), wide)
 		}
 		before := open(t, cfg)
-		damaged, fine := begin(t, before, 100, "t:1"), begin(t, before, 200, "t:2")
+		damaged := begin(t, before, 100, "t:1")
+		fine := begin(t, before, 200, "t:2")
 		require.NoError(t, before.Close())
 		cfg.watch = 10 * time.Millisecond
 		s := open(t, cfg)

@@ -330,7 +330,8 @@ func (c session) Connect(ctx context.Context) (driver.Conn, error) {
 	}
 	_, err = e.ExecContext(ctx, c.setting, nil)
 	for i := 0; i < len(c.clusters) && err == nil; i++ {
-		if _, err = e.ExecContext(ctx, c.clusters[i], nil); sqlerr.MySQLNumber(err) == 1193 { // unknown variable
+		_, err = e.ExecContext(ctx, c.clusters[i], nil)
+		if sqlerr.MySQLNumber(err) == 1193 { // unknown variable
 			err = nil
 		}
 	}

@@ -87,7 +87,8 @@ func (s *Store) listLaterDue(ctx context.Context, now int64, oldest dueTransacti
 			room--
 		}
 		if room == 0 {
-			due, more = due[:i+1], err == nil
+			due = due[:i+1]
+			more = err == nil
 			break
 		}
 	}

@@ -121,7 +121,8 @@ func TestALockWaitTimeOut(t *testing.T) {
 		require.NoError(t, err)
 		_, err = other.ExecContext(t.Context(), "UPDATE qiao_global SET attempts=7 WHERE transaction_id=100")
 		require.NoError(t, err)
-		done, before := make(chan error, 1), s.tries.Load()
+		done := make(chan error, 1)
+		before := s.tries.Load()
 		go func() {
 			done <- s.Apply(context.Background(), &storage.Batch{XID: state.XID, Revision: 1, UnlockAll: true})
 		}()
@@ -299,7 +300,8 @@ func TestTheConnectionBreaksAnywhere(t *testing.T) {
 func TestAnUnansweredCommitOfAReplacedNode(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
-		w, state := spare(s), begin(t, s, 100, "t:1")
+		w := spare(s)
+		state := begin(t, s, 100, "t:1")
 		_, err := w.commit([]*storage.Batch{{XID: state.XID, Revision: 1, UnlockAll: true}}, false)
 		require.NoError(t, err)
 		mark := fmt.Sprintf("SELECT last_id FROM qiao_ids WHERE worker=%d", w.mark)
@@ -329,7 +331,8 @@ func TestTheConnectionBreaksWhileReaping(t *testing.T) {
 			c.after.Store(after)
 			for n := int64(0); ; n++ {
 				id += 1000
-				decided, open := begin(t, s, id, fmt.Sprint("t:", id)), begin(t, s, id+500, fmt.Sprint("t:", id+500))
+				decided := begin(t, s, id, fmt.Sprint("t:", id))
+				open := begin(t, s, id+500, fmt.Sprint("t:", id+500))
 				require.NoError(t, s.Apply(t.Context(), moveTo(&decided, protocol.StatusCommitting)))
 				asJava{t, s}.remove(decided.XID)
 				asJava{t, s}.remove(open.XID)
@@ -432,9 +435,11 @@ func TestConnectionsAreKilled(t *testing.T) {
 // killOthers ends the other connections to the database.
 func killOthers(t *testing.T, admin *sql.DB, d *dialect) {
 	t.Helper()
-	list, kill := "SELECT id FROM information_schema.processlist WHERE db=DATABASE() AND id<>CONNECTION_ID()", "KILL %d"
+	list := "SELECT id FROM information_schema.processlist WHERE db=DATABASE() AND id<>CONNECTION_ID()"
+	kill := "KILL %d"
 	if d == postgresqlDialect {
-		list, kill = "SELECT pid FROM pg_stat_activity WHERE datname=current_database() AND pid<>pg_backend_pid()", "SELECT pg_terminate_backend(%d)"
+		list = "SELECT pid FROM pg_stat_activity WHERE datname=current_database() AND pid<>pg_backend_pid()"
+		kill = "SELECT pg_terminate_backend(%d)"
 	}
 	for _, id := range ids(t, admin, list) {
 		_, _ = admin.ExecContext(t.Context(), fmt.Sprintf(kill, id)) // it may have gone
@@ -512,7 +517,8 @@ func TestMariaDBRefuses(t *testing.T) {
 func TestARefusedBatchIsAlone(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
-		good, bad := locking(100, "t:1"), locking(200, "t:2")
+		good := locking(100, "t:1")
+		bad := locking(200, "t:2")
 		bad.Global.Group = strings.Repeat("x", 500) // Apply would have refused it
 		outcomes := written(s, good, bad)
 		require.NoError(t, outcomes[0])

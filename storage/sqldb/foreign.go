@@ -133,7 +133,8 @@ func readBareLocks(ctx context.Context, q querier, d *dialect, records map[strin
 		return fmt.Errorf("read the row locks of branches: %w", err)
 	}
 	for id, key := range keys {
-		bare[id].LockKey, bare[id].Locked = key.String(), true
+		bare[id].LockKey = key.String()
+		bare[id].Locked = true
 	}
 	return nil
 }

@@ -45,7 +45,8 @@ func TestAGaleraNodeUndoesATransaction(t *testing.T) {
 	defer tx.close()
 	_, err = tx.ExecContext(t.Context(), "UPDATE qiao_global SET attempts=7")
 	require.NoError(t, err)
-	w, written := s.newChangeWriter(t.Context(), tx), make(chan struct{})
+	w := s.newChangeWriter(t.Context(), tx)
+	written := make(chan struct{})
 	go func() {
 		defer close(written)
 		w.begin("DO SLEEP(600)")

@@ -183,7 +183,8 @@ func (g *group) decideBatch(b *storage.Batch, wanted []storage.RowKey) error {
 		}
 	}
 	for _, row := range wanted {
-		if row = g.classes.of(row); is[row] != 0 {
+		row = g.classes.of(row)
+		if is[row] != 0 {
 			g.holders[row] = holder{xid: b.XID}
 		}
 	}

@@ -48,7 +48,10 @@ func splitHosts(cfg *pgx.ConnConfig) []*pgx.ConnConfig {
 			continue
 		}
 		host = cfg.Copy()
-		host.Host, host.Port, host.TLSConfig, host.Fallbacks = fallback.Host, fallback.Port, fallback.TLSConfig, nil
+		host.Host = fallback.Host
+		host.Port = fallback.Port
+		host.TLSConfig = fallback.TLSConfig
+		host.Fallbacks = nil
 		hosts = append(hosts, host)
 	}
 	return hosts

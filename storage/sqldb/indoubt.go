@@ -50,7 +50,8 @@ var errMarkedByAnother = errors.New("another node has got this one's worker id m
 func (w *writer) resolveCommit() (committed bool, err error) {
 	deadline := time.Now().Add(w.s.timeout)
 	for attempt := 0; ; attempt++ {
-		if committed, err = w.lookForMark(deadline); err == nil || errors.Is(err, errMarkedByAnother) || time.Now().After(deadline) {
+		committed, err = w.lookForMark(deadline)
+		if err == nil || errors.Is(err, errMarkedByAnother) || time.Now().After(deadline) {
 			return committed, err
 		}
 		select {

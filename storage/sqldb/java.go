@@ -161,7 +161,8 @@ func (j *java) mayDo(ctx context.Context, due []dueTransaction) ([]dueTransactio
 			may, asked := got[w]
 			if !asked {
 				var err error
-				if may, err = j.use(ctx, w); err != nil {
+				may, err = j.use(ctx, w)
+				if err != nil {
 					return nil, err
 				}
 				got[w] = may
@@ -196,7 +197,8 @@ func (j *java) use(ctx context.Context, w work) (bool, error) {
 // acquire takes the row for w, or extends the hold on it, and reports whether it succeeded. Several Qiao nodes may hold
 // a row at once, because each node processes only its own share of the transactions.
 func (j *java) acquire(ctx context.Context, w work) (bool, error) {
-	d, asked := j.n.s.dialect, time.Now()
+	d := j.n.s.dialect
+	asked := time.Now()
 	st := d.statement("UPDATE distributed_lock SET lock_value=").param(j.holds())
 	st.add(", expire=" + d.clock + "+").param(j.hold.Milliseconds()).add(" WHERE lock_key=").param(string(w))
 	st.add(" AND (expire<" + d.clock + " OR lock_value LIKE '" + holdPrefix + "%')")
@@ -232,7 +234,9 @@ func (j *java) detect(ctx context.Context, first bool) (unsure bool, err error) 
 		value   string
 		expires int64
 	}
-	rows, clock, asked := make(map[work]found), int64(0), time.Now()
+	rows := make(map[work]found)
+	clock := int64(0)
+	asked := time.Now()
 	st := in(d.statement("SELECT lock_key, lock_value, COALESCE(expire,0), "+d.clock+" FROM distributed_lock WHERE lock_key IN "), works)
 	err = query(ctx, retryingQuerier{j.n.s}, st, func(r *sql.Rows) error {
 		var key string
@@ -379,7 +383,8 @@ func (j *java) mark(ctx context.Context, w work, value string, expires int64) er
 // transaction that Qiao is committing. It releases the other rows when they are idle or have been held for too long.
 // Java needs a turn at that work, because it may be connected to clients that this node cannot reach.
 func (j *java) keep(ctx context.Context) error {
-	present, now := j.present(), time.Now()
+	present := j.present()
+	now := time.Now()
 	if present {
 		if _, err := j.acquire(ctx, timeOuts); err != nil {
 			return err

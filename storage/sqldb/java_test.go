@@ -125,7 +125,8 @@ func due(t *testing.T, s *Store, now time.Time) []string {
 // moveTo is a Batch that gives the transaction a status.
 func moveTo(state *storage.State, s protocol.GlobalStatus) *storage.Batch {
 	g := state.Global
-	g.Status, g.DueAt = s, 20_000
+	g.Status = s
+	g.DueAt = 20_000
 	return &storage.Batch{XID: state.XID, Revision: state.Revision, Global: &g}
 }
 
@@ -179,7 +180,8 @@ func TestARowIsNotHandedOverByWhoDoesNotHoldIt(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
 		java := asJava{t, s}
-		first, second := begin(t, s, 1000, "t:1"), begin(t, s, 2000, "t:2")
+		first := begin(t, s, 1000, "t:1")
+		second := begin(t, s, 2000, "t:2")
 		java.unlock(first.XID)
 		third := java.begin(3000, time.Now(), time.Minute)
 		java.register(third, 3001, "AT", "t:1")
@@ -351,7 +353,8 @@ func TestADecisionThatJavaOverwritesStands(t *testing.T) {
 		}
 		saga := begin(t, s, 9000, "t:9")
 		g := saga.Global
-		g.Name, g.Status = "$Saga_order", protocol.StatusCommitRetrying
+		g.Name = "$Saga_order"
+		g.Status = protocol.StatusCommitRetrying
 		require.NoError(t, s.Apply(t.Context(), &storage.Batch{XID: saga.XID, Revision: saga.Revision, Global: &g, Remove: []int64{9001}}))
 		java.setStatus(saga.XID, protocol.StatusRollbackRetrying)
 		now := load(t, s, saga.XID)
@@ -413,8 +416,10 @@ func TestALateBranchComesBack(t *testing.T) {
 			require.NoError(t, s.Apply(t.Context(), &storage.Batch{XID: state.XID, Revision: state.Revision, Finish: &storage.Tombstone{Outcome: outcome, ExpiresAt: 1 << 60}}))
 			return state
 		}
-		back, committed, confirmed, unknown := finish(1000, protocol.StatusRollbacked), finish(2000, protocol.StatusCommitted),
-			finish(3000, protocol.StatusCommitted), xid.New(javaAddress, 4000)
+		back := finish(1000, protocol.StatusRollbacked)
+		committed := finish(2000, protocol.StatusCommitted)
+		confirmed := finish(3000, protocol.StatusCommitted)
+		unknown := xid.New(javaAddress, 4000)
 		java.register(back.XID, 1005, "AT", "t:1000")
 		java.register(committed.XID, 2005, "AT", "t:2000")
 		java.register(confirmed.XID, 3005, "TCC")
@@ -508,7 +513,10 @@ func (j asJava) present() bool {
 // quiet opens a store that does not watch by itself, and from which no time takes anything, however busy the machine is.
 func quiet(t *testing.T, cfg Config) *Store {
 	t.Helper()
-	cfg.Lease, cfg.watch, cfg.javaMemory, cfg.holdTime = time.Hour, time.Hour, time.Hour, time.Hour
+	cfg.Lease = time.Hour
+	cfg.watch = time.Hour
+	cfg.javaMemory = time.Hour
+	cfg.holdTime = time.Hour
 	return open(t, cfg)
 }
 

@@ -28,10 +28,13 @@ func TestPhaseTwoIsLinear(t *testing.T) {
 func TestRowsThatALargeTransactionReleases(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
-		large, first, second := begin(t, s, 10, "t:shared"), begin(t, s, 20, "t:a"), begin(t, s, 30, "t:b")
+		large := begin(t, s, 10, "t:shared")
+		first := begin(t, s, 20, "t:a")
+		second := begin(t, s, 30, "t:b")
 		register := func(to storage.State, id int64, rows string) *storage.Batch {
 			b := to.Branches[0]
-			b.ID, b.LockKey = id, rows
+			b.ID = id
+			b.LockKey = rows
 			return &storage.Batch{XID: to.XID, Revision: to.Revision, Add: []storage.Branch{b}}
 		}
 		const last = 100 + 2*fewBranches

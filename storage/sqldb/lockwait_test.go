@@ -69,7 +69,8 @@ func TestTheTablesAreEdited(t *testing.T) {
 		defer console.Close()
 		lock, unlock := "SET lock_wait_timeout=60; LOCK TABLES lock_table READ", "UNLOCK TABLES" // as a backup does
 		if s.dialect == postgresqlDialect {
-			lock, unlock = "SET lock_timeout='60s'; BEGIN; LOCK TABLE lock_table IN SHARE MODE", "ROLLBACK"
+			lock = "SET lock_timeout='60s'; BEGIN; LOCK TABLE lock_table IN SHARE MODE"
+			unlock = "ROLLBACK"
 		}
 		edit(console, lock)
 		require.Eventually(t, func() bool { s.node.Hurry(); return errors.Is(s.Ready(), errLockTimeout) }, time.Minute, 10*time.Millisecond)

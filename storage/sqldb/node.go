@@ -90,7 +90,8 @@ func (n *node) Used(ctx context.Context) (map[int]bool, error) {
 
 // Take implements shared.Leases.
 func (n *node) Take(ctx context.Context, worker int) (bool, error) {
-	d, asked := n.s.dialect, time.Now()
+	d := n.s.dialect
+	asked := time.Now()
 	free := d.statement("DELETE FROM qiao_node WHERE worker=").param(worker).add(" AND expires_at<" + d.clock)
 	if _, err := free.exec(ctx, n.s.db); err != nil {
 		return false, err
@@ -166,7 +167,8 @@ func (n *node) rejoin(ctx context.Context) error {
 
 // changeWorkerID leases an unused worker id, and switches to it.
 func (n *node) changeWorkerID(ctx context.Context) (old, worker int, err error) {
-	if worker, err = n.Choose(ctx); err != nil {
+	worker, err = n.Choose(ctx)
+	if err != nil {
 		return 0, 0, err
 	}
 	n.renewing.Lock()

@@ -68,7 +68,8 @@ func spare(s *Store) *writer { return &writer{s: s} }
 
 // written has Batches written as one group, and returns the outcome of each.
 func written(s *Store, batches ...*storage.Batch) []error {
-	outcomes, group := make([]error, len(batches)), make([]request, len(batches))
+	outcomes := make([]error, len(batches))
+	group := make([]request, len(batches))
 	for i, b := range batches {
 		group[i] = request{batch: b, done: func(err error) { outcomes[i] = err }, since: time.Now()}
 	}
@@ -123,7 +124,8 @@ func TestNodesShareADatabase(t *testing.T) {
 		require.NoError(t, err)
 		var next []string
 		for range ofTwo { // each call looks at some of the other's
-			if next, err = one.Due(t.Context(), 2000, 1); len(next) > 0 {
+			next, err = one.Due(t.Context(), 2000, 1)
+			if len(next) > 0 {
 				break
 			}
 			require.NoError(t, err)
@@ -365,7 +367,8 @@ func TestARevisionThatWasLostComesAgain(t *testing.T) {
 func TestNodesLockInOneOrder(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
 		one, two := open(t, cfg), open(t, cfg)
-		first, second := begin(t, one, 100, "t:1"), begin(t, two, 200, "t:2")
+		first := begin(t, one, 100, "t:1")
+		second := begin(t, two, 200, "t:2")
 		console, err := one.db.BeginTx(t.Context(), nil)
 		require.NoError(t, err)
 		_, err = console.ExecContext(t.Context(), "SELECT * FROM global_table FOR UPDATE")

@@ -65,7 +65,8 @@ func (s *Store) swapStatement(old string, n storage.Note) *statement {
 		// lengths.
 		insert, unless := "INSERT IGNORE", ""
 		if s.dialect == postgresqlDialect {
-			insert, unless = "INSERT", " ON CONFLICT DO NOTHING"
+			insert = "INSERT"
+			unless = " ON CONFLICT DO NOTHING"
 		}
 		return s.dialect.statement(insert+" INTO qiao_note (kind,note_key,value) VALUES ").tuple(n.Kind, n.Key, n.Value).add(unless)
 	}
@@ -147,7 +148,8 @@ func (s *Store) Notes(ctx context.Context, kind string) ([]storage.Note, error) 
 
 // Kept implements storage.Keeper.
 func (s *Store) Kept(state storage.State) storage.State {
-	w, g := &changeWriter{ascii: s.ascii}, &state.Global
+	w := &changeWriter{ascii: s.ascii}
+	g := &state.Global
 	g.Name, g.Labels, g.Evidence = s.widths.name(g.Name), s.widths.labels(g.Labels), w.evidence(g.Evidence)
 	return state
 }

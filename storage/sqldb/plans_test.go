@@ -66,7 +66,8 @@ func explainedPlan(t *testing.T, s *Store, st *statement) string {
 	require.NoError(t, err)
 	var plan strings.Builder
 	for rows.Next() {
-		values, into := make([]sql.NullString, len(columns)), make([]any, len(columns))
+		values := make([]sql.NullString, len(columns))
+		into := make([]any, len(columns))
 		for i := range values {
 			into[i] = &values[i]
 		}

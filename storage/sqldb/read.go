@@ -36,7 +36,8 @@ type rowQuery struct {
 // use the callback row.
 func chunkedQueries[T any](values []T, build func(part []T) *statement, row func(*sql.Rows) error) (all []rowQuery) {
 	for len(values) > 0 {
-		n, size := 0, int64(0)
+		n := 0
+		size := int64(0)
 		for n < len(values) && n < maxList && size < maxScript {
 			size += valueBytes(values[n])
 			n++
@@ -112,7 +113,9 @@ func query(ctx context.Context, q querier, s *statement, row func(*sql.Rows) err
 // keys. The rows of the transactions stay locked until tx ends. For cached transactions, only the revisions are read.
 func (g *group) read(ctx context.Context, tx querier, s *Store) error {
 	d := s.dialect
-	g.before, g.tombstones, g.holders = make(map[string]*record), make(map[int64]tombstone), make(map[storage.RowKey]holder)
+	g.before = make(map[string]*record)
+	g.tombstones = make(map[int64]tombstone)
+	g.holders = make(map[storage.RowKey]holder)
 	others := g.xids()
 	var known map[string]*record
 	var begun []int64

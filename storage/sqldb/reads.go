@@ -78,7 +78,9 @@ func (s *Store) takeOver(ctx context.Context, x string) (state storage.State, er
 	var damaged error
 	var overwritten protocol.GlobalStatus
 	err = s.inTransaction(ctx, func(tx *sql.Tx) error {
-		state, damaged, overwritten = storage.State{}, nil, protocol.StatusUnKnown
+		state = storage.State{}
+		damaged = nil
+		overwritten = protocol.StatusUnKnown
 		g := &group{uncached: true, batches: []*storage.Batch{{XID: x}}, results: make([]error, 1), wanted: make([][]storage.RowKey, 1)}
 		if err := g.read(ctx, tx, s); err != nil {
 			return err
@@ -96,7 +98,8 @@ func (s *Store) takeOver(ctx context.Context, x string) (state storage.State, er
 		}
 		state = r.State
 		w := s.newChangeWriter(ctx, tx)
-		if overwritten = r.overwritten; overwritten != protocol.StatusUnKnown {
+		overwritten = r.overwritten
+		if overwritten != protocol.StatusUnKnown {
 			w.globals(nil, []*record{r})
 		}
 		w.companions([]*record{r})
@@ -106,7 +109,8 @@ func (s *Store) takeOver(ctx context.Context, x string) (state storage.State, er
 		w.flush()
 		return w.err
 	})
-	if err = cmp.Or(err, damaged); err != nil {
+	err = cmp.Or(err, damaged)
+	if err != nil {
 		return storage.State{}, err
 	}
 	if overwritten != protocol.StatusUnKnown {

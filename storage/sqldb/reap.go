@@ -156,7 +156,9 @@ func (s *Store) revive(ctx context.Context, branches []lateRegistration) error {
 		r := &record{decided: status}
 		// Use a revision that the transaction cannot have had before, because nodes may have cached an old revision.
 		r.XID, r.Revision = l.xid, uint64(now.UnixMilli())
-		r.Global.ID, r.Global.Status, r.Global.Name = l.id, status, "late branch"
+		r.Global.ID = l.id
+		r.Global.Status = status
+		r.Global.Name = "late branch"
 		r.Global.BeganAt, r.Global.TimeoutMillis, r.Global.DueAt = now.UnixMilli(), 60_000, now.UnixMilli()
 		r.outcome = outcomeIfRemoved(&r.State)
 		w.globals([]*record{r}, nil)

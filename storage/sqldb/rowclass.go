@@ -98,7 +98,8 @@ func (c comparison) classes(ctx context.Context, q querier, d *dialect, rows []s
 		}
 		weights = append(weights, more...)
 	}
-	first, all := make(map[string]storage.RowKey, len(rows)), make(classes, len(rows))
+	first := make(map[string]storage.RowKey, len(rows))
+	all := make(classes, len(rows))
 	for i, row := range rows {
 		if _, known := first[weights[i]]; !known {
 			first[weights[i]] = row
@@ -122,7 +123,8 @@ func (c comparison) weigh(ctx context.Context, q querier, d *dialect, rows []sto
 		}
 		st.add("SELECT ").number(int64(i)).add(",HEX(WEIGHT_STRING(" + c.text(d, string(row)) + length + "))")
 	}
-	weights, found := make([]string, len(rows)), 0
+	weights := make([]string, len(rows))
+	found := 0
 	err := query(ctx, q, st, func(r *sql.Rows) error {
 		var i int
 		var weight string
@@ -153,7 +155,8 @@ func (g *group) classify(ctx context.Context, q querier, d *dialect, c compariso
 		}
 	}
 	var err error
-	if g.classes, err = c.classes(ctx, q, d, rows); err != nil {
+	g.classes, err = c.classes(ctx, q, d, rows)
+	if err != nil {
 		return err
 	}
 	g.holders = g.classes.holders(g.holders)

@@ -174,7 +174,8 @@ func TestEachTableNeedsAPrimaryKey(t *testing.T) {
 // The password may change while a server runs.
 func TestEachConnectionAsksForThePassword(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
-		password, asked := "", 0
+		password := ""
+		asked := 0
 		if cfg.Type == "postgresql" {
 			parsed, err := pgx.ParseConfig(cfg.DSN)
 			require.NoError(t, err)

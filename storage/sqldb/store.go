@@ -140,7 +140,8 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		return nil, errors.Join(d.explain(err), db.Close())
 	}
 	life, end := context.WithCancel(context.Background())
-	s.ending, s.end = life.Done(), end
+	s.ending = life.Done()
+	s.end = end
 	s.writing.Go(func() { s.queue.Serve((&writer{s: s}).write) })
 	s.holding.Go(func() { s.node.Hold(life) })
 	s.holding.Go(func() { s.node.watch(life, cmp.Or(cfg.watch, time.Second)) })
@@ -154,10 +155,12 @@ func (s *Store) prepare(ctx context.Context, cfg Config) (err error) {
 	if err := s.db.PingContext(first); err != nil {
 		return fmt.Errorf("%w: connect: %w", ErrConfig, err)
 	}
-	if s.widths, err = prepareTables(ctx, s.db, s.dialect, &cfg); err != nil {
+	s.widths, err = prepareTables(ctx, s.db, s.dialect, &cfg)
+	if err != nil {
 		return err
 	}
-	if s.ascii, err = evidenceIsASCII(ctx, s.db, s.dialect, cfg.CreateTables); err != nil {
+	s.ascii, err = evidenceIsASCII(ctx, s.db, s.dialect, cfg.CreateTables)
+	if err != nil {
 		return err
 	}
 	if err := s.probe(ctx); err != nil {
@@ -189,13 +192,16 @@ func (s *Store) probe(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if s.indexes, err = findLockIndexes(ctx, s.db, s.dialect); err != nil {
+	s.indexes, err = findLockIndexes(ctx, s.db, s.dialect)
+	if err != nil {
 		return err
 	}
-	if s.pooled, err = isPooled(ctx, s.db, s.dialect, s.timeout); err != nil {
+	s.pooled, err = isPooled(ctx, s.db, s.dialect, s.timeout)
+	if err != nil {
 		return fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	if s.rowKeys, err = s.widths.compares(ctx, s.db, s.dialect); err != nil || s.dialect.packet == "" {
+	s.rowKeys, err = s.widths.compares(ctx, s.db, s.dialect)
+	if err != nil || s.dialect.packet == "" {
 		return err
 	}
 	err = query(ctx, s.db, s.dialect.statement(s.dialect.packet), func(rows *sql.Rows) error { return rows.Scan(&s.packet) })

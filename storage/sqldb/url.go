@@ -81,11 +81,15 @@ func parseURL(address string) (u *url.URL, hosts []string, err error) {
 
 func mysqlDSN(u *url.URL, user, password string) (string, error) {
 	cfg := mysql.NewConfig()
-	cfg.User, cfg.Passwd, cfg.Net, cfg.DBName = user, password, "tcp", strings.Trim(u.Path, "/")
+	cfg.User = user
+	cfg.Passwd = password
+	cfg.Net = "tcp"
+	cfg.DBName = strings.Trim(u.Path, "/")
 	cfg.Addr = withPort(u.Host, "3306")
 	query := u.Query()
 	var err error
-	if cfg.TLSConfig, err = mysqlTLS(query); err != nil {
+	cfg.TLSConfig, err = mysqlTLS(query)
+	if err != nil {
 		return "", err
 	}
 	for name, field := range map[string]*time.Duration{"connectTimeout": &cfg.Timeout, "socketTimeout": &cfg.ReadTimeout} {

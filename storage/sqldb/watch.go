@@ -43,7 +43,8 @@ func (n *node) watch(life context.Context, every time.Duration) {
 			rest = reapBesideJava
 		}
 		if err == nil && time.Since(reaped) >= rest {
-			if err = n.cleanUp(ctx); err == nil {
+			err = n.cleanUp(ctx)
+			if err == nil {
 				reaped = time.Now()
 			}
 		}
@@ -77,7 +78,8 @@ func (n *node) avoidClash(ctx context.Context) error {
 		return nil
 	}
 	old := int64(n.WorkerID())
-	from, to := old<<storage.SequenceBits, (old+1)<<storage.SequenceBits-1
+	from := old << storage.SequenceBits
+	to := (old+1)<<storage.SequenceBits - 1
 	d := n.s.dialect
 	st := d.statement("SELECT MAX(transaction_id) FROM global_table WHERE transaction_id BETWEEN ").param(from).add(" AND ").param(to)
 	st.add(" AND xid NOT LIKE ").param(n.address + ":%")

@@ -55,7 +55,8 @@ type writer struct {
 
 // write writes the requests that the queue hands over as one group, and then waits briefly for the next group to fill.
 func (w *writer) write(requests []request) {
-	if requests = w.s.rejectStale(requests); len(requests) > 0 {
+	requests = w.s.rejectStale(requests)
+	if len(requests) > 0 {
 		began := time.Now()
 		w.writeAll(requests)
 		w.s.queue.Gather(len(requests), time.Since(began)/gatherShare)

@@ -83,7 +83,8 @@ func testConcurrentLocks(w *world) {
 			}
 			holding.Add(-1)
 			done := finishing(protocol.StatusCommitted)
-			done.XID, done.Revision = b.XID, 1
+			done.XID = b.XID
+			done.Revision = 1
 			if err := w.store.Apply(w.Context(), done); err != nil {
 				return err
 			}
@@ -201,7 +202,8 @@ func (w *world) randomBatch(random *rand.Rand, s storage.State) *storage.Batch {
 	case kind == 6:
 		global := s.Global
 		global.Status = protocol.StatusCommitting
-		b.Global, b.UnlockAll = &global, true
+		b.Global = &global
+		b.UnlockAll = true
 	default:
 		b.Finish = &storage.Tombstone{Outcome: protocol.StatusCommitted, ExpiresAt: startMillis + retention}
 	}

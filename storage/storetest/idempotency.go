@@ -25,7 +25,8 @@ func (w *world) beginWithKey(key byte, at int64, lasts time.Duration) *storage.B
 // stays taken after the transaction ends, until the key expires.
 func testIdempotency(w *world) {
 	var racing sync.WaitGroup
-	batches, results := make([]*storage.Batch, 8), make([]error, 8)
+	batches := make([]*storage.Batch, 8)
+	results := make([]error, 8)
 	for i := range batches {
 		batches[i] = w.beginWithKey(1, startMillis, time.Hour)
 		racing.Go(func() { results[i] = w.store.Apply(w.Context(), batches[i]) })

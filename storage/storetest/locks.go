@@ -45,7 +45,8 @@ func testLockConflictStatus(w *world) {
 func testLockConflictWritesNothing(w *world) {
 	w.begin("t:1")
 	other := w.begin("u:1")
-	before, stats := w.holders(), w.store.Stats()
+	before := w.holders()
+	stats := w.store.Stats()
 	global := other.Global
 	global.Status = protocol.StatusCommitting
 	b := &storage.Batch{

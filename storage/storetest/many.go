@@ -24,7 +24,8 @@ func testManyBranches(w *world) {
 	}
 	s := w.begin(keys...)
 	for range 60 {
-		b, last := &storage.Batch{}, len(s.Branches)-1
+		b := &storage.Batch{}
+		last := len(s.Branches) - 1
 		switch random.IntN(6) {
 		case 0, 1:
 			b.Add = []storage.Branch{w.branch(lockKey()), w.branch(lockKey())}
@@ -72,7 +73,8 @@ func memStats() (m runtime.MemStats) {
 func PhaseTwoIsLinear(t *testing.T, store storage.Store, meters Meters) {
 	w := &world{T: t, store: store}
 	for _, status := range []protocol.GlobalStatus{protocol.StatusCommitting, protocol.StatusRollbacking} {
-		few, many := w.phaseTwo(status, 40, meters), w.phaseTwo(status, 400, meters)
+		few := w.phaseTwo(status, 40, meters)
+		many := w.phaseTwo(status, 400, meters)
 		for name := range meters {
 			t.Logf("%s, %s: %d and %d", status, name, few[name], many[name])
 			if many[name] > 20*few[name] {
@@ -89,11 +91,13 @@ func (w *world) phaseTwo(status protocol.GlobalStatus, n int, meters Meters) map
 	for i := range keys {
 		keys[i] = fmt.Sprint("t:", i)
 	}
-	s, cost := w.begin(keys...), make(map[string]uint64)
+	s := w.begin(keys...)
+	cost := make(map[string]uint64)
 	for name, read := range meters {
 		cost[name] = read()
 	}
-	decided, commits := s.Global, status == protocol.StatusCommitting
+	decided := s.Global
+	commits := status == protocol.StatusCommitting
 	decided.Status = status
 	s = w.apply(s, &storage.Batch{Global: &decided, UnlockAll: commits})
 	for len(s.Branches) > 1 {

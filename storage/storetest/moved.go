@@ -28,7 +28,8 @@ func testWhole(w *world) {
 		BeganAt: startMillis, TimeoutMillis: 60_000, DueAt: startMillis + 7, Attempts: 3, Evidence: "why",
 		Labels: storage.Labels("").With(storage.LabelKey, "订单 4711"),
 	}}
-	first, second := w.branch("t:1,2"), w.branch("t:3")
+	first := w.branch("t:1,2")
+	second := w.branch("t:3")
 	first.ID, second.ID, second.Locked = s.Global.ID+9, s.Global.ID+4, false
 	first.RegisteredAt = second.RegisteredAt // branches keep the order of the slice, even with equal times and descending ids
 	s.Branches = []storage.Branch{first, second}

@@ -21,7 +21,9 @@ func testDue(w *world) {
 		require.NoError(w, err)
 		return xids
 	}
-	third, first, second := at(startMillis+70_001), at(startMillis+1), at(startMillis+2)
+	third := at(startMillis + 70_001)
+	first := at(startMillis + 1)
+	second := at(startMillis + 2)
 	at(0)
 	w.twice(func() {
 		require.Empty(w, due(startMillis, 10))
@@ -79,7 +81,8 @@ func testScan(w *world) {
 }
 
 func testScanLocks(w *world) {
-	one, two := w.begin("t:1,2", "t:2"), w.begin("t:3")
+	one := w.begin("t:1,2", "t:2")
+	two := w.begin("t:3")
 	w.twice(func() {
 		held := w.holders()
 		require.Len(w, held, 3)
@@ -110,14 +113,16 @@ func testLastID(w *world) {
 	w.twice(func() { require.Equal(w, s.Branches[0].ID, last()) })
 
 	refused := w.begun()
-	refused.XID, refused.Revision = s.XID, 99
+	refused.XID = s.XID
+	refused.Revision = 99
 	require.ErrorIs(w, w.store.Apply(w.Context(), refused), storage.ErrMoved)
 	w.twice(func() { require.Equal(w, s.Branches[0].ID, last(), "a refused batch left its id") })
 }
 
 func testStats(w *world) {
 	before := w.store.Stats() // the store may apply internal Batches at any time
-	one, two := w.begin("t:1,2", "t:2"), w.begin("t:3", "")
+	one := w.begin("t:1,2", "t:2")
+	two := w.begin("t:3", "")
 	w.apply(one, finishing(protocol.StatusCommitted))
 	stats := w.store.Stats()
 	require.GreaterOrEqual(w, stats.Batches-before.Batches, uint64(3))

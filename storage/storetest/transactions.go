@@ -54,7 +54,8 @@ func testInvalidBatch(w *world) {
 		{Change: []storage.BranchChange{{ID: 999}}},
 		{Finish: &storage.Tombstone{}},
 	} {
-		b.XID, b.Revision = s.XID, s.Revision
+		b.XID = s.XID
+		b.Revision = s.Revision
 		require.ErrorIs(w, w.store.Apply(w.Context(), b), storage.ErrInvalidBatch)
 	}
 	require.Equal(w, s, w.load(s.XID))
@@ -69,8 +70,12 @@ func testWholeState(w *world) {
 	b.Global.Attempts = 3
 	b.Global.Labels = b.Global.Labels.With(storage.LabelKey, "订单 '4711' 🌉")
 	b.Global.Evidence = "row 7 was changed by others ('桥')"
-	one, two, three := w.branch("t:1"), w.branch("t:2;u:3"), w.branch("")
-	one.Type, one.Status, one.ApplicationData = protocol.TypeTCC, protocol.BranchPhaseOneDone, `{"actionContext":{}}`
+	one := w.branch("t:1")
+	two := w.branch("t:2;u:3")
+	three := w.branch("")
+	one.Type = protocol.TypeTCC
+	one.Status = protocol.BranchPhaseOneDone
+	one.ApplicationData = `{"actionContext":{}}`
 	two.RequestKey = "host-1:17"
 	b.Add = []storage.Branch{one, two, three}
 	s := w.apply(storage.State{}, b)
@@ -78,7 +83,9 @@ func testWholeState(w *world) {
 
 	data := `{"k":2}`
 	global := s.Global
-	global.Status, global.DueAt, global.Evidence = protocol.StatusRollbacking, 0, ""
+	global.Status = protocol.StatusRollbacking
+	global.DueAt = 0
+	global.Evidence = ""
 	global.Labels = global.Labels.With(storage.LabelCause, strings.Repeat("\x00桥", protocol.MaxCause/4))
 	s = w.apply(s, &storage.Batch{
 		At: startMillis + 1, Global: &global,
@@ -103,13 +110,15 @@ func testWholeState(w *world) {
 // text.
 func testTexts(w *world) {
 	b := w.begun()
-	b.Global.Name, b.Global.Evidence = "下单 🌉", "it's \\ \"over\""
+	b.Global.Name = "下单 🌉"
+	b.Global.Evidence = "it's \\ \"over\""
 	for _, text := range []string{
 		`{"id":1694991816469950466,"text":"桥 🌉","none":null,"lines":[],"at":"2024-02-29T23:59:59.999999999Z"}`,
 		" spaces ", "' \" ` \\ \\\\ \\n \\u6865", "%_?$1{}:x", "\u2028\u0001\t\r\n", "é e\u0301", "null", "0", "",
 	} {
 		one := w.branch("")
-		one.Type, one.ApplicationData = protocol.TypeTCC, text
+		one.Type = protocol.TypeTCC
+		one.ApplicationData = text
 		b.Add = append(b.Add, one)
 	}
 	b.Add = append(b.Add, w.branch("订单:🌉,桥,it's,1694991816469950466;t:2024-02-29 23:59:59.0"))

@@ -55,7 +55,8 @@ func testTrees(t *testing.T, s *system, b backend, count int) {
 		assert.Empty(t, app.log.String())
 	})
 	t.Run("with faults", func(t *testing.T) {
-		commits, rollbacks := map[fault]int{}, map[fault]int{}
+		commits := map[fault]int{}
+		rollbacks := map[fault]int{}
 		openApplication(t, s, b).placeAll(t, "faulty", count, 2, func(o *order, err, books error) {
 			o.assertBooks(t, err, books)
 			for _, n := range o.nodes {

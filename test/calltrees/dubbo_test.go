@@ -69,7 +69,8 @@ func (s *system) addDubbo(t *testing.T, host, iface string) {
 	require.NoError(t, getty.SetLoggerLevel(getty.LoggerLevelFatal))
 	dubbo.Register(dubbo.Config{})
 	extension.SetFilter("unreliable", func() filter.Filter { return unreliableFilter{s} })
-	overDubbo, overTriple := freeAddress(t, host), freeAddress(t, host)
+	overDubbo := freeAddress(t, host)
+	overTriple := freeAddress(t, host)
 	provider, err := server.NewServer(server.SetServerApplication(dubboApplication()),
 		servedAt(overDubbo, protocol.WithDubbo()), servedAt(overTriple, protocol.WithTriple()))
 	require.NoError(t, err)

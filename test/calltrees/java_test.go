@@ -108,7 +108,8 @@ func startWithJava(t *testing.T) (*system, backend) {
 
 // addJavaServers leaves out the nginx that drops TX_XID, since Java refuses such calls.
 func (s *system) addJavaServers(t *testing.T) {
-	relay, clients := listen(t, s.unreliable(s.tomcat(t))), httpClients(t)
+	relay := listen(t, s.unreliable(s.tomcat(t)))
+	clients := httpClients(t)
 	s.addHTTPEndpoint(endpoint{route{name: "relay → Tomcat", toJava: true}, "http://" + relay}, clients)
 	s.addHTTPEndpoint(endpoint{route{name: "nginx as advised → relay → Tomcat", toJava: true}, "http://" + advisedNginx(t, relay)}, clients)
 	provider := func(protocol string, port int) endpoint {

@@ -20,12 +20,14 @@ import (
 
 // dump runs mysqldump or pg_dump. Without options, mysqldump takes read locks on all tables.
 func (s *shop) dump(ctx context.Context, options ...string) error {
-	program, args := "pg_dump", []string{s.dsn}
+	program := "pg_dump"
+	args := []string{s.dsn}
 	if s.driver == "mysql" {
 		cfg, err := mysql.ParseDSN(s.dsn)
 		require.NoError(s, err)
 		host, port, _ := net.SplitHostPort(cfg.Addr)
-		program, args = "mysqldump", []string{"--no-defaults", "--host=" + host, "--port=" + port, "--user=" + cfg.User, "--password=" + cfg.Passwd, cfg.DBName}
+		program = "mysqldump"
+		args = []string{"--no-defaults", "--host=" + host, "--port=" + port, "--user=" + cfg.User, "--password=" + cfg.Passwd, cfg.DBName}
 	}
 	if _, err := exec.LookPath(program); err != nil {
 		testenv.Missing(s, program, "apt-get install mariadb-client postgresql-client")

@@ -40,7 +40,8 @@ func TestClients(t *testing.T) {
 	for _, kind := range strings.Split(*coordinatorsFlag, ",") {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
-			tc, batching := start(t, kind, false), start(t, kind, true)
+			tc := start(t, kind, false)
+			batching := start(t, kind, true)
 			for _, version := range chosen {
 				t.Run(version, func(t *testing.T) {
 					r := newRun(t, version, tc)

@@ -278,7 +278,8 @@ func (r *run) failFast() {
 		require.Less(r.t, attempt, 5, "the rollback always takes longer than the coordinator waits")
 		step := &r.steps[len(r.steps)-1]
 		r.t.Logf("the step took too long and begins again; it saw %q", step.lines)
-		step.lines, r.ids = nil, map[string]string{}
+		step.lines = nil
+		r.ids = map[string]string{}
 	}
 }
 
@@ -287,7 +288,8 @@ func (r *run) duringRollback() (took time.Duration) {
 	x := r.begin(r.orders)
 	r.orders.Must(sqlOn(atDB, x, transfer[0]))
 	release := r.holdUndo(x)
-	mark, began := r.orders.tap.mark(), time.Now()
+	mark := r.orders.tap.mark()
+	began := time.Now()
 	r.orders.Write(command{"op": "rollback", "xid": x})
 	require.True(r.t, await(settling, func() bool { return r.orders.tap.count(mark, protocol.TypeBranchRollback) > 0 }))
 
@@ -409,7 +411,8 @@ func (r *run) restart() {
 	r.orders.Must(sqlOn(atDB, changed, transfer[0]))
 	r.orders.Must(command{"op": "events"})
 
-	orders, stock := r.orders.tap.mark(), r.stock.tap.mark()
+	orders := r.orders.tap.mark()
+	stock := r.stock.tap.mark()
 	r.tc.Kill()
 	r.tc.Restart()
 	r.reconnected(r.orders, orders)

@@ -36,7 +36,8 @@ type globalTx struct {
 // runCase reports false if a rollback has stopped for good, after which subject and twin differ.
 func (w *world) runCase() bool {
 	w.stats.cases++
-	w.trace, w.coordinator.locks = nil, map[string]bool{}
+	w.trace = nil
+	w.coordinator.locks = map[string]bool{}
 	c := &globalTx{world: w, table: pick(w.generator, w.tables...), commits: w.chance(35)}
 	c.ctx = xid.NewContext(context.Background(), fmt.Sprint("127.0.0.1:8091:", w.stats.cases))
 	branches := pick(w.generator, 1, 1, 1, 2, 2, 3)
@@ -136,7 +137,9 @@ func (c *globalTx) explicit() {
 	c.must(err)
 	defer tx.Rollback()
 	end := c.beginOnTwin()
-	failed, saved, usable := false, false, true
+	failed := false
+	saved := false
+	usable := true
 	succeeded := func(err error) bool {
 		if !failed || !errors.Is(err, datasource.ErrMustRollBack) {
 			c.must(err)
@@ -146,7 +149,8 @@ func (c *globalTx) explicit() {
 	control := func(text string) {
 		c.log(text + ";")
 		_, err := tx.ExecContext(c.ctx, text)
-		if usable = succeeded(err); usable {
+		usable = succeeded(err)
+		if usable {
 			c.onTwin(text)
 		}
 	}

@@ -61,7 +61,8 @@ func TestConcurrentTransactions(t *testing.T) {
 
 // A restock that locked the row while it waited would have to give way to the rollback.
 func TestARestockWaitsForARollback(t *testing.T) {
-	l, ctx := &till{database: databases[1], client: connect(t)}, t.Context()
+	l := &till{database: databases[1], client: connect(t)}
+	ctx := t.Context()
 	l.open(t, "", []string{"CREATE TABLE product (id int PRIMARY KEY, n int)", "INSERT INTO product VALUES (1, 0), (2, 0)"})
 	add := func(id int) statement {
 		return statement{text: "UPDATE product SET n = n + 1 WHERE id = ?", args: []any{id}}
@@ -81,14 +82,16 @@ func TestARestockWaitsForARollback(t *testing.T) {
 
 func compareShops(t *testing.T, c *client.Client, d database, seed uint64, level sql.IsolationLevel) {
 	s := &shop{generator: &generator{Rand: rand.New(rand.NewPCG(seed, uint64(d.product)<<8|uint64(level))), database: d}}
-	schema, options := s.schema(), s.newOptions()
+	schema := s.schema()
+	options := s.newOptions()
 	defer func() {
 		if t.Failed() {
 			t.Logf("schema: %s\n  %s\nrepeat with:\n  QIAO_INTEGRATION=1 go test ./test/differential -run 'Concurrent/^%s$' -seed %d",
 				options, strings.Join(schema[:len(shopTables)], "\n  "), d.name, seed)
 		}
 	}()
-	plain, at := &till{database: d, level: level}, &till{database: d, level: level, client: c}
+	plain := &till{database: d, level: level}
+	at := &till{database: d, level: level, client: c}
 	plain.open(t, options, schema)
 	at.open(t, options, schema)
 
@@ -168,7 +171,8 @@ func (l *till) begin(ctx context.Context, p purchase) (s sale, err error) {
 		ctx = datasource.WithGlobalLocks(ctx)
 	} else if l.client != nil {
 		s.manager = l.client.TM()
-		if s.global, err = s.manager.Begin(ctx, tm.Options{Name: "purchase", Timeout: 5 * forEver}); err != nil {
+		s.global, err = s.manager.Begin(ctx, tm.Options{Name: "purchase", Timeout: 5 * forEver})
+		if err != nil {
 			return s, err
 		}
 		ctx = xid.NewContext(ctx, s.global.XID())
@@ -211,7 +215,8 @@ func (s sale) end(ctx context.Context, rollsBack bool, err error) error {
 // interleave runs one statement at a time, of the purchase that the schedule names. So whoever waits for another
 // purchase waits for ever, on a machine of any speed.
 func (l *till) interleave(t *testing.T, purchases []purchase, schedule []int) (trace []string) {
-	sales, done := make([]sale, len(purchases)), make([]int, len(purchases))
+	sales := make([]sale, len(purchases))
+	done := make([]int, len(purchases))
 	for i, p := range purchases {
 		var err error
 		sales[i], err = l.begin(t.Context(), p)

@@ -45,7 +45,9 @@ func (st lockStatistics) check(t *testing.T, schemas int) {
 // contend makes the coordinator refuse some first attempts, as if another transaction had their rows, so that AT rolls
 // the statement back and runs it again. With every third seed it acts as a node on a shared store.
 func (c *coordinator) contend(t *testing.T, seed uint64, stats *lockStatistics) {
-	c.dice, c.stats, c.reserveFirst = rand.New(rand.NewPCG(seed, 0)), stats, seed%3 == 0
+	c.dice = rand.New(rand.NewPCG(seed, 0))
+	c.stats = stats
+	c.reserveFirst = seed%3 == 0
 	t.Cleanup(func() {
 		if len(c.holders) > 0 && !t.Failed() {
 			t.Errorf("%d local transactions have ended and kept their reservations", len(c.holders))

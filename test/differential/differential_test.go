@@ -22,9 +22,12 @@ var (
 func TestATEqualsTheBareDriver(t *testing.T) {
 	for _, d := range databases {
 		t.Run(d.name, func(t *testing.T) {
-			subject, twin := createDatabase(t, d), createDatabase(t, d)
-			stats, share := newStatistics(), (*cases*d.percent+99)/100
-			reported, failed := time.Now(), 0
+			subject := createDatabase(t, d)
+			twin := createDatabase(t, d)
+			stats := newStatistics()
+			share := (*cases*d.percent + 99) / 100
+			reported := time.Now()
+			failed := 0
 			for seed := *firstSeed; stats.cases < share && failed < *failures; seed++ {
 				before := stats.cases
 				if !t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -95,6 +95,7 @@ func dropTriggers(g *generator, t *table) (ddl []string) {
 	for _, name := range t.triggers {
 		ddl = append(ddl, "DROP TRIGGER "+name+g.spell("", " ON "+t.name, ""))
 	}
-	t.triggers, t.hazard = nil, false
+	t.triggers = nil
+	t.hazard = false
 	return ddl
 }

@@ -133,7 +133,8 @@ func (v sdkVersion) run(t *testing.T, c Connection, bare *sql.DB, workloads []wo
 			stuck := 0
 			for i, c := range w.cases {
 				v.adjust(&c.Transaction)
-				began, err := time.Now(), fmt.Errorf("not run after %d slow failures", maxStuck)
+				began := time.Now()
+				err := fmt.Errorf("not run after %d slow failures", maxStuck)
 				if stuck < maxStuck {
 					err = w.check(t.Context(), service, bare, c)
 				}

@@ -39,10 +39,12 @@ func cells(values []any) row {
 
 func readRows(rows *sql.Rows) (columns []string, set rowSet, err error) {
 	defer rows.Close()
-	if columns, err = rows.Columns(); err != nil {
+	columns, err = rows.Columns()
+	if err != nil {
 		return nil, nil, err
 	}
-	values, targets := make([]any, len(columns)), make([]any, len(columns))
+	values := make([]any, len(columns))
+	targets := make([]any, len(columns))
 	for i := range values {
 		targets[i] = &values[i]
 	}

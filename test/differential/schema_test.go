@@ -148,11 +148,13 @@ func (g *generator) createTable(parent *table) (ddl []string) {
 	}
 	actions := []string{"CASCADE", "CASCADE", "CASCADE", "SET NULL", "SET NULL", "RESTRICT", "NO ACTION"}
 	if parent == nil && t.kind == generatedKey && g.chance(40) {
-		parent, actions = t, []string{"CASCADE", "SET NULL"}
+		parent = t
+		actions = []string{"CASCADE", "SET NULL"}
 	}
 	if parent != nil && parent.kind != noKey {
 		t.parent, t.refersU = parent, parent != t && parent.unique && g.chance(40)
-		types, target := parent.keyTypes(), parent.keyColumns()
+		types := parent.keyTypes()
+		target := parent.keyColumns()
 		if t.refersU {
 			types, target = []string{"int"}, []string{"u"}
 		}
@@ -173,7 +175,8 @@ func (g *generator) createTable(parent *table) (ddl []string) {
 		ddl = append(ddl, fmt.Sprintf(g.spell("ALTER TABLE %s AUTO_INCREMENT = %d", "ALTER TABLE %s ALTER id RESTART %d",
 			"INSERT INTO sqlite_sequence VALUES ('%s', %d)"), t.name, firstGenerated))
 	}
-	if t.view = t.view && !g.is(sqlite); t.view {
+	t.view = t.view && !g.is(sqlite)
+	if t.view {
 		ddl = append(ddl, fmt.Sprintf("CREATE VIEW %s_view AS SELECT %s, n, u FROM %[1]s WHERE n <> 2",
 			t.name, list(t.keyColumns())))
 	}

@@ -90,7 +90,8 @@ func (s *Service) Logged(_ bool, message *string) error {
 
 // Open must precede Run.
 func (s *Service) Open(c Connection, _ *bool) (err error) {
-	if s.db, err = datasource.Open(context.Background(), s.client.RM(), datasource.Config{Driver: c.Driver, DSN: c.DSN}); err == nil {
+	s.db, err = datasource.Open(context.Background(), s.client.RM(), datasource.Config{Driver: c.Driver, DSN: c.DSN})
+	if err == nil {
 		s.db.SetMaxOpenConns(c.MaxOpen)
 	}
 	return err
@@ -104,7 +105,8 @@ func (s *Service) Run(tx Transaction, answers *[]Answer) error {
 	intended := errors.New("the case rolls back")
 	err := s.client.TM().Run(ctx, tm.Options{Name: "case"}, func(ctx context.Context) (err error) {
 		x = xid.FromContext(ctx)
-		if *answers, err = s.work(ctx, tx); err == nil && !tx.Commits {
+		*answers, err = s.work(ctx, tx)
+		if err == nil && !tx.Commits {
 			return intended
 		}
 		return err
@@ -172,7 +174,8 @@ func answerOf(ctx context.Context, on executor, s Statement) (answer Answer, err
 	defer rows.Close()
 	columns, err := rows.Columns()
 	for err == nil && rows.Next() {
-		values, targets := make([]any, len(columns)), make([]any, len(columns))
+		values := make([]any, len(columns))
+		targets := make([]any, len(columns))
 		for i := range values {
 			targets[i] = &values[i]
 		}

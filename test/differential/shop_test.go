@@ -35,7 +35,8 @@ type purchase struct {
 func (s *shop) either(a, b string) string { return pick(s.generator, a, b) }
 
 func (s *shop) schema() []string {
-	s.cascades, s.lastKey = s.chance(50), 1000
+	s.cascades = s.chance(50)
+	s.lastKey = 1000
 	ofOrder := "FOREIGN KEY (order_id) REFERENCES orders (id)"
 	if s.cascades {
 		ofOrder += " ON DELETE CASCADE" + s.either("", " ON UPDATE CASCADE")
@@ -89,7 +90,8 @@ const (
 // insert writes as many rows as there are arguments for. overwrites assigns the last column.
 func (s *shop) insert(how onConflict, table, columns string, args ...any) statement {
 	names := strings.Split(columns, ", ")
-	row, last := "(?"+strings.Repeat(", ?", len(names)-1)+")", names[len(names)-1]
+	row := "(?" + strings.Repeat(", ?", len(names)-1) + ")"
+	last := names[len(names)-1]
 	verb, clause := "INSERT", ""
 	switch {
 	case how == fails:
@@ -180,7 +182,8 @@ func (s *shop) contended(round int) purchase {
 		p.statements = append(s.create(20), s.sql("INSERT INTO visit VALUES (?, 1) "+count, round))
 		p.rollsBack = p.rollsBack && s.is(postgres) // in InnoDB, those who wait for an insert deadlock if it rolls back
 	default:
-		if p.statements = s.create(1); s.is(postgres) && s.chance(50) {
+		p.statements = s.create(1)
+		if s.is(postgres) && s.chance(50) {
 			p.statements = append(p.statements, debit)
 		} else {
 			p.statements = slices.Insert(p.statements, 0, debit)

@@ -197,7 +197,8 @@ func (b *builder) part(name string) string {
 		if b.chance(70) || b.is(mySQL8|mySQL57) || b.is(mariaDB) && b.s.form.effect == updates {
 			return ""
 		}
-		b.s.query, b.s.insertID = b.is(mariaDB|sqlite) || b.chance(85), false
+		b.s.query = b.is(mariaDB|sqlite) || b.chance(85)
+		b.s.insertID = false
 		return b.expand(" RETURNING {columns}")
 	case "script":
 		b.require(!b.is(mySQL) || strings.Contains(b.options, "multiStatements=true"))
@@ -293,7 +294,8 @@ func (b *builder) omitsKey() bool {
 }
 
 func (b *builder) values() string {
-	t, from := b.t, 0
+	t := b.t
+	from := 0
 	if b.omitsKey() {
 		from = 1
 	}

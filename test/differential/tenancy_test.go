@@ -47,7 +47,8 @@ func (g *generator) secure(t *table) (ddl []string) {
 	if g.schema != "" {
 		ddl = append(ddl, "CREATE TABLE public."+t.name+" (LIKE "+t.name+" INCLUDING INDEXES)")
 	}
-	if t.secured = g.login != "" && g.chance(60); !t.secured {
+	t.secured = g.login != "" && g.chance(60)
+	if !t.secured {
 		return ddl
 	}
 	ddl = append(ddl, "ALTER TABLE "+t.name+" ENABLE ROW LEVEL SECURITY", "CREATE POLICY own ON "+t.name+" USING ("+pick(g,

@@ -172,7 +172,8 @@ func (w *world) prepare(ctx context.Context, on session, text string) (stmt *sql
 		return twin.PrepareContext(ctx, text)
 	}
 	tx, inTx := on.(*sql.Tx)
-	switch stmt = w.prepared[text]; {
+	stmt = w.prepared[text]
+	switch {
 	case inTx && stmt == nil:
 		return tx.PrepareContext(ctx, text)
 	case inTx:

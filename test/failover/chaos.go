@@ -173,7 +173,8 @@ func (c chaos) strikeAll(ctx context.Context) (err error) {
 	opening.Wait()
 	for i, s := range planOf(c.Seed, c.Nodes, c.Strikes) {
 		say("%2d  %v", i+1, s)
-		if err = f.suffer(ctx, s, c.disks()); err != nil {
+		err = f.suffer(ctx, s, c.disks())
+		if err != nil {
 			err = fmt.Errorf("strike %d (%v): %w", i+1, s, err)
 			cancel(err)
 			break

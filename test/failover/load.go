@@ -146,9 +146,11 @@ func (l *load) transaction(ctx context.Context) {
 		l.fail("register", err)
 		return // the timeout will roll the transaction back
 	}
-	goal, decide := committed, t.Commit
+	goal := committed
+	decide := t.Commit
 	if rand.IntN(100) < rollbackShare {
-		goal, decide = rolledBack, t.Rollback
+		goal = rolledBack
+		decide = t.Rollback
 	}
 	if err := decide(ctx); err != nil {
 		l.fail("decide", err)

@@ -76,7 +76,9 @@ func runIn(ctx context.Context, o options) error {
 		return os.RemoveAll(dir)
 	}
 	if o.how == "chaos" {
-		o.chaos.Program, o.chaos.Dir, o.chaos.Strikes = o.program, dir, o.kills
+		o.chaos.Program = o.program
+		o.chaos.Dir = dir
+		o.chaos.Strikes = o.kills
 		err := o.chaos.run(ctx, os.Stdout)
 		if ctx.Err() != nil {
 			return errors.Join(errors.New("interrupted"), os.RemoveAll(dir))

@@ -25,7 +25,9 @@ func changeMembers(ctx context.Context, o options, dir string, say func(string, 
 		return t, err
 	}
 	defer func() { err = errors.Join(err, l.stop()) }()
-	a, b, c := f.nodes[0], f.nodes[1], f.nodes[2]
+	a := f.nodes[0]
+	b := f.nodes[1]
+	c := f.nodes[2]
 	join := func(n *node) func() error {
 		return func() error {
 			if err := n.process.Start(ctx); err != nil {

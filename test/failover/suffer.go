@@ -21,7 +21,8 @@ func (f *fleet) suffer(ctx context.Context, s strike, disks string) error {
 	struck := f.nodes[s.node]
 	if s.leader {
 		var err error
-		if struck, err = f.leader(ctx); err != nil {
+		struck, err = f.leader(ctx)
+		if err != nil {
 			return err
 		}
 	}

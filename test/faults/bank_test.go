@@ -255,7 +255,8 @@ func (b *bank) inDoubt(ctx context.Context, side string) (n int, err error) {
 // audit compares both databases with each other and with what was told.
 func (b *bank) audit(t *testing.T) {
 	t.Helper()
-	debits, credits := b.ledger(t, "debit"), b.ledger(t, "credit")
+	debits := b.ledger(t, "debit")
+	credits := b.ledger(t, "credit")
 	require.Len(t, credits, len(debits), "some transfer stands on one side only")
 	for n, amount := range debits {
 		require.Equal(t, -amount, credits[n], "transfer %d", n)

@@ -70,7 +70,8 @@ func TestKillThePreparedDatabase(t *testing.T) {
 // strikesUnderXA has those twice that meet the server's own way of keeping what is
 // prepared; of the others the short form has each on one server.
 func strikesUnderXA(server string, side func(*bank) *process) []strike {
-	maria, postgres := server == onMariaDB, server == onPostgreSQL
+	maria := server == onMariaDB
+	postgres := server == onPostgreSQL
 	return []strike{
 		{server + " after the registration", modeXA, true, side, afterRegister, 1, rolledBack, postgres},
 		{server + " before it is prepared", modeXA, true, side, beforeLocalCommit, 1, rolledBack, maria},

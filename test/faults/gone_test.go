@@ -40,7 +40,8 @@ func openStock(ctx context.Context, c *client.Client, dsn string) (*sql.DB, erro
 func newShop(life context.Context, c *client.Client, dsn string) (http.Handler, error) {
 	db, err := openStock(life, c, dsn)
 	return answering(func(context.Context, struct{}) (string, error) {
-		debited, failed := make(chan string), make(chan error, 1)
+		debited := make(chan string)
+		failed := make(chan error, 1)
 		go func() {
 			failed <- c.TM().Run(life, noTimeout, func(ctx context.Context) error {
 				if _, err := db.ExecContext(ctx, "UPDATE stock SET n = n - 1 WHERE id = 1"); err != nil {
@@ -140,7 +141,8 @@ func TestGoneInitiator(t *testing.T) {
 		},
 		"after a move on a shared store": func(t *testing.T) {
 			flags := testenv.StoreFlags(t, testenv.PostgreSQL(t))
-			second, r := testenv.Qiao(t, flags...), relayTo(t, testenv.Qiao(t, flags...))
+			second := testenv.Qiao(t, flags...)
+			r := relayTo(t, testenv.Qiao(t, flags...))
 			require.Eventually(t, func() bool { return strings.Contains(second.Log(), "linked to another") }, patience, 50*time.Millisecond)
 			testGone(t, r.Address(), syscall.SIGKILL, func() {
 				r.LeadTo(second.Address())
@@ -168,7 +170,8 @@ func TestNotGoneWhileClosingOrAfterBegin(t *testing.T) {
 	tx, err := connectShop(t, r.Address()).TM().Begin(ctx, noTimeout)
 	require.NoError(t, err)
 
-	c, closed := connectShop(t, node.Address()), make(chan error, 1)
+	c := connectShop(t, node.Address())
+	closed := make(chan error, 1)
 	require.NoError(t, c.TM().Run(ctx, noTimeout, func(context.Context) error {
 		go func() { closed <- c.Close(ctx) }()
 		time.Sleep(pastLease) // in which nothing may happen

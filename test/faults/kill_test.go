@@ -100,7 +100,8 @@ func sharpest(all []attempt) (kept []attempt) {
 // both decisions.
 func TestKillAtEveryStep(t *testing.T) {
 	testenv.Integration(t)
-	all, times := sharpest(attempts()), 1
+	all := sharpest(attempts())
+	times := 1
 	if *long {
 		all, times = attempts(), *rounds
 	}
@@ -145,7 +146,8 @@ func (b *bank) survive(t *testing.T, k attempt) {
 	answer := <-answered
 	b.settle(t)
 
-	want, status := cmp.Or(k.want, asked(k.commit)), b.status(cmp.Or(answer.XID, b.relay.LastBegun()))
+	want := cmp.Or(k.want, asked(k.commit))
+	status := b.status(cmp.Or(answer.XID, b.relay.LastBegun()))
 	// A slow machine may need longer than the time-out for the whole transfer. The coordinator may notice that first, or the client.
 	timedOut := status == protocol.StatusTimeoutRollbacked.String() || strings.Contains(answer.Error, tm.ErrTimedOut.Error())
 	if k.timeout < ample && timedOut {

@@ -101,10 +101,12 @@ func newParticipant(ctx context.Context, c rm.Coordinator, cfg roleConfig, steps
 	if err != nil {
 		return nil, err
 	}
-	if p.tcc, err = tcc.Register(ctx, coordinator, reservation("move-"+cfg.Name, records)); err != nil {
+	p.tcc, err = tcc.Register(ctx, coordinator, reservation("move-"+cfg.Name, records))
+	if err != nil {
 		return nil, err
 	}
-	if p.call, err = compensation.Register(ctx, coordinator, booking(callPrefix+cfg.Name, records)); err != nil {
+	p.call, err = compensation.Register(ctx, coordinator, booking(callPrefix+cfg.Name, records))
+	if err != nil {
 		return nil, err
 	}
 	return qiaohttp.Middleware(answering(p.move), qiaohttp.Config{}), nil

@@ -60,7 +60,8 @@ func (p *process) start() {
 		_ = cmd.Wait()
 	}()
 	p.mu.Lock()
-	p.cmd, p.exited = cmd, exited
+	p.cmd = cmd
+	p.exited = exited
 	p.mu.Unlock()
 	p.await(exited)
 }
@@ -95,7 +96,8 @@ func (p *process) await(exited chan struct{}) {
 // be called by any goroutine.
 func (p *process) kill() {
 	p.mu.Lock()
-	cmd, exited := p.cmd, p.exited
+	cmd := p.cmd
+	exited := p.exited
 	p.mu.Unlock()
 	if cmd == nil {
 		return // never started

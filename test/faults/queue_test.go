@@ -40,9 +40,12 @@ func TestKillWhileAWriterQueues(t *testing.T) {
 }
 
 func (b *bank) contend(t *testing.T, commit bool, victim *process, want string) {
-	holder, waiter := b.newOrder(modeAT, commit, ample), b.newOrder(modeAT, true, ample)
+	holder := b.newOrder(modeAT, commit, ample)
+	waiter := b.newOrder(modeAT, true, ample)
 	waiter.Legs[0].Move.Account = holder.Legs[0].Move.Account
-	holds, queues, decides := make(chan struct{}), make(chan struct{}), make(chan struct{})
+	holds := make(chan struct{})
+	queues := make(chan struct{})
+	decides := make(chan struct{})
 	decide := sync.OnceFunc(func() { close(decides) })
 	defer decide()
 	placeUntil := func(o order, step <-chan struct{}) <-chan told {

@@ -61,11 +61,13 @@ func playRole(ctx context.Context, role string) error {
 	case roleTM:
 		routes = newInitiator(c.TM(), steps)
 	case roleShop:
-		if routes, err = newShop(ctx, c, cfg.DSN); err != nil {
+		routes, err = newShop(ctx, c, cfg.DSN)
+		if err != nil {
 			return err
 		}
 	case roleRM:
-		if routes, err = newParticipant(ctx, c.RM(), cfg, steps); err != nil {
+		routes, err = newParticipant(ctx, c.RM(), cfg, steps)
+		if err != nil {
 			return err
 		}
 	default:
@@ -106,7 +108,8 @@ func (f *failpoints) arm(_ context.Context, a arming) (struct{}, error) {
 func (f *failpoints) reach(step string) {
 	f.mu.Lock()
 	wanted := f.armed[step] == 1
-	if f.armed[step]--; f.armed[step] <= 0 {
+	f.armed[step]--
+	if f.armed[step] <= 0 {
 		delete(f.armed, step)
 	}
 	f.mu.Unlock()

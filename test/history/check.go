@@ -123,7 +123,8 @@ func (c *checker) lists() {
 	for _, row := range slices.Sorted(maps.Keys(c.history.Lists)) {
 		list := c.history.Lists[row]
 		for i := 1; i < len(list); i++ {
-			before, after := c.writers[list[i-1]], c.writers[list[i]]
+			before := c.writers[list[i-1]]
+			after := c.writers[list[i]]
 			if before.transaction == after.transaction {
 				if before.step > after.step {
 					c.report(DirtyWrite, "transaction %d appended %d to %s before %d, and the list ends with %v",
@@ -173,7 +174,8 @@ func (c *checker) reads() {
 
 // read checks the result of one read step, and adds the dependencies that it implies to the order graph.
 func (c *checker) read(reader writer, s Step) {
-	t, list := c.transaction(reader.transaction), c.history.Lists[s.Row]
+	t := c.transaction(reader.transaction)
+	list := c.history.Lists[s.Row]
 	seen := 0
 	for seen < len(s.Read) && seen < len(list) && s.Read[seen] == list[seen] {
 		seen++
@@ -289,7 +291,8 @@ func (c *checker) directions() {
 	}
 	for _, row := range slices.Sorted(maps.Keys(payments)) {
 		for _, first := range payments[row] {
-			t, pending := c.transaction(first.transaction), c.step(first)
+			t := c.transaction(first.transaction)
+			pending := c.step(first)
 			for _, second := range payments[row] {
 				s := c.step(second)
 				if t.Outcome == Committed && second.transaction != first.transaction &&

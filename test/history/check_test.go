@@ -53,9 +53,12 @@ func parse(t *testing.T, text string) History {
 		tx := &h.Transactions[at]
 		switch words[1] {
 		case "commit":
-			tx.Outcome, tx.Asked, tx.End = Committed, now-1, now
+			tx.Outcome = Committed
+			tx.Asked = now - 1
+			tx.End = now
 		case "rollback":
-			tx.Outcome, tx.End = RolledBack, now
+			tx.Outcome = RolledBack
+			tx.End = now
 		default:
 			step := Step{Row: words[2], Begin: now - 1, End: now}
 			for step.Kind.String() != words[1] {

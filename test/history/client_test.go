@@ -87,7 +87,8 @@ func (s *session) run(ctx context.Context, p plan) (t Transaction, err error) {
 		ctx, cancel := begun.Bind(ctx)
 		defer cancel()
 		err = parts(ctx)
-		t.Asked, t.Outcome = 0, RolledBack
+		t.Asked = 0
+		t.Outcome = RolledBack
 		return t, err
 	case waits:
 		options.Timeout = soon

@@ -162,10 +162,12 @@ func (s *stage) play(steps string, reader actionKind) []Anomaly {
 		if words[1] == "commit" {
 			a.seen.Asked = now()
 			require.NoError(s.t, a.Commit(s.t.Context()))
-			a.seen.Outcome, a.ended = Committed, true
+			a.seen.Outcome = Committed
+			a.ended = true
 		} else if err := s.act(a, reader, words); err != nil {
 			require.NoError(s.t, a.Rollback(s.t.Context()))
-			a.seen.Outcome, a.ended = RolledBack, true
+			a.seen.Outcome = RolledBack
+			a.ended = true
 			if !errors.Is(err, errOnPurpose) {
 				require.ErrorContains(s.t, err, "lock conflict", step)
 			}

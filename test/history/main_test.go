@@ -160,7 +160,8 @@ func withoutLocks(t *testing.T, seed uint64) []Anomaly {
 	r.coordinators = []string{servertest.Start(t)}
 	p := r.add(6)
 	p.service.Lockless = true
-	done, served := make(chan struct{}), make(chan error)
+	done := make(chan struct{})
+	served := make(chan error)
 	go func() { served <- p.service.serve(t.Context(), done) }()
 	r.work()
 	found := r.end()

@@ -135,7 +135,9 @@ func (o *order) circles(transactions []Transaction) (found []Anomaly) {
 func (o *order) groups() (groups [][]int) {
 	const unseen = -1
 	n := len(o.edges)
-	number, low, next := make([]int, n), make([]int, n), make([]int, n)
+	number := make([]int, n)
+	low := make([]int, n)
+	next := make([]int, n)
 	for i := range number {
 		number[i] = unseen
 	}
@@ -212,9 +214,11 @@ func (o *order) shortest(group []int) (best []link) {
 			continue
 		}
 		if circle, cost := o.circleFrom(start, within); cost < least {
-			best, least = circle, cost
+			best = circle
+			least = cost
 		}
-		if starts++; starts == maxStarts {
+		starts++
+		if starts == maxStarts {
 			break
 		}
 	}
@@ -254,7 +258,8 @@ func trace(came map[int]link, start int) (circle []link) {
 	for node := start; ; {
 		l := came[node]
 		circle = append(circle, l)
-		if node = l.from; node == start {
+		node = l.from
+		if node == start {
 			slices.Reverse(circle)
 			return circle
 		}

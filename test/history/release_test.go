@@ -38,11 +38,13 @@ func buildRelease(t *testing.T) programs {
 
 // upgradeFrom has start launch coordinators of a release. Each comes back as this version when it is killed.
 func (r *run) upgradeFrom(older programs, start func()) {
-	if r.older = older; older.coordinator == "" {
+	r.older = older
+	if older.coordinator == "" {
 		start()
 		return
 	}
-	current, link := testenv.QiaoProgram(r.t), filepath.Join(r.t.TempDir(), "qiao")
+	current := testenv.QiaoProgram(r.t)
+	link := filepath.Join(r.t.TempDir(), "qiao")
 	require.NoError(r.t, os.Symlink(older.coordinator, link))
 	r.t.Setenv(testenv.QiaoVariable, link)
 	start()

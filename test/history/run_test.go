@@ -156,7 +156,8 @@ func (r *run) add(clients int) *process {
 		Coordinators: r.coordinators, Databases: r.databases,
 		Seed: r.seed, Life: r.lives, Clients: clients, Commits: r.commits, History: filepath.Join(r.dir, name+".history"),
 	}}
-	p.Name, p.Log = name, filepath.Join(r.dir, name+".log")
+	p.Name = name
+	p.Log = filepath.Join(r.dir, name+".log")
 	r.lives++
 	file, err := os.OpenFile(p.service.History, os.O_CREATE|os.O_RDONLY, 0o600)
 	require.NoError(r.t, err)
@@ -195,7 +196,8 @@ func (r *run) start(processes, clients int) {
 			r.follow(p)
 			p.partial = p.partial[:0] // nobody will write the rest
 			p.done = false
-			p.service.Life, p.service.Before = r.lives, p.committed
+			p.service.Life = r.lives
+			p.service.Before = p.committed
 			r.lives++
 			r.launch(p)
 		}
@@ -273,7 +275,8 @@ func (r *run) work(strikes ...string) {
 		if len(at) > 0 && committed >= at[0] {
 			r.t.Logf("after %d commits: %s", committed, strikes[0])
 			r.strikes[strikes[0]]()
-			at, strikes = at[1:], strikes[1:]
+			at = at[1:]
+			strikes = strikes[1:]
 		}
 		if !slices.ContainsFunc(r.processes, func(p *process) bool { return !p.done }) && len(at) == 0 {
 			return
@@ -289,7 +292,8 @@ func (r *run) settle(coordinator string) (stuck float64) {
 	for deadline := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
 		values, err := scrape.Fetch(r.t.Context(), "http://"+coordinator+"/metrics")
 		require.NoError(r.t, err)
-		open, stuck := values["qiao_store_transactions"], values["qiao_transactions_for_operator"]
+		open := values["qiao_store_transactions"]
+		stuck := values["qiao_transactions_for_operator"]
 		if open == stuck {
 			return stuck
 		}
@@ -317,7 +321,8 @@ func (r *run) end() []Anomaly {
 
 // history is what the clients saw, and what the databases hold.
 func (r *run) history(ctx context.Context) (h History, err error) {
-	h.Lists, h.Balances = map[string][]int64{}, map[string]int64{}
+	h.Lists = map[string][]int64{}
+	h.Balances = map[string]int64{}
 	for _, id := range slices.Sorted(maps.Keys(r.entries)) {
 		h.Transactions = append(h.Transactions, r.entries[id].Transaction)
 	}

@@ -124,7 +124,8 @@ func (s service) work(ctx context.Context, clients *session, log io.Writer) erro
 				}
 				plan := p.plan(int(committed.Load()))
 				started := entry{Transaction: Transaction{ID: plan.ID, Begin: now(), Steps: plan.steps(s.Databases)}}
-				if failures[i] = write(log, started); failures[i] != nil {
+				failures[i] = write(log, started)
+				if failures[i] != nil {
 					return
 				}
 				seen, err := clients.run(ctx, plan)

@@ -174,7 +174,9 @@ func (r *rivals) claimBehindTheHolder() {
 		{"UPDATE item SET sold = 1 WHERE sku = 'rice' AND sold = 0", 0},
 		{"DELETE FROM item WHERE sku = 'oil'", 0},
 	} {
-		attempt, retry, third := r.begin(), r.begin(), r.begin()
+		attempt := r.begin()
+		retry := r.begin()
+		third := r.begin()
 		require.EqualValues(r, 1, attempt.count(c.statement))
 		retried := retry.waitsIn(c.statement)
 		require.NoError(r, attempt.Rollback(r.Context()))
@@ -243,7 +245,8 @@ func TestAMissThroughAViewOrOutsideOfGlobalTransactionsWaits(t *testing.T) {
 	withRivals(t, datasource.Config{GlobalLocks: true}, func(r *rivals) {
 		_, err := r.db.Exec("CREATE VIEW offer AS SELECT id AS number, sold FROM item")
 		require.NoError(r, err)
-		holder, local := r.begin(), rival{ctx: r.Context(), r: r}
+		holder := r.begin()
+		local := rival{ctx: r.Context(), r: r}
 		require.EqualValues(r, 1, holder.count(takeTea))
 		statement := "UPDATE offer SET sold = 1 WHERE number = 1 AND sold = 0"
 		if r.driver == "sqlite" { // whose views are not updatable
@@ -274,7 +277,9 @@ func TestNoStatementWaitsWithoutNeed(t *testing.T) {
 
 func TestAWaitThatRunsOutGivesTheAnswerWithAWarning(t *testing.T) {
 	withRivals(t, datasource.Config{}, func(r *rivals) {
-		holder, waiter, hurried := r.begin(), r.begin(), r.begin()
+		holder := r.begin()
+		waiter := r.begin()
+		hurried := r.begin()
 		require.EqualValues(r, 1, holder.count(takeTea))
 		ctx, cancel := context.WithTimeout(hurried.ctx, 2*time.Second) // less than LockWait
 		defer cancel()
@@ -295,7 +300,8 @@ func TestAWaitThatWouldDeadlockEndsWithoutAVictim(t *testing.T) {
 		holder, waiter := r.begin(), r.begin()
 		require.EqualValues(r, 1, holder.count(takeTea))
 		require.EqualValues(r, 1, waiter.count(count))
-		missed, counted := waiter.waitsIn(takeTea), make(chan int64)
+		missed := waiter.waitsIn(takeTea)
+		counted := make(chan int64)
 		go func() { counted <- holder.count(count) }()
 		require.Zero(r, <-missed)
 		require.NoError(r, waiter.Commit(r.Context()))

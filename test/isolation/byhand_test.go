@@ -54,7 +54,8 @@ func TestADirtyRowIsPutRightByHand(t *testing.T) {
 		t.Run(p.name, func(t *testing.T) {
 			address := servertest.Start(t)
 			s := start(t, address, []place{p}, datasource.Config{})
-			people, db := &operator.Client{Server: address}, s.dbs[0]
+			people := &operator.Client{Server: address}
+			db := s.dbs[0]
 			for _, keep := range []bool{false, true} {
 				err := s.client.TM().Run(t.Context(), tm.Options{Name: "pay"}, func(ctx context.Context) error {
 					_, err := db.ExecContext(ctx, "UPDATE account SET n = 11 WHERE id = 1")
@@ -67,7 +68,8 @@ func TestADirtyRowIsPutRightByHand(t *testing.T) {
 				d := stuck(t, people)
 				require.Contains(t, d.Parts[0].Error, "row id=1: n before 10, after 11, found 99")
 				act := func(a operator.Action) (operator.Details, error) {
-					a.Reason, a.Revision = "somebody wrote to the row", d.Revision
+					a.Reason = "somebody wrote to the row"
+					a.Revision = d.Revision
 					return people.Act(t.Context(), d.XID, a)
 				}
 				want := 10

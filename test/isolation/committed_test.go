@@ -164,7 +164,8 @@ func TestPreset2ListsItsOwnInsertsInADirtySnapshot(t *testing.T) {
 func TestPreset2KeepsACommittedInsertInItsSnapshot(t *testing.T) {
 	b := openBank(t, place{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t))
 	b.usePreset2(t)
-	undone, committed := b.hold(t, "INSERT INTO account VALUES (6, 6, 2, 7, 0)"), b.hold(t, "INSERT INTO account VALUES (8, 8, 2, 80, 0)")
+	undone := b.hold(t, "INSERT INTO account VALUES (6, 6, 2, 7, 0)")
+	committed := b.hold(t, "INSERT INTO account VALUES (8, 8, 2, 80, 0)")
 	ctx, end := b.begin(t)
 	defer end()
 	tx, err := b.db.BeginTx(ctx, nil)

@@ -25,7 +25,8 @@ import (
 func hotRow(t testing.TB, c *client.Client, polls bool, callers int, d time.Duration) (rate float64, cpu time.Duration) {
 	var committed atomic.Int64
 	var all sync.WaitGroup
-	used, begin := processorTime(), time.Now()
+	used := processorTime()
+	begin := time.Now()
 	for range callers {
 		all.Go(func() {
 			for time.Since(begin) < d {

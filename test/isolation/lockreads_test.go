@@ -145,7 +145,8 @@ func resultOf(rows *sql.Rows, err error) string {
 			all = append(all, v.(*sql.NullString).String)
 		}
 	}
-	if err = errors.Join(err, rows.Err()); err != nil {
+	err = errors.Join(err, rows.Err())
+	if err != nil {
 		return err.Error()
 	}
 	return strings.Join(all, " ")
@@ -266,7 +267,8 @@ func TestWritesLockWhatTheyRead(t *testing.T) {
 			ctx, end := b.begin(t)
 			if w.locks == refused {
 				assert.ErrorContains(t, autocommit(w.text)(ctx, b.db), "datasource.AllowDirty", w.text)
-				ctx, w.locks = datasource.AllowDirty(ctx), ""
+				ctx = datasource.AllowDirty(ctx)
+				w.locks = ""
 			}
 			result, err := b.db.ExecContext(ctx, w.text)
 			require.NoError(t, err, w.text)
@@ -424,7 +426,9 @@ func TestLockReadsOnPostgreSQL(t *testing.T) {
 	}
 
 	for _, cfg := range []datasource.Config{{Mode: datasource.XA}, {AlsoXA: true}} {
-		cfg.Driver, cfg.DSN, cfg.Isolation = b.driver, b.dsn, datasource.LockReads
+		cfg.Driver = b.driver
+		cfg.DSN = b.dsn
+		cfg.Isolation = datasource.LockReads
 		_, err := datasource.Open(t.Context(), log, cfg)
 		require.ErrorContains(t, err, "Isolation is for the mode AT")
 	}
@@ -507,11 +511,13 @@ func BenchmarkLockReads(t *testing.B) {
 		for _, workers := range []int{1, 8} {
 			t.Run(fmt.Sprint(s.name, "/", workers), func(t *testing.B) {
 				b := openBank(t, place{s.name, s.driver, s.dsn(t)}, testenv.Qiao(t).Address())
-				took, lost := map[*sql.DB]float64{}, map[*sql.DB]float64{}
+				took := map[*sql.DB]float64{}
+				lost := map[*sql.DB]float64{}
 				for t.Loop() {
 					for _, db := range []*sql.DB{b.usual, b.db} {
 						require.NoError(t, autocommit("UPDATE account SET n = 0")(datasource.WithGlobalLocks(t.Context()), db))
-						began, kept := time.Now(), 0
+						began := time.Now()
+						kept := 0
 						b.deposits(t, db, workers, 80/workers, errStale)
 						took[db] += time.Since(began).Seconds()
 						require.NoError(t, db.QueryRowContext(t.Context(), "SELECT n FROM totals").Scan(&kept))

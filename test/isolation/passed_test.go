@@ -20,7 +20,9 @@ import (
 // pass does what Java's @Transactional does: it has the item in the database when a sale gets its turn, and registers
 // first. It holds the global lock until the sale has let go of the row.
 func (s *shop) pass(t *testing.T, passed sale) error {
-	c, db, result := s.services[0].client, s.services[0].dbs[0], make(chan error, 1)
+	c := s.services[0].client
+	db := s.services[0].dbs[0]
+	result := make(chan error, 1)
 	resource, err := datasource.MySQLResourceID(s.dsn)
 	require.NoError(t, err)
 	lock := func() *sql.Tx {

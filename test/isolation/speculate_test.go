@@ -21,7 +21,8 @@ import (
 // A first statement runs while its reservation is under way, so it may wait in the database and not in the queue.
 func TestADeadlockThroughABlockedFirstStatementIsDetected(t *testing.T) {
 	onEachDatabase(t, func(t *testing.T, s *shop) {
-		manager, db := s.services[0].client.TM(), s.services[0].dbs[0]
+		manager := s.services[0].client.TM()
+		db := s.services[0].dbs[0]
 		for i, c := range []struct{ before, after string }{{"", "SELECT 1"}, {"CREATE TEMPORARY TABLE own (n INT)", "DROP TABLE own"}} {
 			victim := start(t, s.nodes[0], []place{s.place}, datasource.Config{LockWait: patience}) // which knows of no earlier conflict
 			conn, err := victim.dbs[0].Conn(t.Context())
@@ -62,7 +63,8 @@ func TestAFirstStatementSeesARollbackThatPrecedesItsReservation(t *testing.T) {
 	slow := relay.New(t)
 	slow.LeadTo(s.nodes[0])
 	buyer := start(t, slow.Address(), []place{s.place}, datasource.Config{LockWait: patience})
-	asked, rolledBack := make(chan struct{}), make(chan struct{})
+	asked := make(chan struct{})
+	rolledBack := make(chan struct{})
 	slow.Set(relay.Trap{Message: protocol.TypeGlobalLockQuery, Nth: 1, Fate: relay.Held, Act: func() {
 		close(asked)
 		<-rolledBack
@@ -91,7 +93,8 @@ func TestAFirstStatementSeesARollbackThatPrecedesItsReservation(t *testing.T) {
 // Otherwise it would lock one row while it waits for the other, and deadlock with a holder that goes on to the first.
 func TestAFirstStatementOfSeveralRowsWaitsWithoutLocks(t *testing.T) {
 	onEachDatabase(t, func(t *testing.T, s *shop) {
-		manager, db := s.services[0].client.TM(), s.services[0].dbs[0]
+		manager := s.services[0].client.TM()
+		db := s.services[0].dbs[0]
 		var other sync.WaitGroup
 		err := manager.Run(t.Context(), tm.Options{Timeout: patience}, func(ctx context.Context) error {
 			require.NoError(t, inTx(0, sell)(ctx, db))

@@ -121,9 +121,11 @@ func (r *rivals) claimInEachSpelling(exec execFunc) {
 			if isInsertOnly {
 				key = wrapped.key
 			}
-			place, args := literal("$1"), []any{key}
+			place := literal("$1")
+			args := []any{key}
 			if text, ok := key.(literal); ok {
-				place, args = text, nil
+				place = text
+				args = nil
 			}
 			r.Run(fmt.Sprintf("%s %T %[2]v", c.columnType, key), func(t *testing.T) {
 				const insert, remove = "INSERT INTO u%d VALUES (%d, %s)", "DELETE FROM p%d WHERE k = %s"

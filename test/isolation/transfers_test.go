@@ -35,7 +35,9 @@ func TestNoUpdateIsLost(t *testing.T) {
 				var changes [3][rows]int
 				err := s.client.TM().Run(t.Context(), tm.Options{Name: "transfer", Timeout: patience}, func(ctx context.Context) error {
 					for range 3 {
-						db, row, n := random.IntN(3), random.IntN(rows), 1+random.IntN(9)
+						db := random.IntN(3)
+						row := random.IntN(rows)
+						n := 1 + random.IntN(9)
 						if _, err := s.dbs[db].ExecContext(ctx, "UPDATE account SET n = n + ? WHERE id = ?", n, row); err != nil {
 							return err
 						}

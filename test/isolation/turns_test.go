@@ -224,7 +224,8 @@ func TestDeadlocksAreRetried(t *testing.T) {
 			halfway.Add(2)
 			for _, ids := range [][2]int{{1, 2}, {2, 1}} {
 				all.Go(func() {
-					at, again := s.services[0], false
+					at := s.services[0]
+					again := false
 					assert.NoError(t, at.client.TM().Run(t.Context(), tm.Options{Retries: 1}, func(ctx context.Context) error {
 						if again {
 							retries.Add(1)

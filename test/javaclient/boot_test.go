@@ -49,7 +49,9 @@ func startBoot(t *testing.T, tc *testenv.Coordinator, version, mode string, data
 	}
 	java := javapeer.Launch(t, program)
 	for _, m := range databases {
-		m.tc, m.java, m.source = tc, java, m.url
+		m.tc = tc
+		m.java = java
+		m.source = m.url
 		m.startGo(t, datasource.Config{})
 		t.Cleanup(func() { m.stopGo(t) })
 	}
@@ -80,7 +82,9 @@ func TestSpringBootUndoesOnlyWhatItRestores(t *testing.T) {
 // Java's resource id begins with jdbc:mariadb:, and Go's default with jdbc:mysql:.
 func (m *mixed) testLocksUnderTwoNames(t *testing.T) {
 	const debit = "UPDATE account SET money = money - 1 WHERE owner = 'ann'"
-	before, ofGo, ofJava := accounts(t, m.plain), begin(m.java), begin(m.java)
+	before := accounts(t, m.plain)
+	ofGo := begin(m.java)
+	ofJava := begin(m.java)
 	require.NoError(t, m.inGo(t, ofGo, debit))
 	require.Contains(t, m.inJava(ofJava, debit).Error, "LockConflictException")
 	m.end(t, ofGo)
@@ -112,7 +116,8 @@ func (m *mixed) testChange(t *testing.T, c change, javaMay bool) {
 	execAll(t, m.plain, c.setup...)
 	before, x := m.dump(t, c.query), begin(m.java)
 	require.NoError(t, m.inGo(t, x, c.statements...))
-	after, b := m.dump(t, c.query), m.branch(t, x)
+	after := m.dump(t, c.query)
+	b := m.branch(t, x)
 	require.NotEqual(t, before, after)
 	if status := m.undoInJava(b); javaMay {
 		require.Equal(t, javaRolledBack, status)
@@ -143,7 +148,9 @@ func (m *mixed) testWaitForGo(t *testing.T) {
 	const query = "SELECT * FROM waiting ORDER BY id"
 	execAll(t, m.plain, "CREATE TABLE waiting (id INT PRIMARY KEY, tags TEXT[])", "INSERT INTO waiting VALUES (1, '{a,b}')")
 	before := m.dump(t, query)
-	unreadable, dirty, older := begin(m.java), begin(m.java), begin(m.java)
+	unreadable := begin(m.java)
+	dirty := begin(m.java)
+	older := begin(m.java)
 	require.NoError(t, m.inGo(t, unreadable, "DELETE FROM waiting"))
 	require.NoError(t, m.inGo(t, dirty, "UPDATE account SET money = 1 WHERE owner = 'ann'"))
 	execAll(t, m.plain, "UPDATE account SET money = 2 WHERE owner = 'ann'")

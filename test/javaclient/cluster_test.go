@@ -125,7 +125,8 @@ func (s *sale) ending(well bool) {
 // check waits until the transaction has ended, and compares all books with one another and
 // with what the client was told.
 func (s *sale) check(told javapeer.Answer, joined bool) (committed bool) {
-	t, w := s.t, s.w
+	t := s.t
+	w := s.w
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -135,10 +136,12 @@ func (s *sale) check(told javapeer.Answer, joined bool) (committed bool) {
 	if told.Outcome == "committed" {
 		require.True(t, committed, "%s ended as %v, and the client was told that it is committed", s.xid, status)
 	}
-	want, event := s.before, "cancel"
+	want := s.before
+	event := "cancel"
 	if committed {
 		require.True(t, joined, "committed without all participants")
-		want, event = [2]int{s.before[0] - 1, s.before[1] + 1}, "confirm"
+		want = [2]int{s.before[0] - 1, s.before[1] + 1}
+		event = "confirm"
 	}
 	require.Eventually(t, func() bool { return undoRows(t, w.books)+undoRows(t, w.accounts) == 0 }, patience, 20*time.Millisecond)
 	require.Equal(t, want, w.money(t), "%s ended as %v", s.xid, status)

@@ -38,7 +38,8 @@ func StartCodecs(t testing.TB) *Codecs {
 	c := &Codecs{t: t, timeout: testenv.StartTimeout}
 	c.cmd = testenv.Java(classpath, "qiao.Codecs")
 	c.cmd.Stderr = &c.log
-	if c.stdin, err = c.cmd.StdinPipe(); err != nil {
+	c.stdin, err = c.cmd.StdinPipe()
+	if err != nil {
 		t.Fatal(err)
 	}
 	stdout, err := c.cmd.StdoutPipe()

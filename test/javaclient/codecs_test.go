@@ -116,7 +116,8 @@ func compareWithJava(t *testing.T, java *Codecs, impl implementation, m protocol
 // What the seata codec does not carry of an answer to a registration is compared
 // by having Java read and write it.
 func testRegistrationAnswers(t *testing.T, java *Codecs) {
-	success, failure := protocol.Result{Code: protocol.ResultSuccess}, protocol.Result{Message: "no"}
+	success := protocol.Result{Code: protocol.ResultSuccess}
+	failure := protocol.Result{Message: "no"}
 	for _, impl := range implementations(nil) {
 		for _, m := range []protocol.Message{
 			&protocol.RegisterTMResult{Result: success, Identified: true, Version: "2.5.0"},

@@ -35,7 +35,8 @@ func BenchmarkStarter(b *testing.B) {
 	s := openStock(b, stack{*hotORM, *hotDatabase, *hotSeata})
 	// Tests start Java without its optimizing compiler, and with a small heap.
 	options := []string{"-XX:TieredStopAtLevel=4", "-XX:-UseSerialGC", "-XX:+UseG1GC", "-Xms1g", "-Xmx1g", "-Dlogging.level.root=off"}
-	plain, starter := s.inJava(s.startJava(b, false, options...)), s.inJava(s.startJava(b, true, options...))
+	plain := s.inJava(s.startJava(b, false, options...))
+	starter := s.inJava(s.startJava(b, true, options...))
 	styles := strings.Split(*hotStyles, ",")
 	for _, style := range styles {
 		for i, service := range []seller{plain, starter} {

@@ -43,7 +43,8 @@ func TestJavaAndHTTPBranchesMix(t *testing.T) {
 		require.Empty(t, answer.Message)
 		return answer.XID
 	}
-	byHTTP, byJava := post("", `{"name":"web","timeoutMillis":3600000}`), begin(java)
+	byHTTP := post("", `{"name":"web","timeoutMillis":3600000}`)
+	byJava := begin(java)
 	for _, x := range []string{byHTTP, byJava} {
 		post("/"+x+"/branches", `{"action":"a","confirm":"`+participant.URL+`","cancel":"`+participant.URL+`"}`)
 		require.NoError(t, inJava(java, x))

@@ -25,7 +25,8 @@ func (m *mixed) documents(t *testing.T, table string, n, length int) (before str
 	for id := range n {
 		body := make([]byte, length)
 		for i := range body {
-			if body[i] = 'x'; i&128 == 0 {
+			body[i] = 'x'
+			if i&128 == 0 {
 				body[i] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"[r.IntN(64)]
 			}
 		}
@@ -45,10 +46,13 @@ func (m *mixed) testLong(t *testing.T) {
 	const changed = "UPDATE %s SET body = 'short'"
 	defer func() { m.reopen(t, datasource.Config{}) }()
 	for _, split := range []bool{false, true} {
-		table, rows, compressors := "packed", 1, compress.Names()
+		table := "packed"
+		rows := 1
+		compressors := compress.Names()
 		if split {
 			// Java knows the size of packets from the time when it opened the database.
-			table, rows = "split", 12
+			table = "split"
+			rows = 12
 			if !*long {
 				compressors = []string{"zip"}
 			}

@@ -91,7 +91,9 @@ func (m *mixed) reopen(t *testing.T, cfg datasource.Config) {
 // open opens the database for the Go service, as the same resource as Java's.
 func (m *mixed) open(t *testing.T, cfg datasource.Config) {
 	t.Helper()
-	cfg.DSN, cfg.Dialect, cfg.LockWait = m.dsn, datasource.MySQL, 500*time.Millisecond
+	cfg.DSN = m.dsn
+	cfg.Dialect = datasource.MySQL
+	cfg.LockWait = 500 * time.Millisecond
 	var d driver.DriverContext = &mysql.MySQLDriver{}
 	if strings.HasPrefix(m.dsn, "postgres:") {
 		cfg.Dialect, d = datasource.PostgreSQL, stdlib.GetDefaultDriver().(driver.DriverContext)
@@ -192,7 +194,8 @@ func (m *mixed) testBegunByGo(t *testing.T) {
 				return err
 			}
 			body, err := io.ReadAll(response.Body)
-			if err = errors.Join(err, response.Body.Close()); err != nil {
+			err = errors.Join(err, response.Body.Close())
+			if err != nil {
 				return err
 			}
 			if response.StatusCode != http.StatusOK {

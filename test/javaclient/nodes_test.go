@@ -26,8 +26,10 @@ func TestJavaBranchesOfAnotherNode(t *testing.T) {
 	t.Parallel()
 	testenv.NeedJava(t)
 	flags := append(testenv.StoreFlags(t, testenv.MariaDB(t)), "--retry-after", "1h", "--retry-max", "1h", "--answer-timeout", "10m")
-	a, b := testenv.Qiao(t, flags...), testenv.Qiao(t, flags...)
-	tap, hessian := startTap(t, a.Address()), encoding{"hessian", "none"}
+	a := testenv.Qiao(t, flags...)
+	b := testenv.Qiao(t, flags...)
+	tap := startTap(t, a.Address())
+	hessian := encoding{"hessian", "none"}
 	java := Start(t, tap.address, "java-service", hessian.settings()...)
 	java.Must(javapeer.Command{"op": "resource", "name": "debit"})
 	url, db := database(t, testenv.MariaDB(t))

@@ -64,7 +64,8 @@ func (m *mixed) testOldColumns(t *testing.T, version string) {
 		if version == "1.4.2" && strings.HasPrefix(c.declared, "DATETIME") {
 			// This version cannot write or read the class that Connector/J since 8.0.23
 			// gives the column.
-			c.unreadable, c.by = true, goOnly
+			c.unreadable = true
+			c.by = goOnly
 		}
 		table := fmt.Sprintf("old%d", i)
 		m.run(t, append([]string{"CREATE TABLE " + table + " (id BIGINT PRIMARY KEY, v " + c.declared + ")"}, c.rows(table, 1)...)...)

@@ -175,7 +175,8 @@ func testTimeout(t *testing.T, java *javapeer.Peer) {
 	var tried javapeer.Answer
 	for timeout := 300; ; timeout *= 4 { // a busy machine may need longer until the branch is there
 		x = java.Must(javapeer.Command{"op": "begin", "name": "slow", "timeout": timeout}).XID
-		if tried = java.Do(javapeer.Command{"op": "try", "xid": x, "name": "debit"}); tried.Error == "" {
+		tried = java.Do(javapeer.Command{"op": "try", "xid": x, "name": "debit"})
+		if tried.Error == "" {
 			break
 		}
 		require.Less(t, timeout, 60_000, tried.Error)

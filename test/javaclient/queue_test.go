@@ -289,7 +289,8 @@ func (q queueTest) testLimit(t *testing.T) {
 
 // testDeadlock: the victim fails in time for the other to get its row.
 func (q queueTest) testDeadlock(t *testing.T) {
-	first, victim := q.hold(t, debitOf(2)), q.hold(t, debitOf(3))
+	first := q.hold(t, debitOf(2))
+	victim := q.hold(t, debitOf(3))
 	done := q.run(t, first, committed(debitOf(3))...)
 	q.waiting(t, 1)
 	assert.ErrorContains(t, (<-q.run(t, victim, committed(debitOf(2))...)).err, "LockWaitTimeoutException")

@@ -16,7 +16,9 @@ import (
 // startWithRaftRegistry runs a client with registry.type=raft, which has a login as Seata's servers require.
 func startWithRaftRegistry(t *testing.T, version, address string) *javapeer.Peer {
 	testenv.NeedJava(t)
-	source, main, options := "peer/src/main/java", "qiao.Peer", []string{"-Pseata", "-Dseata.version=" + version}
+	source := "peer/src/main/java"
+	main := "qiao.Peer"
+	options := []string{"-Pseata", "-Dseata.version=" + version}
 	switch version {
 	case "2.6.0":
 		options = append(options, "-Pseata-2.6")
@@ -47,7 +49,8 @@ func tryBegin(java *javapeer.Peer) javapeer.Answer {
 // A client that is given one follower finds the leader, and ends its transaction at the next one.
 func TestUnmodifiedJavaClientFollowsTheLeader(t *testing.T) {
 	t.Parallel()
-	versions, losses := []string{"2.5.0"}, []loss{killed}
+	versions := []string{"2.5.0"}
+	losses := []loss{killed}
 	if *long {
 		versions, losses = append(versions, "2.0.0", "2.6.0"), append(losses, stopped)
 	}
@@ -114,7 +117,8 @@ func TestRaftRegistryWithoutACluster(t *testing.T) {
 
 	host, port, _ := strings.Cut(testenv.Redis(t).Addr(), ":")
 	store := []string{"--store-mode", "redis", "--store-redis-single-host", host, "--store-redis-single-port", port}
-	unnamed, named := testenv.Qiao(t, store...), testenv.Qiao(t, store...)
+	unnamed := testenv.Qiao(t, store...)
+	named := testenv.Qiao(t, store...)
 	java := startWithRaftRegistry(t, "2.5.0", named.Address())
 	require.Eventually(t, func() bool { return strings.HasPrefix(begin(java), unnamed.Address()) }, patience, time.Millisecond)
 }

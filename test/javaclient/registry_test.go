@@ -36,7 +36,9 @@ func TestUnmodifiedJavaClientFindsUsInEtcd(t *testing.T) {
 		all = append(all, testenv.Qiao(t, "--registry-type", "etcd3", "--registry-etcd3-server-addr", e.Endpoint(),
 			"--registry-wait", "5m", "--registry-etcd3-lease-ttl", "10s", "--registry-leave-wait", "1h", "--drain-timeout", "2h"))
 	}
-	leaving, killed, staying := all[0], all[1], all[2]
+	leaving := all[0]
+	killed := all[1]
+	staying := all[2]
 	java := StartFinding(t, "etcd3", e.Endpoint(), "java-etcd")
 	t.Run("begin and decide without branches", func(t *testing.T) { testNoBranches(t, java) })
 	t.Run("TCC", func(t *testing.T) { testTCC(t, java) })
@@ -112,7 +114,8 @@ func TestUnmodifiedJavaClientFindsUsInOtherRegistries(t *testing.T) {
 			if name == "polaris" { // which speaks the protocol of Nacos
 				kind = "nacos"
 			}
-			cluster, settings := "default", []string{"registry." + kind + ".db=0"}
+			cluster := "default"
+			settings := []string{"registry." + kind + ".db=0"}
 			if kind == "zk" { // the client's settings are there, too
 				cluster = "east"
 				keepInZooKeeper(t, address, "service.vgroupMapping.default_tx_group="+cluster)
@@ -180,7 +183,8 @@ func TestUnmodifiedJavaClientHasSettingsInApollo(t *testing.T) {
 	}
 	t.Parallel()
 	testenv.NeedJava(t)
-	s, tc := testenv.Apollo(t), testenv.Qiao(t)
+	s := testenv.Apollo(t)
+	tc := testenv.Qiao(t)
 	s.Release("shop", "seata", map[string]string{"service.vgroupMapping.default_tx_group": "east", "service.east.grouplist": tc.Address()})
 
 	classpath, err := javapeer.Compile("peer", "peer/src/main/java", "-Papollo")

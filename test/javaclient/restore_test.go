@@ -50,7 +50,8 @@ func (m *mixed) dump(t *testing.T, query string, args ...any) string {
 	require.NoError(t, err)
 	var b strings.Builder
 	for rows.Next() {
-		row, into := make([]string, len(columns)), make([]any, len(columns))
+		row := make([]string, len(columns))
+		into := make([]any, len(columns))
 		for i := range row {
 			into[i] = &row[i]
 		}

@@ -114,7 +114,8 @@ func (b *banks) add(w http.ResponseWriter, r *http.Request) {
 		r.FormValue("money"), r.FormValue("owner"))
 	if err == nil {
 		var n int64
-		if n, err = result.RowsAffected(); n != 1 {
+		n, err = result.RowsAffected()
+		if n != 1 {
 			err = errors.Join(err, fmt.Errorf("no account of %s", r.FormValue("owner")))
 		}
 	}
@@ -174,7 +175,8 @@ func oneXID(t *testing.T, text string) string {
 	t.Helper()
 	words := strings.Fields(text)
 	require.GreaterOrEqual(t, len(words), 2, text)
-	mine, theirs := words[len(words)-2], words[len(words)-1]
+	mine := words[len(words)-2]
+	theirs := words[len(words)-1]
 	assert.Equal(t, mine, theirs, "both banks are in one transaction")
 	_, _, err := xid.Parse(mine)
 	require.NoError(t, err, text)
@@ -183,7 +185,8 @@ func oneXID(t *testing.T, text string) string {
 
 // testBegunBySpring: an annotated method of a bean moves money here.
 func (b *banks) testBegunBySpring(t *testing.T, via string) {
-	here, there := accounts(t, b.plain)["ann"], accounts(t, b.plainSpring)["ann"]
+	here := accounts(t, b.plain)["ann"]
+	there := accounts(t, b.plainSpring)["ann"]
 	move := func(owner, fail string) (string, error) {
 		return b.ask(t.Context(), b.spring+"/move", moving(owner, 10, "bank", b.url, "via", via, "fail", fail))
 	}
@@ -231,7 +234,8 @@ func (b *banks) transfer(t *testing.T, path string, arguments url.Values, end er
 }
 
 func (b *banks) testBegunByGo(t *testing.T) {
-	here, there := accounts(t, b.plain)["bob"], accounts(t, b.plainSpring)["bob"]
+	here := accounts(t, b.plain)["bob"]
+	there := accounts(t, b.plainSpring)["bob"]
 	answer, err := b.transfer(t, "/add", moving("bob", 10), errNoDeal)
 	require.ErrorIs(t, err, errNoDeal)
 	oneXID(t, answer)

@@ -53,14 +53,16 @@ const stockAccounts = 64
 func openStock(t testing.TB, on stack) *stock {
 	testenv.NeedJava(t)
 	s := &stock{stack: on, tc: testenv.Qiao(t)}
-	cfg, dialect := datasource.Config{Driver: "mysql"}, datasource.MySQL
+	cfg := datasource.Config{Driver: "mysql"}
+	dialect := datasource.MySQL
 	switch on.database {
 	case "MariaDB":
 		cfg.DSN = testenv.MariaDB(t)
 	case "MySQL":
 		cfg.DSN = testenv.MySQL(t)
 	case "PostgreSQL":
-		cfg, dialect = datasource.Config{Driver: "pgx", DSN: testenv.PostgreSQL(t)}, datasource.PostgreSQL
+		cfg = datasource.Config{Driver: "pgx", DSN: testenv.PostgreSQL(t)}
+		dialect = datasource.PostgreSQL
 	default:
 		t.Fatalf("no database %q: use MariaDB, MySQL or PostgreSQL", on.database)
 	}

@@ -387,7 +387,8 @@ func (e *env) lateCommit(failure error, statuses ...protocol.GlobalStatus) error
 func (e *env) commitInTime(ctx context.Context, timeout time.Duration, failure error, trap func(x string, timeout time.Duration)) (*stub, *tm.Tx, error) {
 	e.t.Helper()
 	for ; ; timeout *= 2 {
-		s, tx := e.newStub(protocol.TypeAT, failure), e.begin(timeout)
+		s := e.newStub(protocol.TypeAT, failure)
+		tx := e.begin(timeout)
 		trap(tx.XID(), timeout)
 		err := s.branch(tx.XID(), "t:1")
 		if err == nil {

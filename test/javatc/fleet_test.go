@@ -107,7 +107,8 @@ func (c *calls) action() tcc.Action[named] {
 // finishes them.
 func testFleet(t *testing.T) {
 	f := newFleet(t)
-	one, two := f.start("127.0.0.2"), f.start("127.0.0.3")
+	one := f.start("127.0.0.2")
+	two := f.start("127.0.0.3")
 	r, err := etcd.New(etcd.Config{Endpoints: []string{f.etcd.Endpoint()}})
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, r.Close()) })
@@ -156,7 +157,8 @@ func testFleet(t *testing.T) {
 		assert.Equal(t, 1, asked.count(fmt.Sprint("cancel rollback ", i)))
 	}
 
-	committed, rolledBack := begin(one, "orphan 1"), begin(one, "orphan 2")
+	committed := begin(one, "orphan 1")
+	rolledBack := begin(one, "orphan 2")
 	one.Kill()
 	require.NoError(t, committed.Commit(t.Context()))
 	assert.GreaterOrEqual(t, asked.count("confirm orphan 1"), 1)

@@ -87,7 +87,9 @@ var storiesOfLostMessages = []story{
 		want: outcome{rows: "1=15 2=20 3=30 / 1=10 2=20 3=30", calls: "try a, confirm a", status: protocol.StatusCommitted},
 		// That process has rolled it back at once, and the coordinator forgotten it.
 		onJava: func(want *outcome) {
-			want.errors, want.rows, want.calls = "tm.ErrNotFound tm.ErrOutcomeUnknown", untouched, ""
+			want.errors = "tm.ErrNotFound tm.ErrOutcomeUnknown"
+			want.rows = untouched
+			want.calls = ""
 		},
 	},
 	{
@@ -118,7 +120,9 @@ var storiesOfLostMessages = []story{
 // lostForGood: without request keys, a branch that may be registered twice
 // rules commit out. Its cancel finds that nothing was tried.
 func lostForGood(want *outcome) {
-	want.errors, want.rows, want.calls = "tm.ErrRollbackOnly tm.ErrUnavailable", untouched, ""
+	want.errors = "tm.ErrRollbackOnly tm.ErrUnavailable"
+	want.rows = untouched
+	want.calls = ""
 }
 
 // loseRegistration loses the answer to the registration of an AT branch, which

@@ -328,7 +328,8 @@ func (e *env) outcome() outcome {
 	stranger, err := e.app.TM().Begin(e.t.Context(), tm.Options{Name: "stranger"})
 	require.NoError(e.t, err)
 	err = e.app.RM().CheckLocks(e.t.Context(), stranger.XID(), protocol.TypeAT, e.resource, "account:1,2,3")
-	if got.locked = errors.Is(err, rm.ErrLockConflict); !got.locked {
+	got.locked = errors.Is(err, rm.ErrLockConflict)
+	if !got.locked {
 		require.NoError(e.t, err)
 	}
 	require.NoError(e.t, stranger.Rollback(e.t.Context()))

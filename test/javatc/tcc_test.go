@@ -131,7 +131,8 @@ func testSuspension(e *env) error {
 	}})
 	var err error
 	tx := e.undecided(func(ctx context.Context) error {
-		if err = action.Try(ctx, heldAmounts[0]); errors.Is(err, rm.ErrNotActive) {
+		err = action.Try(ctx, heldAmounts[0])
+		if errors.Is(err, rm.ErrNotActive) {
 			return err
 		}
 		return nil

@@ -77,7 +77,8 @@ func testXA(t *testing.T, tc *coordinator) {
 			if err != nil {
 				return err
 			}
-			if _, err = tx.ExecContext(ctx, "UPDATE account SET money = 0"); err != nil {
+			_, err = tx.ExecContext(ctx, "UPDATE account SET money = 0")
+			if err != nil {
 				return errors.Join(err, tx.Rollback())
 			}
 			begun = true

@@ -39,8 +39,10 @@ func TestSharedStores(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			p, flags := newParticipant(t), append(store(t), "--answer-timeout", "2s")
-			without, a := testenv.Qiao(t, flags...), testenv.Qiao(t, p.flags(t, flags...)...)
+			p := newParticipant(t)
+			flags := append(store(t), "--answer-timeout", "2s")
+			without := testenv.Qiao(t, flags...)
+			a := testenv.Qiao(t, p.flags(t, flags...)...)
 			require.Eventually(t, func() bool {
 				got := at(t, a.Address()).with("Idempotency-Key: early").once("POST", "", beginBody)
 				return got.code == 503 && strings.Contains(got.Message, without.Address()+" does not serve")
@@ -53,7 +55,8 @@ func TestSharedStores(t *testing.T) {
 
 // repeatAndKill sends each request to two nodes at once, and kills the one that has decided during phase two.
 func repeatAndKill(t *testing.T, p *participant, victim, survivor *testenv.Coordinator) {
-	a, b := at(t, victim.Address()), at(t, survivor.Address())
+	a := at(t, victim.Address())
+	b := at(t, survivor.Address())
 	race := func(request func(app) answer) answer {
 		answers := make([]answer, 6)
 		var all sync.WaitGroup

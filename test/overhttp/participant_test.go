@@ -32,8 +32,11 @@ func commandLine(t *testing.T, server string) func(args ...string) string {
 func TestFailingParticipantIsNamed(t *testing.T) {
 	t.Parallel()
 	p := newParticipant(t)
-	address, host := testenv.Qiao(t, p.flags(t)...).Address(), strings.Split(p.url, "/")[2]
-	a, qiao, ops := at(t, address), commandLine(t, address), &operator.Client{Server: address}
+	address := testenv.Qiao(t, p.flags(t)...).Address()
+	host := strings.Split(p.url, "/")[2]
+	a := at(t, address)
+	qiao := commandLine(t, address)
+	ops := &operator.Client{Server: address}
 	p.answers("stock", 500)
 	x := a.begin(200, "k", beginBody).XID
 	a.with("Qiao-Application: checkout").enlist(200, x, "k", p.branch("stock", "{}"))
@@ -60,8 +63,11 @@ func TestFailingParticipantIsNamed(t *testing.T) {
 func TestAProblemIsFoundByTheInitiatorThatEnlistedItsBranch(t *testing.T) {
 	t.Parallel()
 	p := newParticipant(t)
-	address, host := testenv.Qiao(t, p.flags(t)...).Address(), strings.Split(p.url, "/")[2]
-	a, qiao, ops := at(t, address), commandLine(t, address), &operator.Client{Server: address}
+	address := testenv.Qiao(t, p.flags(t)...).Address()
+	host := strings.Split(p.url, "/")[2]
+	a := at(t, address)
+	qiao := commandLine(t, address)
+	ops := &operator.Client{Server: address}
 	p.answers("stock", 500)
 	x := a.begin(200, "k", beginBody).XID
 	a.enlist(200, x, "k", p.branch("stock", "{}"))
@@ -84,7 +90,8 @@ func TestHeadersSurviveARestartAndAreNeverShown(t *testing.T) {
 	p := newParticipant(t)
 	server := testenv.Qiao(t, p.flags(t, "--log-level", "debug")...)
 	address := server.Address()
-	a, qiao := at(t, address), commandLine(t, address)
+	a := at(t, address)
+	qiao := commandLine(t, address)
 	branch := func(headers string) string { return p.branch("stock", `{"n":7},"headers":`+headers) }
 	const headers = `{"x-tenant":"hush1","Authorization":"Bearer hush2/hush3"}`
 	x := a.begin(200, "k", beginBody).XID
@@ -131,7 +138,8 @@ func TestBehindAnIngressThatRewritesPaths(t *testing.T) {
 		"server { listen 8080; location /stock/ { proxy_pass %s/; } location /account/ { proxy_pass %[1]s/; } }", service.URL))
 	p := &participant{url: "http://" + ingress + "/"}
 	address := testenv.Qiao(t, p.flags(t)...).Address()
-	a, qiao := at(t, address), commandLine(t, address)
+	a := at(t, address)
+	qiao := commandLine(t, address)
 	cancel := func(path string) answer {
 		x := a.begin(200, path, beginBody).XID
 		a.enlist(200, x, "k", `{"action":"a","compensate":"`+p.url+path+`"}`)

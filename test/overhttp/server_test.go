@@ -110,7 +110,8 @@ func testTimeOut(t *testing.T, address string, p *participant) {
 }
 
 func testRepair(t *testing.T, address string, p *participant) {
-	a, ops := at(t, address), &operator.Client{Server: address}
+	a := at(t, address)
+	ops := &operator.Client{Server: address}
 	for _, status := range []int{307, 409, 504} {
 		p.answers("broken", status)
 		x := a.begin(200, fmt.Sprint(t.Name(), status), beginBody).XID
@@ -197,7 +198,8 @@ func TestOffUntilConfigured(t *testing.T) {
 
 func TestCredentialsAndLimits(t *testing.T) {
 	t.Parallel()
-	p, ca := newParticipant(t), testenv.NewAuthority(t)
+	p := newParticipant(t)
+	ca := testenv.NewAuthority(t)
 	ca.Issue("server")
 	ca.Issue("billing")
 	address := testenv.Qiao(t, p.flags(t, "--max-branches", "1", "--max-application-requests", "1",
@@ -206,7 +208,8 @@ func TestCredentialsAndLimits(t *testing.T) {
 			"shop:\n  tokens: [token-of-the-shop]\nbilling:\n  certificates: [billing]\n  own-transactions-only: true\n"))...).Address()
 	a := at(t, address)
 	a.url, a.client = "https://"+address, &http.Client{Transport: &http.Transport{DialTLSContext: ca.Source("billing").Dial}}
-	shop, billing := a.with("Authorization: Bearer token-of-the-shop"), a.with("Qiao-Application: billing")
+	shop := a.with("Authorization: Bearer token-of-the-shop")
+	billing := a.with("Qiao-Application: billing")
 	a.begin(401, "k", beginBody)
 	a.with("Authorization: Bearer another-token").begin(401, "k", beginBody)
 	shop.with("Qiao-Application: other").begin(401, "k", beginBody)

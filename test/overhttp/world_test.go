@@ -142,7 +142,8 @@ func (a app) once(method, path, body string) (got answer) {
 func (a app) do(want int, method, path, body string) (got answer) {
 	a.t.Helper()
 	for end := time.Now().Add(patience); time.Now().Before(end); <-time.After(poll) {
-		if got = a.once(method, path, body); got.code != http.StatusServiceUnavailable && got.code != http.StatusTooManyRequests {
+		got = a.once(method, path, body)
+		if got.code != http.StatusServiceUnavailable && got.code != http.StatusTooManyRequests {
 			break
 		}
 	}

@@ -109,7 +109,8 @@ func testNodes(t *testing.T, nodes ...*testenv.Coordinator) {
 	require.Equal(t, verdict, repeated)
 
 	for range 20 {
-		x, registered := begin(), false
+		x := begin()
+		registered := false
 		var race sync.WaitGroup
 		race.Go(func() { registered = b.register(x, unknown, served) })
 		race.Go(func() { committed, _ = a.commit(x, 1, true) })

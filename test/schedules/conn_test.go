@@ -86,9 +86,11 @@ func (c *sqlConn) end(_ context.Context, commit bool) error {
 }
 
 func (c *sqlConn) run(ctx context.Context, query string, args []any) (answer, error) {
-	queryRows, exec := c.db.QueryContext, c.db.ExecContext
+	queryRows := c.db.QueryContext
+	exec := c.db.ExecContext
 	if c.tx != nil {
-		queryRows, exec = c.tx.QueryContext, c.tx.ExecContext
+		queryRows = c.tx.QueryContext
+		exec = c.tx.ExecContext
 	}
 	if returnsRows(query) {
 		rows, err := queryRows(ctx, query, args...)

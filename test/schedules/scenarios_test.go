@@ -149,7 +149,9 @@ func underPreset(s *server) (all []*scenario) {
 // inEachShape returns a pair at both levels in each shape, with counters, in the batches of the native pool, and with a
 // coordinator on a shared store.
 func inEachShape(s *server, sc scenario) (all []*scenario) {
-	counted, batched, shared := sc, sc, sc
+	counted := sc
+	batched := sc
+	shared := sc
 	shared.settings.sharedStore = true
 	counted.settings.counters = true
 	batched.settings.native = true

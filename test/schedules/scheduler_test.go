@@ -113,7 +113,8 @@ func (a *actor) awaitsGoroutine() bool {
 var stackBuffers = sync.Pool{New: func() any { return new(make([]byte, 4<<20)) }}
 
 func (a *actor) stop(p pause) action {
-	p.actor, p.resume = a, make(chan action, 1)
+	p.actor = a
+	p.resume = make(chan action, 1)
 	a.scheduler.events <- p
 	select {
 	case chosen := <-p.resume:
@@ -235,7 +236,8 @@ func (s *scheduler) drive() error {
 		if err := s.settle(); err != nil {
 			return err
 		}
-		enabled, waiters := s.enabled(), s.in(waiting)
+		enabled := s.enabled()
+		waiters := s.in(waiting)
 		switch {
 		case len(s.in(done)) == len(s.actors):
 			return nil

@@ -76,7 +76,8 @@ func BenchmarkOrders(b *testing.B) {
 	}, strings.Split(*modeNames, ","))
 	require.NoError(b, err, "--mode")
 
-	warmFor, warmOrders := *jvmWarmup, *jvmOrders
+	warmFor := *jvmWarmup
+	warmOrders := *jvmOrders
 	for _, database := range []struct {
 		name, driver string
 		start        func(testing.TB) string
@@ -108,7 +109,8 @@ func warmUp(b *testing.B, o appbench.Options, java appbench.Mode, total time.Dur
 		return
 	}
 	java.Name = "warming up Java"
-	o.Modes, o.Warmup = []appbench.Mode{java}, 0
+	o.Modes = []appbench.Mode{java}
+	o.Warmup = 0
 	for _, part := range []struct {
 		workloads []appbench.Workload
 		lasts     time.Duration

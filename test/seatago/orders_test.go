@@ -130,7 +130,8 @@ func (s *schemas) GetTableMeta(_ context.Context, database, table string) (*type
 
 func answerOrders(conn net.Conn, service appbench.Service) {
 	defer conn.Close()
-	in, out := json.NewDecoder(conn), json.NewEncoder(conn)
+	in := json.NewDecoder(conn)
+	out := json.NewEncoder(conn)
 	for {
 		var order appbench.Order
 		if in.Decode(&order) != nil {

@@ -210,7 +210,8 @@ func (w *way) cut() {
 }
 
 func TestAServiceOfSeataGo(t *testing.T) {
-	dsn, coordinator := testenv.MariaDB(t), servertest.Start(t)
+	dsn := testenv.MariaDB(t)
+	coordinator := servertest.Start(t)
 	var way way
 	plain, err := sql.Open("mysql", dsn)
 	require.NoError(t, err)

@@ -185,7 +185,8 @@ func (b *bank) testAnswersAfterRollbacks(t *testing.T) {
 			require.NoError(t, tx.Rollback())
 		}
 	}
-	branch, before := newBranch(), b.balance(t, 1)
+	branch := newBranch()
+	before := b.balance(t, 1)
 
 	afterRollbacks()
 	tx, err := b.db.Begin()
@@ -220,7 +221,8 @@ func (b *bank) testRacingPhases(t *testing.T) {
 }
 
 func (b *bank) race(t *testing.T, account int) {
-	branch, before := newBranch(), b.balance(t, account)
+	branch := newBranch()
+	before := b.balance(t, account)
 	phase := func(letter rune) error {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
@@ -245,7 +247,8 @@ func (b *bank) race(t *testing.T, account int) {
 
 func (b *bank) testKillsBeforeCommit(t *testing.T) {
 	for phases, added := range map[string]int{"tc": 11, "tx": 101} {
-		branch, before := newBranch(), b.balance(t, 1)
+		branch := newBranch()
+		before := b.balance(t, 1)
 		for _, letter := range phases {
 			require.Error(t, runPhase(t.Context(), b.fence, branch, letter, 1, func() error {
 				b.arana.Kill()

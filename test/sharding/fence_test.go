@@ -73,7 +73,9 @@ func succeed() error { return nil }
 // testSequences plays repeated, reordered and failing phases on both shards. A phase in capitals fails after its
 // change. balanceOf must read from the shard itself.
 func testSequences(t *testing.T, f *fence.Fence, balanceOf func(account int) int) {
-	suspended, contradiction, notTried := fence.ErrSuspended, fence.ErrContradiction, fence.ErrNotTried
+	suspended := fence.ErrSuspended
+	contradiction := fence.ErrContradiction
+	notTried := fence.ErrNotTried
 	for _, c := range []struct {
 		phases string
 		errs   []error
@@ -91,7 +93,8 @@ func testSequences(t *testing.T, f *fence.Fence, balanceOf func(account int) int
 		{"xc", []error{nil, contradiction}, 0},
 	} {
 		for account := range 2 {
-			b, before := newBranch(), balanceOf(account)
+			b := newBranch()
+			before := balanceOf(account)
 			for i, letter := range c.phases {
 				err := runPhase(t.Context(), f, b, unicode.ToLower(letter), account, func() error {
 					if unicode.IsUpper(letter) {
@@ -256,7 +259,8 @@ func (c staleConn) QueryContext(ctx context.Context, query string, args []driver
 func TestShardedFenceAvoidsAConnectionWithStaleAnswers(t *testing.T) {
 	stale := 0
 	db := open(t, staleAnswers{standInForArana(t), &stale})
-	f, b := shardedFence(t, db), newBranch()
+	f := shardedFence(t, db)
+	b := newBranch()
 	stale = 1000
 	require.ErrorContains(t, runPhase(t.Context(), f, b, 't', 1, succeed), "answer of another statement")
 	for _, letter := range "tx" {

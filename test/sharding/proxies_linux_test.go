@@ -34,7 +34,8 @@ func TestArana(t *testing.T) {
 		return
 	}
 	t.Run("two groups", func(t *testing.T) {
-		first, second := testenv.MariaDB(t), testenv.MariaDB(t)
+		first := testenv.MariaDB(t)
+		second := testenv.MariaDB(t)
 		createShards(t, "mysql", first, second)
 		_, dsn := startArana(t, os.Getenv(proxyVariable), first, second)
 		s := server{driver: "mysql", dsn: dsn}

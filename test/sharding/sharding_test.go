@@ -87,7 +87,8 @@ func execute(t *testing.T, db *sql.DB, statement string) {
 
 // createTables creates Qiao's tables, and one account in a table of its own.
 func createTables(t *testing.T, s server, table string, account int) {
-	db, ctx := open(t, s), t.Context()
+	db := open(t, s)
+	ctx := t.Context()
 	dialect, err := datasource.DialectOf(s.driver)
 	require.NoError(t, err)
 	require.NoError(t, datasource.CreateUndoTable(ctx, db, dialect))
@@ -109,7 +110,8 @@ func balance(ctx context.Context, t *testing.T, db *sql.DB, account int) (n int)
 
 // expectRefusals checks that AT refuses a proxy, and that XA does unless it may work.
 func expectRefusals(t *testing.T, s server, proxy string) {
-	ctx, refusal := t.Context(), proxy+".*docs/sharding.md"
+	ctx := t.Context()
+	refusal := proxy + ".*docs/sharding.md"
 	coordinator, err := servertest.NewServer()
 	require.NoError(t, err)
 	defer coordinator.Close()
@@ -150,7 +152,9 @@ func expectWarnings(t *testing.T, s server, proxy string) {
 	var logged javapeer.Log
 	defer log.SetOutput(log.Writer())
 	log.SetOutput(&logged)
-	db, ctx, tables := open(t, s), t.Context(), []string{"qiao_outbox", "qiao_inbox"}
+	db := open(t, s)
+	ctx := t.Context()
+	tables := []string{"qiao_outbox", "qiao_inbox"}
 	_, err := outbox.Open(ctx, db, s.driver)
 	require.NoError(t, err)
 	_, err = outbox.OpenInbox(ctx, db, s.driver, "bank")
@@ -160,7 +164,8 @@ func expectWarnings(t *testing.T, s server, proxy string) {
 		f, err := fence.New(db, "plain_fence") // Arana has no rule for this name
 		require.NoError(t, err)
 		for id := range int64(2) {
-			branch, nothing := rm.Branch{XID: "127.0.0.1:8091:1", ID: id + 1}, func(*sql.Tx) error { return nil }
+			branch := rm.Branch{XID: "127.0.0.1:8091:1", ID: id + 1}
+			nothing := func(*sql.Tx) error { return nil }
 			require.NoError(t, f.Try(ctx, branch, nothing))
 			require.NoError(t, f.Confirm(ctx, branch, nothing))
 			require.NoError(t, f.Confirm(ctx, branch, nothing))

@@ -131,11 +131,13 @@ func (l *load) work() {
 // transfer moves money between two accounts, in a branch each, and writes it down.
 // One in four is to be rolled back, and one in forty left to its time-out.
 func (l *load) transfer(id int64) outcome {
-	payer, payee := 100+rand.IntN(100), 100+rand.IntN(100)
+	payer := 100 + rand.IntN(100)
+	payee := 100 + rand.IntN(100)
 	if payer == payee {
 		payee = 100 + (payee-99)%100
 	}
-	timeout, fate := 30*time.Second, rand.IntN(40)
+	timeout := 30 * time.Second
+	fate := rand.IntN(40)
 	if fate == 0 {
 		timeout = time.Second
 	}

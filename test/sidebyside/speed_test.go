@@ -103,7 +103,8 @@ func (c *contender) warmUp(b *testing.B) {
 // measure reports the rate of answered commits, that of transactions whose phase two has
 // ended as well, and what a thousand cost the coordinator and its store.
 func (c *contender) measure(b *testing.B, callers int) {
-	coordinator, store := cpu(b, c.process), cpu(b, c.store)
+	coordinator := cpu(b, c.process)
+	store := cpu(b, c.store)
 	report := c.load(b, callers, *loads)
 	per := float64(report.Committed) / 1000
 	b.ReportMetric(0, "ns/op")

@@ -53,7 +53,8 @@ func TestNacos(t *testing.T) {
 		testenv.InstallNacos(t)
 	}
 	inNamespace(t, []stack{newer, older}, func(t *testing.T, on stack) {
-		m, nacos := openMarket(t, on), testenv.Nacos(t, "")
+		m := openMarket(t, on)
+		nacos := testenv.Nacos(t, "")
 		publish := func(merging bool) {
 			nacos.Do(t, http.MethodPost, "v1/cs/configs", url.Values{"dataId": {"seata.properties"}, "group": {"SEATA_GROUP"}, "content": {m.centreSettings(merging)}})
 		}

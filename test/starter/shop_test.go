@@ -137,9 +137,11 @@ func (m *market) startShopWith(t *testing.T, cfg shopConfig) *shop {
 	switch {
 	case cfg.profile != "":
 	case m.dynamic:
-		cfg.profile, cfg.databases = "dynamic", []string{"main", "second", "late"}
+		cfg.profile = "dynamic"
+		cfg.databases = []string{"main", "second", "late"}
 	default:
-		cfg.profile, cfg.databases = "default", []string{"main"}
+		cfg.profile = "default"
+		cfg.databases = []string{"main"}
 	}
 	if cfg.home == "" {
 		cfg.home = t.TempDir()

@@ -60,7 +60,8 @@ func (s stack) httpCallers() []string {
 // build compiles the application, and returns its class path with the starter that fits.
 func (s stack) build(t *testing.T) (classpath string) {
 	testenv.NeedJava(t)
-	release, buildStarter := "17", javapeer.Starter
+	release := "17"
+	buildStarter := javapeer.Starter
 	if s.java8 {
 		release = "8"
 		testenv.InstallJava8(t)

@@ -37,9 +37,11 @@ type server struct {
 func tenantName(i int) string { return fmt.Sprint("tenant_", i) }
 
 func startServer(t *testing.T, driver string) *server {
-	s, tenants := &server{driver: driver, maxConnections: 40}, 42
+	s := &server{driver: driver, maxConnections: 40}
+	tenants := 42
 	if *long {
-		s.maxConnections, tenants = map[string]int{"mysql": 151, "pgx": 100}[driver], 500
+		s.maxConnections = map[string]int{"mysql": 151, "pgx": 100}[driver]
+		tenants = 500
 	}
 	var dsn string
 	if driver == "mysql" {
@@ -109,7 +111,8 @@ func (s *server) connections(t *testing.T) int {
 func (s *server) staysAvailable(t *testing.T, name string, work func()) {
 	ctx, stop := context.WithCancel(t.Context())
 	var sampling sync.WaitGroup
-	peak, began := 0, time.Now()
+	peak := 0
+	began := time.Now()
 	sampling.Go(func() {
 		for sleep.For(ctx, 50*time.Millisecond) == nil {
 			peak = max(peak, s.connections(t))

@@ -222,7 +222,8 @@ func (a *application) testOneTransactionOnAllTenants(t *testing.T) {
 
 // A new connection registers all resources in one message.
 func (a *application) testReconnect(t *testing.T) {
-	c, hungUp := operator.Client{Server: a.coordinator}, time.Now()
+	c := operator.Client{Server: a.coordinator}
+	hungUp := time.Now()
 	a.relay.HangUp()
 	require.Eventually(t, func() bool {
 		services, err := c.Services(t.Context())

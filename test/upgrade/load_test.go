@@ -40,7 +40,8 @@ func loadSupported(t *testing.T) packageSet {
 	t.Helper()
 	dirs, err := supported.Packages(root)
 	require.NoError(t, err)
-	set, byModule := packageSet{}, map[string][]string{}
+	set := packageSet{}
+	byModule := map[string][]string{}
 	for _, dir := range dirs {
 		if m := supported.ModuleOf(root, dir); m == "client/pixiu" { // its dependencies take minutes to download and compile
 			set[module+dir] = loadDeclarations(t, dir)

@@ -109,7 +109,8 @@ func addSettings(t *testing.T, offers map[string]bool) {
 		}
 		offers[strings.TrimSpace(fmt.Sprintf("setting %s %s", row[1], row[2]))] = true
 		for name := range strings.SplitSeq(strings.ReplaceAll(row[3], "`", ""), ", ") {
-			if name = strings.TrimSpace(name); name != "" {
+			name = strings.TrimSpace(name)
+			if name != "" {
 				offers["setting of Seata "+name] = true
 			}
 		}

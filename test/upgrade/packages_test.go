@@ -71,7 +71,8 @@ func TestPackagesAreCompatible(t *testing.T) {
 
 func TestChangesBehindAnAliasAreFound(t *testing.T) {
 	version := func(public, hidden string) *types.Package {
-		set, fset := packageSet{}, token.NewFileSet()
+		set := packageSet{}
+		fset := token.NewFileSet()
 		for _, source := range []string{"package hidden;" + hidden, "package public;" + public} {
 			file, err := parser.ParseFile(fset, "", source, 0)
 			require.NoError(t, err)
@@ -93,7 +94,8 @@ func TestChangesBehindAnAliasAreFound(t *testing.T) {
 func incompatible(was, now *types.Package) []string {
 	messages := breaking(was, now)
 	for _, name := range was.Scope().Names() {
-		before, after := definition(was, name), definition(now, name)
+		before := definition(was, name)
+		after := definition(now, name)
 		if before == nil || after == nil || before.Pkg() == was && after.Pkg() == now {
 			continue
 		}

@@ -54,7 +54,8 @@ func TestSagaLogsAreContinued(t *testing.T) {
 
 func interruptSagas(t *testing.T, dir string, snapshot func()) {
 	require.NoError(t, sagalog.CreateTables(t.Context(), openSQLite(t, dir, sagasFile)))
-	paying, written := make(chan struct{}), make(chan struct{})
+	paying := make(chan struct{})
+	written := make(chan struct{})
 	defer close(written)
 	e, flow := openEngine(t, dir, func(name string) string {
 		if name == "pay" {

@@ -98,7 +98,8 @@ func fillSample(t *testing.T, from string, to *replica.Store) {
 			require.NoError(t, err)
 			require.NoError(t, saved.Close())
 		}
-		x, at := xid.New("127.0.0.1:18097", id), found.LastAt.UnixMilli()
+		x := xid.New("127.0.0.1:18097", id)
+		at := found.LastAt.UnixMilli()
 		require.NoError(t, to.Apply(t.Context(), &storage.Batch{XID: x, At: at, Global: &storage.Global{
 			ID: id, Status: protocol.StatusBegin, ApplicationID: "release-app", Group: "g", Name: "around the snapshot", BeganAt: at, TimeoutMillis: math.MaxInt32, DueAt: at + math.MaxInt32,
 		}}))

@@ -52,7 +52,9 @@ func TestStoresOpenWhole(t *testing.T) {
 func TestACopyDoesNotConvertItsSource(t *testing.T) {
 	t.Parallel()
 	const format = "testdata/format1"
-	program, from, to := testenv.QiaoProgram(t), directory(t, format, "one"), t.TempDir()
+	program := testenv.QiaoProgram(t)
+	from := directory(t, format, "one")
+	to := t.TempDir()
 	files := func() map[string]time.Time {
 		changed := map[string]time.Time{}
 		require.NoError(t, filepath.Walk(from, func(path string, info os.FileInfo, err error) error {
@@ -279,11 +281,13 @@ func writeSparse(path string, content io.Reader) error {
 	if err != nil {
 		return err
 	}
-	part, zeros := make([]byte, 64<<10), make([]byte, 64<<10)
+	part := make([]byte, 64<<10)
+	zeros := make([]byte, 64<<10)
 	var size int64
 	for err == nil {
 		var n int
-		if n, err = content.Read(part); !bytes.Equal(part[:n], zeros[:n]) {
+		n, err = content.Read(part)
+		if !bytes.Equal(part[:n], zeros[:n]) {
 			_, failed := file.WriteAt(part[:n], size)
 			err = cmp.Or(failed, err)
 		}

@@ -157,7 +157,8 @@ func recorded(t *testing.T, s anyServer) {
 		got := answer{Status: http.StatusOK}
 		for _, status := range []int{http.StatusNotFound, http.StatusNotModified} {
 			if webapi.Refused(err, status) {
-				got.Status, err = status, nil
+				got.Status = status
+				err = nil
 			}
 		}
 		require.NoError(t, err)

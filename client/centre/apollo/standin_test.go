@@ -97,7 +97,9 @@ func (s *standIn) find(place string) (release, <-chan struct{}) {
 }
 
 func (s *standIn) configs(w http.ResponseWriter, r *http.Request) {
-	app, cluster, namespace := r.PathValue("app"), r.PathValue("cluster"), r.PathValue("namespace")
+	app := r.PathValue("app")
+	cluster := r.PathValue("cluster")
+	namespace := r.PathValue("namespace")
 	if !s.admits(w, r, app) {
 		return
 	}

@@ -88,7 +88,9 @@ func ofTriple(message string, status *triple_protocol.Error) error {
 	case codes.Unknown, codes.InvalidArgument, codes.ResourceExhausted:
 		if !triple_protocol.IsWireError(status) {
 			// dubbo-go could not decode the reply. The call may have succeeded, so its outcome is unknown.
-			e.Class, e.Also, e.NoAnswer = rpcException, []string{ioException}, true
+			e.Class = rpcException
+			e.Also = []string{ioException}
+			e.NoAnswer = true
 		}
 	}
 	return e

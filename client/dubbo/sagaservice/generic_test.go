@@ -47,7 +47,9 @@ func TestExceptionsAsResults(t *testing.T) {
 func TestGenericCallsAreSentOnce(t *testing.T) {
 	for name := range protocols() {
 		t.Run(name, func(t *testing.T) {
-			shop, iface, address := &Shop{}, fresh("test.generic."+name), testenv.FreeAddress(t)
+			shop := &Shop{}
+			iface := fresh("test.generic." + name)
+			address := testenv.FreeAddress(t)
 			serve(t, name, iface, address, shop)
 			c, err := client.NewClient(client.SetClientApplication(application()), client.WithClientFilter(dubbo.ConsumerFilter))
 			require.NoError(t, err)

@@ -154,7 +154,8 @@ func (i *Invoker) refer(name string, options []client.ReferenceOption) (s *gener
 		return nil, fmt.Errorf("make the client: %w", err)
 	}
 	all := append(slices.Clone(options), client.WithClusterFailFast(), client.WithRetries(0), withFilter)
-	if s, err = c.NewGenericService(name, all...); err != nil {
+	s, err = c.NewGenericService(name, all...)
+	if err != nil {
 		return nil, fmt.Errorf("make the reference: %w", err)
 	}
 	return s, nil

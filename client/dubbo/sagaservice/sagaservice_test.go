@@ -186,7 +186,9 @@ const order = `{"Name": "order", "StartState": "Reserve", "Version": "1", "State
 func TestMachines(t *testing.T) {
 	for name := range protocols() {
 		t.Run(name, func(t *testing.T) {
-			shop, iface, address := &Shop{}, fresh("test.saga."+name), testenv.FreeAddress(t)
+			shop := &Shop{}
+			iface := fresh("test.saga." + name)
+			address := testenv.FreeAddress(t)
 			serve(t, name, iface, address, shop)
 			app, err := qiao.Open(t.Context(), qiao.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "orders"})
 			require.NoError(t, err)

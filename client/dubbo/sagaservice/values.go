@@ -59,7 +59,8 @@ func plainOf(r reflect.Value, depth int) (any, error) {
 		list := make([]any, r.Len())
 		for n := range list {
 			var err error
-			if list[n], err = plain(r.Index(n).Interface(), depth+1); err != nil {
+			list[n], err = plain(r.Index(n).Interface(), depth+1)
+			if err != nil {
 				return nil, err
 			}
 		}

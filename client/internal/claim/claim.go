@@ -48,7 +48,8 @@ func FirstAs(ctx context.Context, r Request, delivery string) (bool, error) {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	answers, done := make(chan answer), make(chan struct{})
+	answers := make(chan answer)
+	done := make(chan struct{})
 	defer close(done)
 	asked := 0
 	for f := range clients.Range {

@@ -108,7 +108,8 @@ func (w *writer) Write(p []byte) (int, error) {
 		return 0, http.ErrBodyNotAllowed
 	}
 	w.written += int64(len(p))
-	tasks, room := w.scope.HasTasks(), 0
+	tasks := w.scope.HasTasks()
+	room := 0
 	switch {
 	case w.length >= 0 && w.written > w.length:
 		// The body exceeds Content-Length. Do not buffer it, so that base returns the error.

@@ -110,7 +110,8 @@ func (r *reader) seek(ctx context.Context) error {
 	}
 	offset, err := strconv.ParseInt(answer.ExtFields["offset"], 10, 64)
 	if err == nil && (!r.started || offset < r.offset) {
-		r.started, r.offset = true, max(offset, 0)
+		r.started = true
+		r.offset = max(offset, 0)
 	}
 	return err
 }
@@ -153,7 +154,8 @@ func (r *reader) next(ctx context.Context) error {
 		// seek finds the new end.
 		return fmt.Errorf("broker %s has lost the end of queue %d", r.broker.Address, r.id)
 	}
-	if r.offset = next; answer.Code == codeSuccess {
+	r.offset = next
+	if answer.Code == codeSuccess {
 		r.Deliver(ctx, r.broker.Address, answer.Body)
 	}
 	return nil

@@ -142,7 +142,8 @@ func (b *Client) Close() {
 // use: "a;b" and "http://a".
 func hostPorts(servers []string) (addresses []string) {
 	for server := range strings.SplitSeq(strings.Join(servers, ";"), ";") {
-		if server = strings.TrimSpace(server); server != "" {
+		server = strings.TrimSpace(server)
+		if server != "" {
 			addresses = append(addresses, strings.TrimPrefix(strings.TrimPrefix(server, "http://"), "https://"))
 		}
 	}

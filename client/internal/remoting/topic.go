@@ -98,7 +98,8 @@ func (t *Topic) updateRoute(ctx context.Context) error {
 	brokers, err := t.lookUp(ctx)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.routeErr = err; err == nil {
+	t.routeErr = err
+	if err == nil {
 		t.brokers = brokers
 	}
 	return err
@@ -111,7 +112,8 @@ func (t *Topic) lookUp(ctx context.Context) (brokers []Broker, err error) {
 		for masters, failed := range t.client.Routes(ctx, name) {
 			for _, b := range masters {
 				if name == templateTopic {
-					b.readQueues, b.writeQueues = min(b.readQueues, defaultQueues), min(b.writeQueues, defaultQueues)
+					b.readQueues = min(b.readQueues, defaultQueues)
+					b.writeQueues = min(b.writeQueues, defaultQueues)
 				}
 				brokers = append(brokers, b)
 			}
@@ -157,7 +159,8 @@ func (t *Topic) Send(ctx context.Context, m Message) error {
 	if err != nil {
 		return err
 	}
-	if brokers = slices.DeleteFunc(brokers, func(b Broker) bool { return b.writeQueues < 1 }); len(brokers) == 0 {
+	brokers = slices.DeleteFunc(brokers, func(b Broker) bool { return b.writeQueues < 1 })
+	if len(brokers) == 0 {
 		return fmt.Errorf("the topic %s is read-only: change its permission", t.name)
 	}
 	b := t.choose(brokers)
@@ -165,7 +168,8 @@ func (t *Topic) Send(ctx context.Context, m Message) error {
 	if m.AnyQueue {
 		q.id = rand.N(b.writeQueues)
 	}
-	if err = q.send(ctx, codeSend, m); err != nil && !errors.Is(ctx.Err(), context.Canceled) {
+	err = q.send(ctx, codeSend, m)
+	if err != nil && !errors.Is(ctx.Err(), context.Canceled) {
 		t.warn(ctx, err)
 		t.mu.Lock()
 		defer t.mu.Unlock()

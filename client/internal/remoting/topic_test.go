@@ -71,7 +71,8 @@ func (b *fakeBroker) answer(conn net.Conn, r Command) (a Command, suspended bool
 	defer b.mu.Unlock()
 	q := r.ExtFields["queueId"]
 	if b.proxy {
-		if q = r.ExtFields["bname"] + q; r.ExtFields["bname"] == "" && r.Code != codeRoute {
+		q = r.ExtFields["bname"] + q
+		if r.ExtFields["bname"] == "" && r.Code != codeRoute {
 			return Command{Flag: 1, Opaque: r.Opaque, Code: 15, Remark: "no bname"}, false
 		}
 	}
@@ -102,7 +103,8 @@ func (b *fakeBroker) answer(conn net.Conn, r Command) (a Command, suspended bool
 	case codeOffsetAtTime:
 		a.ExtFields["offset"] = "0"
 	case codeGroupOffset:
-		if a.ExtFields["offset"] = b.committed[q]; b.committed[q] == "" {
+		a.ExtFields["offset"] = b.committed[q]
+		if b.committed[q] == "" {
 			a.Code = codeNoOffset
 		}
 	case codePull:
@@ -110,7 +112,8 @@ func (b *fakeBroker) answer(conn net.Conn, r Command) (a Command, suspended bool
 		case offset > len(b.queues[q]):
 			a.Code, a.ExtFields["nextBeginOffset"] = codeOffsetMoved, "0"
 		case offset == len(b.queues[q]):
-			a.Code, suspended = codeNoMessage, flags&pullSuspend != 0
+			a.Code = codeNoMessage
+			suspended = flags&pullSuspend != 0
 		default:
 			a.Body = slices.Clone(b.queues[q][offset:])
 		}

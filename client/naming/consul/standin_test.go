@@ -154,7 +154,8 @@ func (s *standIn) await(w http.ResponseWriter, r *http.Request) {
 				s.change()
 			}
 		}
-		changed, index := s.changed, s.index
+		changed := s.changed
+		index := s.index
 		s.mu.Unlock()
 		if index != since {
 			break
@@ -208,7 +209,8 @@ func (s *standIn) read(w http.ResponseWriter, r *http.Request) {
 func (s *standIn) set(key, value string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.kv[key] = value; value == "" {
+	s.kv[key] = value
+	if value == "" {
 		delete(s.kv, key)
 	}
 	s.change()

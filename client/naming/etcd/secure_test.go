@@ -70,7 +70,8 @@ func TestAuthentication(t *testing.T) {
 // authority, is refused.
 func TestTLS(t *testing.T) {
 	t.Parallel()
-	a, stranger := testenv.NewAuthority(t), testenv.NewAuthority(t)
+	a := testenv.NewAuthority(t)
+	stranger := testenv.NewAuthority(t)
 	a.Issue("server")
 	a.Issue("client")
 	s := testenv.Etcd(t, "--cert-file="+a.Path("server.crt"), "--key-file="+a.Path("server.key"),

@@ -71,7 +71,8 @@ var errNotFound = errors.New("HTTP status 404")
 // because the peers replicate changes. below is the part of the path that follows /apps/<application>.
 func (r *Registry) call(ctx context.Context, method, below string, body, answer any) error {
 	var failures error
-	first, n := r.preferred.Load(), int64(len(r.peers))
+	first := r.preferred.Load()
+	n := int64(len(r.peers))
 	for i := first; i < first+n; i++ {
 		p := r.peers[i%n]
 		q := webapi.Question{Method: method, Path: p.path + "/apps/" + r.app + below, Header: p.header, Body: body}

@@ -28,7 +28,8 @@ func (c *Centre) Text(context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if text, err = textfile.Decode(text); err != nil {
+	text, err = textfile.Decode(text)
+	if err != nil {
 		return "", fmt.Errorf("%w %s: %w", ErrConfig, c.path, err)
 	}
 	return string(text), nil

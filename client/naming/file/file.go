@@ -70,7 +70,8 @@ func Registry(path, kind, group string) (s *Settings, cluster string, err error)
 	if group == "" {
 		group = "default_tx_group"
 	}
-	if s, err = RegistrySettings(path, kind); err != nil {
+	s, err = RegistrySettings(path, kind)
+	if err != nil {
 		return nil, "", err
 	}
 	cluster, err = s.Cluster(group)
@@ -241,7 +242,8 @@ func (s *Settings) RegistryType() string {
 // Cluster returns the name of the cluster that serves a transaction service group.
 func (s *Settings) Cluster(group string) (string, error) {
 	key, cluster := s.find("service.vgroupMapping."+group, group)
-	if cluster, _ = s.expanded(cluster); cluster != "" {
+	cluster, _ = s.expanded(cluster)
+	if cluster != "" {
 		return cluster, s.check(key, cluster)
 	}
 	where := ""

@@ -61,7 +61,8 @@ func property(line string) (key, value string, err error) {
 	if rest != "" && (rest[0] == '=' || rest[0] == ':') {
 		rest = strings.TrimLeft(rest[1:], " \t\f")
 	}
-	if key, err = unescape(line[:end]); err == nil {
+	key, err = unescape(line[:end])
+	if err == nil {
 		value, err = unescape(strings.TrimRight(rest, " \t\f"))
 	}
 	return key, value, err

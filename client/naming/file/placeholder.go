@@ -24,7 +24,8 @@ func (e *expander) expand(text string) (string, bool) {
 		if end < 0 {
 			return out.String() + text, true
 		}
-		if e.count++; e.count > maxPlaceholders {
+		e.count++
+		if e.count > maxPlaceholders {
 			return "", false
 		}
 		value, ok := e.lookup(rest[:end])
@@ -43,7 +44,8 @@ func (e *expander) lookup(placeholder string) (string, bool) {
 	name, fallback, hasFallback := strings.Cut(placeholder, ":")
 	hocon := e.settings.hocon
 	if hocon {
-		name, hasFallback = strings.TrimPrefix(placeholder, "?"), false
+		name = strings.TrimPrefix(placeholder, "?")
+		hasFallback = false
 	}
 	inFile, defined := e.settings.values[name]
 	if !hocon || !defined {
@@ -71,7 +73,8 @@ func closingBrace(text string) int {
 		case '{':
 			depth++
 		case '}':
-			if depth--; depth < 0 {
+			depth--
+			if depth < 0 {
 				return i
 			}
 		}

@@ -41,7 +41,8 @@ func TestPlaceholders(t *testing.T) {
 }
 
 func TestRandomPlaceholders(t *testing.T) {
-	random, parts := rand.New(rand.NewPCG(1, 2)), []string{"${", "${", "}", "}", "{", ":", "$", "service.vgroupMapping.g", "é"}
+	random := rand.New(rand.NewPCG(1, 2))
+	parts := []string{"${", "${", "}", "}", "{", ":", "$", "service.vgroupMapping.g", "é"}
 	for range 300 {
 		var value strings.Builder
 		for range random.IntN(12) {

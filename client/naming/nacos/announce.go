@@ -62,7 +62,8 @@ func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 		return l.registry.wrap("list "+l.node.String(), err)
 	}
 	defer c.close()
-	if err = l.registerAndWait(ctx, c); err == nil {
+	err = l.registerAndWait(ctx, c)
+	if err == nil {
 		listed()
 		err = l.watch(ctx, c)
 	}

@@ -31,7 +31,8 @@ func TestCentreConformanceOnARealServer(t *testing.T) {
 			s.(nacosServer).Do(t, http.MethodPost, "v1/cs/configs", url.Values{"dataId": {"seata.properties"}, "group": {"SEATA_GROUP"}, "content": {document}})
 		},
 		Set: func(t *testing.T, s centretest.Server, key, value string) { // as Seata's nacos-config.sh does
-			method, parameters := http.MethodPost, url.Values{"dataId": {key}, "group": {"SEATA_GROUP"}, "content": {value}}
+			method := http.MethodPost
+			parameters := url.Values{"dataId": {key}, "group": {"SEATA_GROUP"}, "content": {value}}
 			if value == "" {
 				method = http.MethodDelete
 			}

@@ -12,7 +12,8 @@ import (
 func (r *Registry) announceInGroups(ctx context.Context, address string, state func(error)) error {
 	groups := append([]*Registry{r}, r.moreGroups...)
 	pending := errors.New("no answer yet")
-	states, results := slices.Repeat([]error{pending}, len(groups)), make([]error, len(groups))
+	states := slices.Repeat([]error{pending}, len(groups))
+	results := make([]error, len(groups))
 	var mu sync.Mutex
 	var all sync.WaitGroup
 	for i, group := range groups {
@@ -20,7 +21,8 @@ func (r *Registry) announceInGroups(ctx context.Context, address string, state f
 			results[i] = group.announce(ctx, address, func(err error) {
 				mu.Lock()
 				defer mu.Unlock()
-				if states[i] = err; err != nil || errors.Join(states...) == nil {
+				states[i] = err
+				if err != nil || errors.Join(states...) == nil {
 					state(err)
 				}
 			})

@@ -171,7 +171,8 @@ func (r *Registry) connect(ctx context.Context) (*connection, error) {
 		if err == nil {
 			return c, nil
 		}
-		if all = errors.Join(all, fmt.Errorf("%s: %w", r.servers[n].rpc, err)); ctx.Err() != nil {
+		all = errors.Join(all, fmt.Errorf("%s: %w", r.servers[n].rpc, err))
+		if ctx.Err() != nil {
 			break
 		}
 	}

@@ -66,7 +66,9 @@ func (s *standIn) Restart() {
 	go func() { _ = server.Serve(listener) }() // until Kill
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.server, s.streams, s.nodes = server, map[string]grpc.ServerStream{}, map[string]instance{}
+	s.server = server
+	s.streams = map[string]grpc.ServerStream{}
+	s.nodes = map[string]instance{}
 }
 
 // handle serves both of Nacos's methods.
@@ -155,7 +157,8 @@ func (s *standIn) list(recorded []byte, cluster string) []byte {
 		if s.hidden {
 			break
 		}
-		host, node := maps.Clone(pattern), s.nodes[client]
+		host := maps.Clone(pattern)
+		node := s.nodes[client]
 		if node.Cluster != cluster {
 			continue
 		}

@@ -22,7 +22,8 @@ const processKey = "qiao.process"
 func (r *Registry) Announce(ctx context.Context, address string, state func(error)) error {
 	l := &registration{registry: r, process: rand.Text(), at: make(map[*member]bool)}
 	var err error
-	if l.entry, err = newEntry(r.cfg, address, l.process); err != nil {
+	l.entry, err = newEntry(r.cfg, address, l.process)
+	if err != nil {
 		return err
 	}
 	naming.Keep(ctx, state, l.keepAlive)

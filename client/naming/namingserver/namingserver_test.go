@@ -89,7 +89,8 @@ func aJavaCoordinator(t *testing.T) {
 	if os.Getenv(testenv.JavaTCVariable) == "" {
 		testenv.Missing(t, "a coordinator of Seata 2.2 or later", "download Seata's release, or build it, and name its class path in "+testenv.JavaTCVariable)
 	}
-	s, store := testenv.SeataNamingServer(t), t.TempDir()
+	s := testenv.SeataNamingServer(t)
+	store := t.TempDir()
 	tc := testenv.ReserveJavaTC(t, testenv.JavaTCOptions{Host: "127.0.0.2", Properties: map[string]string{
 		"seata.registry.type": "seata", "seata.registry.seata.server-addr": s.Addr(), "seata.registry.seata.cluster": "java", "seata.registry.seata.namespace": "public",
 		"seata.registry.seata.heartbeat-period": "500", // the naming server forgets a node of which it has not heard for 3 s
@@ -206,7 +207,8 @@ func TestTLS(t *testing.T) {
 	authority := testenv.NewAuthority(t)
 	authority.Issue("naming")
 	handler := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(`{"clusterList":[],"term":0}`)) })
-	plain, secure := httptest.NewServer(handler), httptest.NewUnstartedServer(handler)
+	plain := httptest.NewServer(handler)
+	secure := httptest.NewUnstartedServer(handler)
 	defer plain.Close()
 	defer secure.Close()
 	secure.TLS = authority.Source("naming").Server(false)

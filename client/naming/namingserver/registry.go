@@ -129,7 +129,8 @@ func (r *Registry) watch(ctx context.Context, m *member, changed func()) (begun 
 			return begun
 		}
 		if now := r.addresses(nodes); !begun || !slices.Equal(now, before) {
-			begun, before = true, now
+			begun = true
+			before = now
 			changed() // Also called at the start, to cover changes made before the watch began.
 		}
 		if m.await(ctx, group, term) != nil {

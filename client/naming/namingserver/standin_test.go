@@ -118,7 +118,8 @@ func (s *standIn) change(e entry, term int64) {
 	groups, _ := e.Metadata["vGroup"].(map[string]any)
 	for name := range groups {
 		g := s.group(name)
-		g.cluster, g.term = e.Cluster, term
+		g.cluster = e.Cluster
+		g.term = term
 		close(g.changed)
 		g.changed = make(chan struct{})
 	}
@@ -192,7 +193,8 @@ func (s *standIn) watch(w http.ResponseWriter, r *http.Request) {
 	}
 	s.mu.Lock()
 	g := s.group(q.Get("vGroup"))
-	changed, newer := g.changed, g.term > since
+	changed := g.changed
+	newer := g.term > since
 	s.mu.Unlock()
 	for late := time.After(time.Duration(wait) * time.Millisecond); !newer; {
 		select {

@@ -39,7 +39,8 @@ func FromFile(path, group string) (Config, error) {
 	}
 	cfg := Config{Address: s.Get("registry.redis.serverAddr"), Password: s.Get("registry.redis.password"), Cluster: cluster}
 	if number := s.Get("registry.redis.db"); number != "" {
-		if cfg.Database, err = strconv.Atoi(number); err != nil {
+		cfg.Database, err = strconv.Atoi(number)
+		if err != nil {
 			return Config{}, fmt.Errorf("%w %s: registry.redis.db is %q: want a number", file.ErrConfig, path, number)
 		}
 	}

@@ -69,7 +69,8 @@ func TestAnEntryThatGoesWhileTheWatchBegins(t *testing.T) {
 	defer cancel()
 	told := 0
 	r.Watch(ctx, func() {
-		if told++; told == 1 {
+		told++
+		if told == 1 {
 			s.Do(t, "DEL registry.redis.default_10.0.0.1:8091")
 		} else {
 			cancel()

@@ -46,10 +46,12 @@ type credential struct {
 // identity, and the control planes in the order in which to try them.
 func readBootstrap(path string) (*core.Node, []controlPlane, error) {
 	path = cmp.Or(path, os.Getenv(fileVariable))
-	text, from := []byte(os.Getenv(textVariable)), textVariable
+	text := []byte(os.Getenv(textVariable))
+	from := textVariable
 	if path != "" {
 		var err error
-		if text, err = bounded.Text.ReadFile(path); err != nil {
+		text, err = bounded.Text.ReadFile(path)
+		if err != nil {
 			return nil, nil, fmt.Errorf("xds: read the bootstrap file: %w", err)
 		}
 		from = path
@@ -143,7 +145,8 @@ func (s controlPlane) dial(alive keepalive.ClientParameters) (conn *grpc.ClientC
 			continue // Skip unknown types, as gRPC's own xDS client does.
 		}
 		var token credentials.PerRPCCredentials
-		if token, end, err = kind.Build(c.Config); err != nil {
+		token, end, err = kind.Build(c.Config)
+		if err != nil {
 			return nil, nil, fmt.Errorf("call_creds of type %s: %w", c.Type, err)
 		}
 		held = append(held, end)

@@ -75,7 +75,8 @@ func (p *plane) Thaw()           { p.mute.Store(false) }
 
 func (p *plane) Restart() {
 	p.serve(func(s *grpc.Server) {
-		p.cache, p.nodes = cache.NewLinearCache(endpoints), map[string]map[string]int{}
+		p.cache = cache.NewLinearCache(endpoints)
+		p.nodes = map[string]map[string]int{}
 		discovery.RegisterAggregatedDiscoveryServiceServer(s, server.NewServer(context.Background(), p.cache, nil))
 	})
 }
@@ -88,7 +89,8 @@ func (p *plane) serve(register func(*grpc.Server)) {
 	defer p.mu.Unlock()
 	s := grpc.NewServer(p.options...)
 	register(s)
-	p.server, p.down = s, make(chan struct{})
+	p.server = s
+	p.down = make(chan struct{})
 	go func() { _ = s.Serve(quiet{listener, &p.mute}) }()
 }
 

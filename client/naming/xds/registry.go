@@ -135,7 +135,8 @@ func (r *Registry) update(k snapshot) {
 
 // replace installs k as the current snapshot, and wakes the goroutines that wait for a change. r.mu must be held.
 func (r *Registry) replace(k snapshot) {
-	k.answers, k.changed = r.known.answers, make(chan struct{})
+	k.answers = r.known.answers
+	k.changed = make(chan struct{})
 	if k.settled && k.err == nil {
 		k.answers++
 	}

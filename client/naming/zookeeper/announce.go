@@ -109,7 +109,8 @@ func (l *registration) register(c *zk.Conn) error {
 		if errors.Is(err, zk.ErrNodeExists) {
 			var stat *zk.Stat
 			var exists bool
-			if exists, stat, err = c.Exists(l.path); err != nil {
+			exists, stat, err = c.Exists(l.path)
+			if err != nil {
 				return err
 			}
 			if !exists {
@@ -126,7 +127,8 @@ func (l *registration) register(c *zk.Conn) error {
 		}
 		switch {
 		case err == nil:
-			l.listed, l.sessions = true, nil
+			l.listed = true
+			l.sessions = nil
 			return nil
 		case errors.Is(err, zk.ErrNoNode):
 			err = createPath(c, l.registry.path)

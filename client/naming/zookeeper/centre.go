@@ -174,9 +174,11 @@ func (n nodes) watch(ctx context.Context, document string, watches map[string]<-
 		children, _, err := conn.Children(parent)
 		for watches[parent] == nil && (err == nil || errors.Is(err, zk.ErrNoNode)) {
 			var events <-chan zk.Event
-			if children, _, events, err = conn.ChildrenW(parent); errors.Is(err, zk.ErrNoNode) {
+			children, _, events, err = conn.ChildrenW(parent)
+			if errors.Is(err, zk.ErrNoNode) {
 				var exists bool
-				if exists, _, events, err = conn.ExistsW(parent); exists {
+				exists, _, events, err = conn.ExistsW(parent)
+				if exists {
 					continue // The root has just been created, so watch its children instead.
 				}
 			}
@@ -191,7 +193,8 @@ func (n nodes) watch(ctx context.Context, document string, watches map[string]<-
 		}
 		for _, node := range append(paths, n.registry.chroot+document) {
 			if watches[node] == nil {
-				if _, _, watches[node], err = conn.ExistsW(node); err != nil {
+				_, _, watches[node], err = conn.ExistsW(node)
+				if err != nil {
 					return err
 				}
 			}

@@ -52,7 +52,8 @@ func write(t *testing.T, s centretest.Server, key, value string) {
 	if !errors.Is(err, zk.ErrNodeExists) {
 		require.NoError(t, err)
 	}
-	if _, err = c.Create(path, []byte(value), 0, zk.WorldACL(zk.PermAll)); errors.Is(err, zk.ErrNodeExists) {
+	_, err = c.Create(path, []byte(value), 0, zk.WorldACL(zk.PermAll))
+	if errors.Is(err, zk.ErrNodeExists) {
 		_, err = c.Set(path, []byte(value), -1)
 	}
 	require.NoError(t, err)

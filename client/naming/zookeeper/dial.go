@@ -35,7 +35,8 @@ func (m *members) Len() int { return len(m.servers) }
 func (m *members) Next() (server string, all bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if all = m.tried == len(m.servers); all {
+	all = m.tried == len(m.servers)
+	if all {
 		m.tried = 0
 	}
 	server = m.servers[m.next]

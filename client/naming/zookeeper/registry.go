@@ -66,7 +66,8 @@ func (r *Registry) OfCluster(name string) (naming.Resolver, error) {
 func (r *Registry) Close() error {
 	r.mu.Lock()
 	conn := r.conn
-	r.conn, r.closed = nil, true
+	r.conn = nil
+	r.closed = true
 	r.mu.Unlock()
 	if conn != nil {
 		conn.Close()
@@ -220,7 +221,8 @@ func (r *Registry) Watch(ctx context.Context, changed func()) {
 func (r *Registry) nextChange(ctx context.Context) (events <-chan zk.Event, err error) {
 	err = r.call(ctx, "watch "+r.path, func(c *zk.Conn) (err error) {
 		for {
-			if _, _, events, err = c.ChildrenW(r.path); !errors.Is(err, zk.ErrNoNode) {
+			_, _, events, err = c.ChildrenW(r.path)
+			if !errors.Is(err, zk.ErrNoNode) {
 				return err
 			}
 			exists, _, created, err := c.ExistsW(r.path)

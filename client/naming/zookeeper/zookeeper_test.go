@@ -126,7 +126,8 @@ func TestALostConnection(t *testing.T) {
 	changes := namingtest.Watch(t, clients)
 	<-changes
 
-	observer, entry := raw(t, s.Addr()), "/registry/zk/shop/10.0.0.1:8091"
+	observer := raw(t, s.Addr())
+	entry := "/registry/zk/shop/10.0.0.1:8091"
 	_, listed, replaced, err := observer.ExistsW(entry)
 	require.NoError(t, err)
 	cut()
@@ -190,7 +191,8 @@ func TestALostAnswer(t *testing.T) {
 	require.NoError(t, err)
 	defer func() { require.NoError(t, r.Close()) }()
 	namingtest.Announce(t, r, "10.0.0.1:8091").AwaitListed()
-	observer, entry := raw(t, s.Addr()), "/registry/zk/shop/10.0.0.1:8091"
+	observer := raw(t, s.Addr())
+	entry := "/registry/zk/shop/10.0.0.1:8091"
 	cut()
 	_ = observer.Delete(entry, -1) // as when its session has ended
 	_, _, listed, err := observer.ExistsW(entry)

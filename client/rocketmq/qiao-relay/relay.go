@@ -95,7 +95,8 @@ func (f forwarder) reopen(ctx context.Context, local, coordinator string) net.Li
 		if err == nil {
 			_ = probe.NetConn().Close()
 			var l net.Listener
-			if l, err = net.Listen("tcp", local); err == nil {
+			l, err = net.Listen("tcp", local)
+			if err == nil {
 				f.log.Info("forwarding", "from", local, "to", coordinator)
 				return l
 			}

@@ -29,7 +29,8 @@ func TestPhaseTwoThroughABrokerThatSeesNoSecret(t *testing.T) {
 	t.Setenv("SHOP_TOKEN", token)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
-	a, credentials := testenv.NewAuthority(t), filepath.Join(t.TempDir(), "credentials")
+	a := testenv.NewAuthority(t)
+	credentials := filepath.Join(t.TempDir(), "credentials")
 	a.Issue("server")
 	require.NoError(t, os.WriteFile(credentials, []byte("shop: {tokens: ["+token+"]}"), 0o600))
 	coordinator := testenv.Qiao(t, "--credentials-file", credentials,

@@ -55,7 +55,8 @@ func usualAllocations(t *testing.T, o Options, mode Mode) uint64 {
 		}
 		return service, err
 	}
-	o.Modes, o.MinOrders = []Mode{counted}, 60
+	o.Modes = []Mode{counted}
+	o.MinOrders = 60
 	report, err := Run(t.Context(), o)
 	require.NoError(t, err)
 	require.Empty(t, report.Results[0].Failures)

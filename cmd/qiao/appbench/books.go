@@ -67,7 +67,8 @@ func (b books) audit(ctx context.Context, committed []int64, patience time.Durat
 		if err != nil {
 			return nil, 0, err
 		}
-		wrong, undo = nil, records[0]+records[1]
+		wrong = nil
+		undo = records[0] + records[1]
 		for i, a := range b.accounts {
 			if change := sums[i] - b.opening[i]; change != committed[i] {
 				wrong = append(wrong, fmt.Sprintf("SUM(%s) of %s changed by %d, but the committed orders amount to %d",

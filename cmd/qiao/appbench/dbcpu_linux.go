@@ -133,7 +133,8 @@ func readProcess(id int) (process, error) {
 	if err != nil {
 		return process{}, err
 	}
-	open, end := bytes.IndexByte(stat, '('), bytes.LastIndexByte(stat, ')')
+	open := bytes.IndexByte(stat, '(')
+	end := bytes.LastIndexByte(stat, ')')
 	fields := strings.Fields(string(stat[end+1:]))
 	if open < 0 || end < open || len(fields) <= started {
 		return process{}, fmt.Errorf("/proc/%d/stat has an unknown format", id)

@@ -36,7 +36,8 @@ func openFloor(ctx context.Context, s Setup) (Service, error) {
 	if err := f.prepare(ctx, s.Workload); err != nil {
 		return Service{}, errors.Join(err, p.Close())
 	}
-	stop, stopped := make(chan struct{}), make(chan error, 1)
+	stop := make(chan struct{})
+	stopped := make(chan error, 1)
 	go func() { stopped <- f.deleteUndo(context.WithoutCancel(ctx), stop) }()
 	return Service{Place: f.place, Close: func() error {
 		close(stop)

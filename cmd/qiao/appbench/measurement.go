@@ -146,13 +146,15 @@ func (m *measurement) conclude(ctx context.Context) (err error) {
 // drive places orders from the workload's concurrent callers, and returns when all orders have ended. No order begins
 // after until, unless fewer than MinOrders have run.
 func (m *measurement) drive(ctx context.Context, until time.Time) {
-	start, owed := time.Now(), m.MinOrders-m.last.Load()
+	start := time.Now()
+	owed := m.MinOrders - m.last.Load()
 	var taken atomic.Int64
 	var callers sync.WaitGroup
 	for range m.workload.Callers {
 		callers.Go(func() {
 			for {
-				n, now := taken.Add(1)-1, time.Now()
+				n := taken.Add(1) - 1
+				now := time.Now()
 				due := now
 				if m.Rate > 0 {
 					due = start.Add(time.Duration(n) * time.Second / time.Duration(m.Rate))

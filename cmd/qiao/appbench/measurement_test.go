@@ -26,7 +26,9 @@ func fakeMode(name string, place func()) Mode {
 func atTwentyASecond(t *testing.T, callers int, modes ...Mode) Options {
 	o := tenOrders(t, Server{"sqlite", t.TempDir()}, "two-rows")
 	o.Workloads = []Workload{{Callers: callers, generate: func(int64, *rand.Rand) Order { return Order{} }}}
-	o.Modes, o.Rate, o.Duration = modes, 20, 6*time.Second
+	o.Modes = modes
+	o.Rate = 20
+	o.Duration = 6 * time.Second
 	return o
 }
 
@@ -43,7 +45,8 @@ func TestModesTakeTurnsAtAFixedRate(t *testing.T) {
 			})
 		}
 		o := atTwentyASecond(t, 32, mode("a"), mode("b"))
-		o.Turns, o.Warmup = 2, 3*time.Second
+		o.Turns = 2
+		o.Warmup = 3 * time.Second
 		report, err := Run(t.Context(), o)
 		require.NoError(t, err)
 		require.Equal(t, []string{"a", "b", "a", "b", "a", "b"}, slices.Compact(sequence), "a warm-up and two turns")

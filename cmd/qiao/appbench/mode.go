@@ -108,7 +108,8 @@ func withClient(cfg *client.Config, open func(context.Context, *client.Client, S
 			return Service{}, err
 		}
 		g := &global{client: c, name: s.Workload.Name}
-		if g.inner, err = open(ctx, c, s); err != nil {
+		g.inner, err = open(ctx, c, s)
+		if err != nil {
 			return Service{}, errors.Join(err, c.Close(ctx))
 		}
 		return Service{Place: g.place, Close: g.close}, nil
@@ -156,7 +157,8 @@ func (g *global) close() (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	for _, id := range g.rolledBack {
-		if _, err = g.client.TM().Wait(ctx, id); err != nil {
+		_, err = g.client.TM().Wait(ctx, id)
+		if err != nil {
 			err = fmt.Errorf("transaction %s has not ended; see qiao tx show: %w", id, err)
 			break
 		}

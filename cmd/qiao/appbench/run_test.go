@@ -132,7 +132,8 @@ func TestEveryKindOfOrderCommitsAndCancels(t *testing.T) {
 func TestAMissingRollbackUnbalancesTheBooks(t *testing.T) {
 	t.Parallel()
 	o := tenOrders(t, Server{"sqlite", t.TempDir()}, "flash-sale")
-	o.Modes, o.Settle = []Mode{{Name: "broken", Open: openPlain}}, 0
+	o.Modes = []Mode{{Name: "broken", Open: openPlain}}
+	o.Settle = 0
 	report, err := Run(t.Context(), o)
 	require.NoError(t, err)
 	require.ErrorContains(t, report.Err(), "stock changed by -10, but the committed orders amount to -9")

@@ -34,12 +34,17 @@ func (s Server) create(ctx context.Context) (dsn string, drop func() error, err 
 		return "file:" + file.EscapedPath() + options, func() error { return os.RemoveAll(dir) }, err
 	}
 	name := "qiao_bench_" + strings.ToLower(rand.Text()[:12])
-	if dsn, err = s.dsnOf(name); err != nil {
+	dsn, err = s.dsnOf(name)
+	if err != nil {
 		return "", nil, err
 	}
-	create, remove, grant := "CREATE DATABASE "+name+" CHARACTER SET utf8mb4", "DROP DATABASE "+name, "ALL ON `qiao\\_bench\\_%`.*"
+	create := "CREATE DATABASE " + name + " CHARACTER SET utf8mb4"
+	remove := "DROP DATABASE " + name
+	grant := "ALL ON `qiao\\_bench\\_%`.*"
 	if s.Driver == "pgx" {
-		create, remove, grant = "CREATE SCHEMA "+name, "DROP SCHEMA "+name+" CASCADE", "CREATE ON DATABASE"
+		create = "CREATE SCHEMA " + name
+		remove = "DROP SCHEMA " + name + " CASCADE"
+		grant = "CREATE ON DATABASE"
 	}
 	if err := s.exec(ctx, create, "the benchmark works only in what it creates, so its user needs GRANT "+grant); err != nil {
 		return "", nil, err

@@ -102,7 +102,8 @@ func causeOf(err error) string {
 		return f.Cause
 	}
 	const sqliteBusy = 5
-	number, state := sqlerr.MySQLNumber(err), sqlerr.SQLState(err)
+	number := sqlerr.MySQLNumber(err)
+	state := sqlerr.SQLState(err)
 	switch {
 	case errors.Is(err, ErrDeclined):
 		return "rollback error"

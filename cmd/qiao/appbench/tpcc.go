@@ -75,7 +75,9 @@ type buyer struct {
 }
 
 func pickBuyer(random *rand.Rand) buyer {
-	w, d, c := 1+random.Int64N(warehouses), 1+random.Int64N(districts), skewed(random, 31, customers)
+	w := 1 + random.Int64N(warehouses)
+	d := 1 + random.Int64N(districts)
+	c := skewed(random, 31, customers)
 	return buyer{w, d, c, rowOf("warehouse", "w_id = ?", w), rowOf("district", "d_w_id = ? AND d_id = ?", w, d),
 		rowOf("customer", "c_w_id = ? AND c_d_id = ? AND c_id = ?", w, d, c)}
 }

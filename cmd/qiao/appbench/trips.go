@@ -62,7 +62,8 @@ func (m *measurement) countAlone(ctx context.Context) (trips Trips) {
 		if i == 0 {
 			trips.First = ended - began
 		} else if trips.Order == 0 || ended-began < trips.Order {
-			trips.Order, trips.Holding = ended-began, hold.until-hold.from
+			trips.Order = ended - began
+			trips.Holding = hold.until - hold.from
 		}
 		_ = sleep.For(ctx, 3*countingDelay) // let phase two finish
 	}

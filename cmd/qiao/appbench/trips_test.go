@@ -78,10 +78,12 @@ func TestAnInterruptDropsTheDelay(t *testing.T) {
 		t.Cleanup(interrupt)
 		var progress strings.Builder
 		o := tenOrders(t, Server{"sqlite", t.TempDir()}, "flash-sale")
-		o.Network, o.Progress = NewNetwork(time.Second), &progress
+		o.Network = NewNetwork(time.Second)
+		o.Progress = &progress
 		t.Cleanup(func() { o.Network.Close() })
 		place := func(context.Context, Order) error {
-			if left--; left == 0 {
+			left--
+			if left == 0 {
 				interrupt()
 			}
 			return assert.AnError

@@ -69,7 +69,9 @@ var wideEpoch = time.Date(2026, time.June, 18, 10, 0, 0, 0, time.UTC)
 
 func wideOrder(id int64, random *rand.Rand) Order {
 	const freight = 650
-	item, member, n := 1+random.Int64N(wideRows), 1+random.Int64N(wideRows), 1+random.Int64N(3)
+	item := 1 + random.Int64N(wideRows)
+	member := 1 + random.Int64N(wideRows)
+	n := 1 + random.Int64N(3)
 	goods := n * price(item)
 	total := goods + freight
 	now := wideEpoch.Add(time.Duration(id) * 137 * time.Millisecond)

@@ -50,7 +50,8 @@ func (h *histogram) quantileMS(q float64) float64 {
 	rank := uint64(q * float64(h.total))
 	var seen uint64
 	for i, n := range h.buckets {
-		if seen += uint64(n); seen > rank {
+		seen += uint64(n)
+		if seen > rank {
 			return valueOf(i) / 1000
 		}
 	}

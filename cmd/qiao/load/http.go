@@ -78,7 +78,8 @@ func (c *caller) post(ctx context.Context, path, body string) (answer httpAnswer
 		c.web = nil
 		return answer, err
 	}
-	if err = json.Unmarshal(text, &answer); status != http.StatusOK {
+	err = json.Unmarshal(text, &answer)
+	if status != http.StatusOK {
 		err = fmt.Errorf("the server answers %d: %s; %s", status, answer.Message, answer.Remedy)
 	}
 	return answer, err

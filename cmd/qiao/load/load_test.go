@@ -222,7 +222,8 @@ func TestLostConnectionEndsTheRun(t *testing.T) {
 func underLoad(t *testing.T, r *Responder, do func()) {
 	t.Helper()
 	const registrations = 2 * 4 // a transaction manager and a resource manager on each connection
-	ctx, watched := t.Context(), make(chan struct{})
+	ctx := t.Context()
+	watched := make(chan struct{})
 	go func() {
 		defer close(watched)
 		for r.Records() <= registrations && ctx.Err() == nil {

@@ -89,7 +89,8 @@ func Run(ctx context.Context, o Options, progress func(Progress)) (*Report, erro
 	r.TxPerS = float64(r.Committed) / loaded.Sub(start).Seconds()
 	if figuresErr == nil {
 		var after serverFigures
-		if after, figuresErr = scrapeAll(ctx, o); figuresErr == nil {
+		after, figuresErr = scrapeAll(ctx, o)
+		if figuresErr == nil {
 			r.setServerFigures(before, after)
 		}
 	}
@@ -130,7 +131,8 @@ func call(ctx context.Context, o Options, conns []*rpc.Conn, counts *tally, star
 			random: rand.New(rand.NewPCG(uint64(i), 0)),
 		}
 		running.Go(func() {
-			if failures[i] = c.run(ctx, start); failures[i] != nil {
+			failures[i] = c.run(ctx, start)
+			if failures[i] != nil {
 				cancel()
 			}
 		})
@@ -168,14 +170,18 @@ func startWatch(counts *tally, start time.Time, report func(Progress)) *watch {
 	ticker := time.NewTicker(progressEvery)
 	w.done.Go(func() {
 		defer ticker.Stop()
-		last, refusedBefore, lastAt := uint64(0), uint64(0), start
+		last := uint64(0)
+		refusedBefore := uint64(0)
+		lastAt := start
 		for {
 			select {
 			case <-w.quit:
 				return
 			case now := <-ticker.C:
-				committed, refused := counts.committed.Load(), counts.refused.Load()
-				latency, seconds := counts.latency.recent(), now.Sub(lastAt).Seconds()
+				committed := counts.committed.Load()
+				refused := counts.refused.Load()
+				latency := counts.latency.recent()
+				seconds := now.Sub(lastAt).Seconds()
 				report(Progress{
 					Elapsed: now.Sub(start), Committed: committed,
 					Rate: float64(committed-last) / seconds, P50MS: latency.quantileMS(0.50), P99MS: latency.quantileMS(0.99),
@@ -183,7 +189,9 @@ func startWatch(counts *tally, start time.Time, report func(Progress)) *watch {
 					Conflicts: counts.conflicts.Load(), Errors: counts.errors.Load(),
 					Backlog: counts.backlog(), Draining: w.draining.Load(),
 				})
-				last, refusedBefore, lastAt = committed, refused, now
+				last = committed
+				refusedBefore = refused
+				lastAt = now
 			}
 		}
 	})

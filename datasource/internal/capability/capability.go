@@ -89,7 +89,8 @@ func Safeguards(c rm.Coordinator) preset.Safeguard {
 // find sets *target to the outermost coordinator in c's chain of wrappers that implements T, and reports whether there
 // is one.
 func find[T any](c rm.Coordinator, target *T) (found bool) {
-	if *target, found = c.(T); found {
+	*target, found = c.(T)
+	if found {
 		return true
 	}
 	wrapper, ok := c.(interface{ Unwrap() rm.Coordinator })

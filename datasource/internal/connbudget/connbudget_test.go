@@ -222,7 +222,8 @@ func TestServersHaveSeparateBudgets(t *testing.T) {
 		{"acme/orders", "tenant-7", true},
 		{"jdbc:mysql://db:3306/a", "jdbc:mysql://db:3307/a", false},
 	} {
-		one, other := Join(schema.MySQL, c.one), Join(schema.MySQL, c.other)
+		one := Join(schema.MySQL, c.one)
+		other := Join(schema.MySQL, c.other)
 		assert.Equal(t, c.shared, one.server == other.server, c.one, c.other)
 		one.Leave()
 		other.Leave()
@@ -244,7 +245,8 @@ func TestWatchersOfManyDataSourcesCheckLessOften(t *testing.T) {
 		require.EqualValues(t, 1, w.polls.Load())
 	})
 	onServer(t, 100, 500, func(t *testing.T, _ *fakeServer, pools []*Pool) {
-		watchers, used := make([]countingWatcher, len(pools)), time.Now()
+		watchers := make([]countingWatcher, len(pools))
+		used := time.Now()
 		for i, p := range pools {
 			p.holder.account.Watch(&watchers[i])
 		}

@@ -35,7 +35,9 @@ type Pool struct {
 // OpenPool returns a pool, which connects when it is first used. Closing it leaves the connector open.
 func (a *Account) OpenPool(inner driver.Connector, purpose Purpose) *Pool {
 	p := new(Pool)
-	p.holder.account, p.holder.count, p.holder.closeIdle = a, p.count, p.closeIdle
+	p.holder.account = a
+	p.holder.count = p.count
+	p.holder.closeIdle = p.closeIdle
 	queue := a.server.backgroundQueue
 	if purpose == ForStatements {
 		queue = a.server.statementQueue

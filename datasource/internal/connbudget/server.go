@@ -172,7 +172,8 @@ func (s *server) tryAdmit(h *holder, began time.Time) (admitted bool, victim *ho
 func (s *server) trim(own *Account) {
 	for {
 		s.mu.Lock()
-		u, limit := s.usage(own), s.limit()
+		u := s.usage(own)
+		limit := s.limit()
 		s.mu.Unlock()
 		if u.total <= limit || u.oldestIdle == nil {
 			return

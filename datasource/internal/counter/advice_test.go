@@ -72,7 +72,8 @@ func TestFollowingTheAdviceMakesADebit(t *testing.T) {
 
 // waitOnce has run wait for a row that the statement holds, and get it.
 func (s *shop) waitOnce(api *operator.Client, statement string, run func(order) error) {
-	holder, waiter := s.begin().exec(statement), s.begin()
+	holder := s.begin().exec(statement)
+	waiter := s.begin()
 	done := make(chan error, 1)
 	go func() { done <- run(waiter) }()
 	require.Eventually(s, func() bool {
@@ -137,7 +138,8 @@ func testHotRowAdvice(s *shop) {
 	assert.Empty(s, s.hotRow(api, "ticket", "1").Counters, "its CHECK is no bound")
 
 	s.declare(s.hotRow(api, "stock", "1").Counters)
-	first, second := s.begin().exec(sell+"1"), s.begin().exec(sell+"1")
+	first := s.begin().exec(sell + "1")
+	second := s.begin().exec(sell + "1")
 	first.rollback()
 	second.commit()
 }

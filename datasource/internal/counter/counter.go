@@ -78,7 +78,8 @@ func Threshold(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Valu
 	}
 	limits, unexplained := 0, 0
 	for _, c := range st.Conditions {
-		switch c = c.Mirror(t.Rising); {
+		c = c.Mirror(t.Rising)
+		switch {
 		case hasCounter(c.Lower) || hasCounter(c.Other):
 			unexplained++
 		case hasCounter(c.Upper):

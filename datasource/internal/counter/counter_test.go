@@ -28,7 +28,9 @@ const (
 
 func TestDebitsShareTheRow(t *testing.T) {
 	onEachDatabase(t, func(s *shop) {
-		a, b, c := s.begin().exec(debit, 4, 4), s.begin().inTx(stamped, stamped), s.begin().exec(debit, 3, 3)
+		a := s.begin().exec(debit, 4, 4)
+		b := s.begin().inTx(stamped, stamped)
+		c := s.begin().exec(debit, 3, 3)
 		require.True(s, a.debited())
 		s.begin().exec(debit, 2, 2).commit()
 		require.Equal(s, "1", s.stock("n"), "pending debits count")
@@ -247,7 +249,8 @@ func TestAFlashSale(t *testing.T) {
 						if err != nil {
 							return err
 						}
-						if rows, err = result.RowsAffected(); (caller+i)%3 == 0 {
+						rows, err = result.RowsAffected()
+						if (caller+i)%3 == 0 {
 							return declined
 						}
 						return err
@@ -269,7 +272,8 @@ func TestADebitThatWaitsForARollbackEndsTheSharing(t *testing.T) {
 	s := newShop(t, "mysql", testenv.MariaDB(t))
 	s.outside("CREATE TABLE account (id INT PRIMARY KEY, n INT)", "INSERT INTO account VALUES (1, 0)")
 	const pay = "UPDATE account SET n = n + 1 WHERE id = 1"
-	first, second := s.begin().inTx(stamped, pay), s.begin()
+	first := s.begin().inTx(stamped, pay)
+	second := s.begin()
 	tx, err := s.db.BeginTx(second.ctx, nil)
 	require.NoError(t, err)
 	_, err = tx.Exec(stamped)
@@ -318,7 +322,8 @@ func TestAMigrationWhileARollbackWaitsForACounter(t *testing.T) {
 
 func TestWideningACounterOnMySQL(t *testing.T) {
 	s := newShop(t, "mysql", testenv.MariaDB(t))
-	first, second := s.begin().exec(stamped), s.begin().exec(stamped)
+	first := s.begin().exec(stamped)
+	second := s.begin().exec(stamped)
 	s.outside("ALTER TABLE stock MODIFY n BIGINT")
 	first.rollback()
 	second.commit()

@@ -27,7 +27,9 @@ func TestPatterns(t *testing.T) {
 
 func runPatterns(s *shop) {
 	const soldOut, stock = "UPDATE stock SET note = 'out' WHERE id = 1 AND n = 0", 1_000_000
-	buyers, each, payment := 5, 2, time.Duration(0)
+	buyers := 5
+	each := 2
+	payment := time.Duration(0)
 	if *orders > 0 {
 		buyers, each, payment = 16, *orders, 100*time.Millisecond
 	}

@@ -25,7 +25,8 @@ const (
 
 // declare opens the database as a service with other counters, which waits for no lock.
 func (s *shop) declare(counters string) {
-	s.cfg.Counters, s.cfg.LockWait = counters, time.Millisecond
+	s.cfg.Counters = counters
+	s.cfg.LockWait = time.Millisecond
 	s.open(s.client.RM())
 }
 
@@ -63,7 +64,8 @@ func TestTalliesShareTheRowWithDebits(t *testing.T) {
 		require.Equal(s, "1", s.value("SELECT COUNT(*) FROM merchant m, buyer b WHERE m.balance = 5 AND b.balance = -5"))
 
 		const quota = "UPDATE stock SET m = m + ? WHERE id = 1 AND m + ? <= 15"
-		a, b := s.begin().exec(quota, 2, 2), s.begin().exec(quota, 1, 1)
+		a := s.begin().exec(quota, 2, 2)
+		b := s.begin().exec(quota, 1, 1)
 		s.begin().exec(quota, 2, 2).commit()
 		require.Equal(s, "14", s.stock("m"), "pending increments count")
 		a.rollback()
@@ -119,7 +121,8 @@ func TestWhichChecksLetTalliesShare(t *testing.T) {
 // Only a writer outside can take away what the undo has to subtract.
 func TestAnUndoThatCannotSubtractChangesNothing(t *testing.T) {
 	onEachDatabase(t, func(s *shop) {
-		columns, lowest := "n INT CHECK (n >= 0), m BIGINT, small SMALLINT", map[string]string{"n": "0", "m": "-9223372036854775808"}
+		columns := "n INT CHECK (n >= 0), m BIGINT, small SMALLINT"
+		lowest := map[string]string{"n": "0", "m": "-9223372036854775808"}
 		switch s.cfg.Dialect {
 		case datasource.MySQL:
 			columns, lowest["small"] = columns+" UNSIGNED", "0"
@@ -151,7 +154,8 @@ func TestAnUndoThatCannotSubtractChangesNothing(t *testing.T) {
 func TestAThresholdUpdateWaitsOnlyIfItMatches(t *testing.T) {
 	const mark = "UPDATE stock SET note = 'out' WHERE id = 1 AND "
 	onEachDatabase(t, func(s *shop) {
-		s.cfg.Counters, s.cfg.LockWait = "stock.n, stock.m up", time.Hour
+		s.cfg.Counters = "stock.n, stock.m up"
+		s.cfg.LockWait = time.Hour
 		s.open(s.client.RM())
 		for _, o := range []order{
 			s.begin().exec(sell), s.begin().inTx(sell, mark+"n = 0"), s.begin().exec(sell).inTx(mark + "n <= 0"),
@@ -162,7 +166,8 @@ func TestAThresholdUpdateWaitsOnlyIfItMatches(t *testing.T) {
 		require.Equal(s, []string{"5", ""}, []string{s.stock("n"), s.stock("note")})
 
 		s.declare(s.cfg.Counters)
-		pending, last := s.begin().exec(debit, 4, 4), s.begin()
+		pending := s.begin().exec(debit, 4, 4)
+		last := s.begin()
 		require.ErrorIs(s, last.tryTx(sell, mark+"n = 0"), tm.ErrLockConflict)
 		last.rollback()
 		s.begin().inTx(sell).rollback() // sharing goes on

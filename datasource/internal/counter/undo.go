@@ -37,7 +37,8 @@ func Mark(t *schema.Table, e *undo.Entry) bool {
 			}
 		}
 	}
-	e.After.Rows, e.Extension = rows, undo.Debit
+	e.After.Rows = rows
+	e.Extension = undo.Debit
 	return true
 }
 
@@ -75,7 +76,8 @@ func Rebase(t *schema.Table, debit undo.Entry, current image.Image, restoreTimes
 			switch left, _ := debit.After.Rows[i].Field(f.Name); {
 			case f.Key:
 			case f.Value != nil && left.Value != nil:
-				if row[j].Value = refunded(now.Value, f.Value, left.Value); row[j].Value == nil {
+				row[j].Value = refunded(now.Value, f.Value, left.Value)
+				if row[j].Value == nil {
 					return debit, fmt.Errorf("table %s: the debit of %s from %v to %v cannot be added to its value %v",
 						t.Name, f.Name, f.Value, left.Value, now.Value)
 				}

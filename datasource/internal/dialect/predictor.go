@@ -36,7 +36,8 @@ type Literal struct{ Value any }
 // value other than 0 or 1, it returns the rows of the UNION and ordered is false, because a UNION does not keep the
 // query's order.
 func SelectIntegers(ctx context.Context, s Session, query Statement) (rows [][]any, ordered bool, err error) {
-	if rows, err = s.Query(ctx, query.SQL, query.Args...); err != nil || len(rows) == 0 {
+	rows, err = s.Query(ctx, query.SQL, query.Args...)
+	if err != nil || len(rows) == 0 {
 		return nil, true, err
 	}
 	const wide = "1000"

@@ -42,7 +42,9 @@ func CanonicalDecimal(value any, precision, scale int) (string, bool) {
 	if parts == nil {
 		return "", false
 	}
-	sign, whole, fraction := parts[1], parts[2], strings.TrimRight(parts[3], "0")
+	sign := parts[1]
+	whole := parts[2]
+	fraction := strings.TrimRight(parts[3], "0")
 	if len(fraction) > scale || len(strings.TrimLeft(whole, "0")) > precision-scale {
 		return "", false
 	}

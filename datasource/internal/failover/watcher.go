@@ -99,7 +99,8 @@ func (w *Watcher) Start(ctx context.Context, cfg Config) {
 	if w.query != "" || w.database != "" || err != nil {
 		// Do not derive this from ctx, which may carry a transaction or a trace.
 		life, stop := context.WithCancel(context.Background())
-		w.wake, w.stop = make(chan struct{}, 1), stop
+		w.wake = make(chan struct{}, 1)
+		w.stop = stop
 		w.running.Go(func() { w.run(life) })
 	}
 }
@@ -124,7 +125,8 @@ func (w *Watcher) probe(ctx context.Context, conn *sql.Conn) (ext.Sighting, erro
 // previous sighting, before.
 func (w *Watcher) addShared(ctx context.Context, conn *sql.Conn, now *ext.Sighting, before ext.Sighting) {
 	if w.readShared != nil && w.readShared(ctx, conn, now) != nil {
-		now.Cluster, now.Catalog = before.Cluster, before.Catalog
+		now.Cluster = before.Cluster
+		now.Catalog = before.Catalog
 	}
 }
 
@@ -208,7 +210,8 @@ func (w *Watcher) run(ctx context.Context) {
 func (w *Watcher) check(ctx context.Context) (found bool) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	empty, now := w.cfg.Pool.Stats().OpenConnections == 0, ext.Sighting{At: time.Now()}
+	empty := w.cfg.Pool.Stats().OpenConnections == 0
+	now := ext.Sighting{At: time.Now()}
 	conn, err := w.cfg.Pool.Conn(ctx)
 	if err != nil {
 		return false
@@ -249,11 +252,13 @@ func (w *Watcher) record(ctx context.Context, now ext.Sighting, database string,
 	now.Reported = w.seen.Reported
 	if now.Replaces(w.seen) {
 		from := now.At.Add(-max(sinceReplay, now.At.Sub(w.seen.At)))
-		hazards, now.Reported = append(hazards, ext.FailoverHazard(w.cfg.ResourceID, from, time.Now())), true
+		hazards = append(hazards, ext.FailoverHazard(w.cfg.ResourceID, from, time.Now()))
+		now.Reported = true
 	}
 	changed := now.Server != w.seen.Server || now.Cluster != w.seen.Cluster || now.Catalog != w.seen.Catalog || database != w.database
 	due := w.asked.Swap(false) || changed || now.At.Sub(w.announced) >= announceEvery
-	w.seen, w.database = now, database
+	w.seen = now
+	w.database = database
 	announce := w.announce
 	w.mu.Unlock()
 	if announce != nil && due {

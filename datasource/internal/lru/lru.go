@@ -45,7 +45,8 @@ func (c *Cache[V]) Put(text string, value V) (evicted V, ok bool) {
 	if len(text) > maxText {
 		return value, true
 	}
-	if ok = len(*c) == capacity; ok {
+	ok = len(*c) == capacity
+	if ok {
 		evicted = (*c)[0].Value
 		*c = slices.Delete(*c, 0, 1)
 	}

@@ -80,7 +80,8 @@ func (c *scriptConn) results(ctx context.Context, text string, args []driver.Nam
 	answers = make([][][]any, 0, n)
 	for i := range n {
 		if i > 0 {
-			if err = rows.(driver.RowsNextResultSet).NextResultSet(); errors.Is(err, io.EOF) {
+			err = rows.(driver.RowsNextResultSet).NextResultSet()
+			if errors.Is(err, io.EOF) {
 				return answers, errTruncated
 			} else if err != nil {
 				return answers, err
@@ -192,7 +193,8 @@ func hasOddCount(query string, args []any) bool {
 	for _, arg := range args {
 		var before string
 		before, query, _ = strings.Cut(query, "?")
-		if before = strings.TrimRight(before, " \t\r\n,0123456789"); before != "" {
+		before = strings.TrimRight(before, " \t\r\n,0123456789")
+		if before != "" {
 			// If only commas, digits and spaces precede the placeholder, it continues a list, as in "LIMIT ?, ?".
 			word := before[len(strings.TrimRightFunc(before, unicode.IsLetter)):]
 			inCount = strings.EqualFold(word, "LIMIT") || strings.EqualFold(word, "OFFSET")

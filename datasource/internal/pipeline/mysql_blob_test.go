@@ -18,7 +18,8 @@ func TestABlobOfTextKeepsItsLength(t *testing.T) {
 }
 
 func TestABlobMeansTheSameInEverySession(t *testing.T) {
-	text, mixed := strings.Repeat(`"a?`, minQuoted), []byte{}
+	text := strings.Repeat(`"a?`, minQuoted)
+	mixed := []byte{}
 	for c := range 256 {
 		mixed = append(append(mixed, text...), byte(c), 0xbf, byte(c))
 	}

@@ -76,7 +76,8 @@ func (p Pgx) CommitAfter(ctx context.Context, last dialect.Statement) (err, comm
 	}
 	if err == nil {
 		var tag pgconn.CommandTag
-		if tag, err = results.Exec(); err == nil && tag.String() != "COMMIT" {
+		tag, err = results.Exec()
+		if err == nil && tag.String() != "COMMIT" {
 			err = pgx.ErrTxCommitRollback
 		}
 	}

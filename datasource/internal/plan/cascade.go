@@ -30,7 +30,8 @@ func CascadeRefusals(table *schema.Table, updated []string, lookup func(schema.R
 	var walk func(*schema.Table, []string)
 	walk = func(parent *schema.Table, updated []string) {
 		for _, key := range parent.Cascades(updated) {
-			name, change := schema.FullName(key.Schema, key.Table), Cascaded(key, updated)
+			name := schema.FullName(key.Schema, key.Table)
+			change := Cascaded(key, updated)
 			id := fmt.Sprintf("%q %q %t", name, change.Set, updated == nil)
 			if seen[id] {
 				continue

@@ -48,7 +48,9 @@ func (p Plan) conflicts(t Target) (all []Conflict, err error) {
 			if err != nil {
 				return nil, err
 			}
-			if c.Row, c.Partial = i, key.Where != ""; len(c.Values) > 0 {
+			c.Row = i
+			c.Partial = key.Where != ""
+			if len(c.Values) > 0 {
 				c.Primary = isPrimary(t.Table, key)
 				all = append(all, c)
 			}
@@ -75,7 +77,8 @@ func (p Plan) conflictIn(t Target, key schema.UniqueKey, row []sqlparse.Value) (
 	}
 	for i, u := range key.Columns {
 		if why := unknownPart(t.Table, u); why != "" {
-			if c.Inexact = refuse(why); i == 0 && caps.ScanLocks {
+			c.Inexact = refuse(why)
+			if i == 0 && caps.ScanLocks {
 				return c, c.Inexact // the search would lock the whole table
 			}
 			continue
@@ -114,12 +117,14 @@ func (p Plan) uniqueValue(t Target, u schema.UniqueColumn, v sqlparse.Value) (va
 		return nil, "the database computes the value of column " + u.Name + "; compute it first and pass it as an argument"
 	}
 	c, _ := t.Table.Column(u.Name + u.Folds)
-	if value = p.Given(v); dialect.Plain(value) == nil {
+	value = p.Given(v)
+	if dialect.Plain(value) == nil {
 		value = nil
 	}
 	if v.Kind == sqlparse.ValueDefault || value == nil && !c.Nullable && !c.AutoIncrement &&
 		t.Statement.Conflict == sqlparse.Replace && p.Dialect.Capabilities().ReplaceDefaultsNull {
-		if value = c.Default; value == nil && u.Defaults && !c.AutoIncrement {
+		value = c.Default
+		if value == nil && u.Defaults && !c.AutoIncrement {
 			return nil, "the column " + u.Name + " gets its default; give it a value"
 		}
 	}
@@ -141,10 +146,13 @@ func (s Conflict) Where(d dialect.Values, table *schema.Table, args []any) (stri
 		c, _ := table.Column(u.Name + u.Folds)
 		value, arg := image.AsStored(d.ID(), c, s.Values[i], len(args)+1)
 		args = append(args, arg)
-		name, equals := d.Quote(u.Name+u.Folds), c.Equals()
+		name := d.Quote(u.Name + u.Folds)
+		equals := c.Equals()
 		switch {
 		case u.Folds != "":
-			name, equals, value = "lower("+name+")", " = ", "lower("+value+")"
+			name = "lower(" + name + ")"
+			equals = " = "
+			value = "lower(" + value + ")"
 		case u.Prefix > 0:
 			length := strconv.Itoa(u.Prefix)
 			if begins, text := prefixPattern(c, u.Prefix, s.Values[i]); text {
@@ -152,7 +160,8 @@ func (s Conflict) Where(d dialect.Values, table *schema.Table, args []any) (stri
 				conditions[i] = name + " LIKE ? ESCAPE '|' AND "
 				args = append(args[:len(args)-1], begins, arg)
 			}
-			name, value = "LEFT("+name+", "+length+")", "LEFT("+value+", "+length+")"
+			name = "LEFT(" + name + ", " + length + ")"
+			value = "LEFT(" + value + ", " + length + ")"
 		case u.Collation != "":
 			value += " COLLATE " + u.Collation
 		}

@@ -61,7 +61,8 @@ func usedDefaults(t Target) map[string]string {
 // be empty. It returns the new plan, and the SQL text to run with that plan's Args.
 func (p Plan) WithValues(rows [][]any) (_ Plan, text string, err error) {
 	t := p.Targets[0]
-	if p.Args = slices.Concat(rows...); len(p.Args) > maxPlaceholders {
+	p.Args = slices.Concat(rows...)
+	if len(p.Args) > maxPlaceholders {
 		return p, "", sqlparse.Refuse(
 			fmt.Sprintf("an INSERT … SELECT of more than %d values into table %s that gives no primary key", maxPlaceholders, t.Table.Name),
 			"insert fewer rows with each statement")
@@ -74,7 +75,8 @@ func (p Plan) WithValues(rows [][]any) (_ Plan, text string, err error) {
 	text = "INSERT INTO " + p.Dialect.QuoteTable(t.Statement.Schema, t.Statement.Table) + " (" + strings.Join(names, ", ") + ")" +
 		" VALUES " + row + strings.Repeat(", "+row, len(rows)-1)
 	in := p.Input
-	if in.Statement, err = p.Dialect.Parse(text, 0); err == nil {
+	in.Statement, err = p.Dialect.Parse(text, 0)
+	if err == nil {
 		p, err = New(in)
 	}
 	return p, text, err

@@ -29,8 +29,10 @@ func (t Target) InsertColumns() []string {
 func (p Plan) WithRows(rows [][]sqlparse.Value) (Plan, error) {
 	t := p.Targets[0]
 	st := *t.Statement
-	st.Rows, t.Statement = rows, &st
-	p.Targets, p.evaluated = []Target{t}, true
+	st.Rows = rows
+	t.Statement = &st
+	p.Targets = []Target{t}
+	p.evaluated = true
 	return p.insert()
 }
 
@@ -59,7 +61,8 @@ func (p Plan) WithSelected(result [][]any) (Plan, error) {
 		}
 		c, _ := t.Table.Column(name)
 		for i, row := range result {
-			if rows[i][j] = p.literal(c, row[j]); t.Statement.Selected.Varies(j, len(row)) {
+			rows[i][j] = p.literal(c, row[j])
+			if t.Statement.Selected.Varies(j, len(row)) {
 				rows[i][j] = sqlparse.Value{Kind: sqlparse.ValueExpr}
 			}
 		}
@@ -85,8 +88,10 @@ func (p Plan) literal(c schema.Column, value any) sqlparse.Value {
 // insert chooses the strategy of an INSERT. It is called again after each refinement.
 func (p Plan) insert() (Plan, error) {
 	t := p.Targets[0]
-	st, returning := t.Statement, t.Statement.Head != ""
-	if p.Expressions = nil; st.Text != "" && !returning && !p.evaluated {
+	st := t.Statement
+	returning := t.Statement.Head != ""
+	p.Expressions = nil
+	if st.Text != "" && !returning && !p.evaluated {
 		p.Expressions = keyExpressions(t)
 	}
 	switch {
@@ -134,7 +139,8 @@ func (p Plan) insertSelect() (Plan, error) {
 		p.Strategy = InsertByRange
 		return p, nil
 	}
-	if p.Strategy = SelectRows; volatile != "" {
+	p.Strategy = SelectRows
+	if volatile != "" {
 		return p, sqlparse.Refuse(
 			fmt.Sprintf("an INSERT … SELECT into table %s with %s, which may give other rows than were looked up before", t.Table.Name, volatile),
 			sqlparse.RemedyValues)
@@ -193,7 +199,8 @@ func (p Plan) rowKey(t Target, row []sqlparse.Value) (key []any, err error) {
 	key = make([]any, len(t.Table.PrimaryKey))
 	for i, name := range t.Table.PrimaryKey {
 		c, _ := t.Table.Column(name)
-		if key[i], err = p.keyValue(c, valueOf(t.InsertColumns(), row, name)); err != nil {
+		key[i], err = p.keyValue(c, valueOf(t.InsertColumns(), row, name))
+		if err != nil {
 			return nil, err
 		}
 	}

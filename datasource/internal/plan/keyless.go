@@ -72,8 +72,11 @@ func mayAssignOnInsert(t *schema.Table) bool {
 // statement if a value is unknown.
 func (p Plan) predicted() (Plan, error) {
 	t := p.Targets[0]
-	columns, given := t.StoredColumns(), t.InsertColumns()
-	p.Strategy, p.Keys, p.Generated = KeylessPredicted, nil, -1
+	columns := t.StoredColumns()
+	given := t.InsertColumns()
+	p.Strategy = KeylessPredicted
+	p.Keys = nil
+	p.Generated = -1
 	for i, row := range t.Statement.Rows {
 		values := make([]any, len(columns))
 		for j, c := range columns {

@@ -14,7 +14,8 @@ import (
 // A server may convert a literal and a parameter differently. So each argument must be assigned to, or compared with, a
 // column of its own type: an integer for an integer column, or plain ASCII for a text column.
 func (p Plan) TakesLiterals(text string) bool {
-	t, st := p.Targets[0], p.Statement
+	t := p.Targets[0]
+	st := p.Statement
 	same := make([]bool, len(p.Args))
 	if comparesIntegers(t) {
 		for _, i := range st.Where.Params {
@@ -59,7 +60,8 @@ func (p Plan) TakesLiterals(text string) bool {
 // comparesIntegers reports whether the WHERE of an UPDATE has at least one bound on an integer column, such as stock >=
 // ?, and otherwise only equalities.
 func comparesIntegers(t Target) bool {
-	st, bounds := t.Statement, 0
+	st := t.Statement
+	bounds := 0
 	for _, c := range st.Conditions {
 		if names := slices.Concat(c.Lower, c.Upper); len(c.Other) == 0 && len(names) == 1 && t.hasType(names[0], integerTypes) {
 			bounds++

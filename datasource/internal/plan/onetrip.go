@@ -38,7 +38,8 @@ func (p Plan) OneTrip() (OneTrip, bool) {
 	if !p.Dialect.Capabilities().OneTrip || p.Strategy != Images && p.Strategy != InsertByKeys || p.evaluated || p.selected {
 		return OneTrip{}, false
 	}
-	t, st := p.Targets[0], p.Statement
+	t := p.Targets[0]
+	st := p.Statement
 	if t.View != nil || st.Joined != nil || st.Selected != nil || st.Returns || st.Ignores || st.Conflict != 0 ||
 		len(t.Cascades()) > 0 || len(t.Table.Unproven) > 0 || p.FiresTriggers() || slices.ContainsFunc(st.Calls, mayBeStored) ||
 		st.ChangesSession || st.UsesInsertID {
@@ -114,7 +115,8 @@ func (p Plan) namingKey(t Target) []sqlparse.Equality {
 // namingIndex returns the equalities of WHERE for the columns of one unique index. ok is true if they meet the
 // requirements of namingKey.
 func (p Plan) namingIndex(t Target, columns []string) (key []sqlparse.Equality, ok bool) {
-	st, rows := t.Statement, 1
+	st := t.Statement
+	rows := 1
 	for _, name := range columns {
 		c, _ := t.Table.Column(name)
 		if e := equalityOf(st, name); len(e.Values) > 0 && p.keeps(st, name) && !c.Generated && !c.OnUpdate {
@@ -154,11 +156,13 @@ func (p Plan) keeps(st *sqlparse.Statement, column string) bool {
 }
 
 func (p Plan) insertInOneTrip(t Target) (trip OneTrip, ok bool) {
-	d, n := p.Dialect, len(p.Keys)
+	d := p.Dialect
+	n := len(p.Keys)
 	if n == 0 || n > maxKnownRows || n > 1 && !d.Capabilities().UnionLookups || p.Generated >= 0 && len(t.Table.PrimaryKey) > 1 {
 		return trip, false
 	}
-	if trip, ok = p.insertID(t); !ok || p.Generated >= 0 && !trip.GeneratesID {
+	trip, ok = p.insertID(t)
+	if !ok || p.Generated >= 0 && !trip.GeneratesID {
 		return trip, false
 	}
 	if trip.GeneratesID && slices.ContainsFunc(t.Table.Triggers, func(r schema.Trigger) bool { return r.Name == schema.Unseen }) {

@@ -89,7 +89,8 @@ func (p Plan) OtherLocks() (locks []string) {
 		if t.keyless() {
 			continue
 		}
-		name, st := t.Table.FullName(), t.Statement
+		name := t.Table.FullName()
+		st := t.Statement
 		if len(p.KnownRows().Rows) == 0 {
 			locks = append(locks, fmt.Sprintf("each affected row of %s, by (%s)", name, strings.Join(t.Table.PrimaryKey, ", ")))
 		}

@@ -135,7 +135,8 @@ func New(in Input) (p Plan, err error) {
 	if temporary, err := in.temporary(); err != nil || temporary || !Protected(st) {
 		return p, err
 	}
-	if p.Targets, err = in.targets(); err != nil {
+	p.Targets, err = in.targets()
+	if err != nil {
 		return p, err
 	}
 	// Rows without a primary key cannot have global locks, so there are no locks to wait for on such tables.
@@ -147,7 +148,9 @@ func New(in Input) (p Plan, err error) {
 		return p, nil
 	}
 	if !Writes(st) {
-		if p.Targets, p.Strategy = keyed, LockReturning; st.Head == "" {
+		p.Targets = keyed
+		p.Strategy = LockReturning
+		if st.Head == "" {
 			p.Strategy = LockThenSelect
 		}
 		return p, nil
@@ -156,7 +159,8 @@ func New(in Input) (p Plan, err error) {
 	// including assigning that key, because it is never undone.
 	if in.LocksOnly && !slices.ContainsFunc(keyed, func(t Target) bool { return t.Table.KeyIndex == "" }) {
 		if st.Wrapped == nil || st.Head != "" {
-			p.Targets, p.Strategy = keyed, CheckThenRun
+			p.Targets = keyed
+			p.Strategy = CheckThenRun
 		}
 		return p, nil
 	}
@@ -203,7 +207,8 @@ func (p Plan) change() Strategy {
 // writableCTE plans the WritableCTE strategy, with one target for each query that writes. All actions of a MERGE share
 // one target.
 func (p Plan) writableCTE() (Plan, error) {
-	p.Strategy, p.Targets = WritableCTE, nil
+	p.Strategy = WritableCTE
+	p.Targets = nil
 	for _, q := range p.Statement.Wrapped.Queries {
 		for i, st := range q.Changes {
 			t, err := p.target(st)

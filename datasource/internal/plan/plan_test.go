@@ -35,7 +35,8 @@ func TestTranscripts(t *testing.T) {
 			d.MaybeScanArgs(t, "args", &numbers)
 			var out strings.Builder
 			for _, name := range on {
-				in, query := plan.Input{Dialect: dialects[name], LocksOnly: d.HasArg("locks-only")}, d.Input
+				in := plan.Input{Dialect: dialects[name], LocksOnly: d.HasArg("locks-only")}
+				query := d.Input
 				for i, n := range numbers {
 					in.Args, query = append(in.Args, int64(n)), strings.Replace(query, "?", in.Dialect.ID().Placeholder(i+1), 1)
 				}
@@ -59,7 +60,8 @@ func (d postgres18) Capabilities() dialect.Capabilities {
 }
 
 func describe(in plan.Input, query string) (_ string, err error) {
-	if in.Statement, err = in.Dialect.Parse(query, 0); err != nil {
+	in.Statement, err = in.Dialect.Parse(query, 0)
+	if err != nil {
 		return "", err
 	}
 	all := relations(in.Dialect.ID())
@@ -98,7 +100,8 @@ func relations(d schema.Dialect) map[string]plan.Relation {
 			if d == schema.PostgreSQL {
 				c.DatabaseType, c.Cast = "int8", "bigint"
 			}
-			if t.Columns = append(t.Columns, c); i < keyColumns {
+			t.Columns = append(t.Columns, c)
+			if i < keyColumns {
 				t.Unique[0].Columns = append(t.Unique[0].Columns, schema.UniqueColumn{Name: name})
 			}
 		}

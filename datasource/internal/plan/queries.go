@@ -77,7 +77,8 @@ func (p Plan) Locking(t Target, columns []schema.Column) dialect.Statement {
 	if !Writes(p.Statement) && p.Dialect.Capabilities().RowLocks {
 		return p.Matching(t, columns).Text(" " + p.Statement.ForUpdateSuffix).Statement
 	}
-	lock, of := dialect.LockValues, ""
+	lock := dialect.LockValues
+	of := ""
 	if len(t.Cascades()) > 0 {
 		lock = dialect.LockRow
 	}

@@ -22,7 +22,8 @@ var (
 
 // check refuses a change of a table that no strategy could protect.
 func (in Input) check(t Target) error {
-	table, st := t.Table, t.Statement
+	table := t.Table
+	st := t.Statement
 	if !in.fits(t) {
 		return fmt.Errorf("%w: table %s has %s", ErrColumns, table.Name, strings.Join(table.InsertColumns(), ", "))
 	}

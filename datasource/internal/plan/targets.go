@@ -124,7 +124,8 @@ func (in Input) temporary() (bool, error) {
 func (in Input) targets() (targets []Target, err error) {
 	all := appendParts(make([]*sqlparse.Statement, 0, 1), in.Statement)
 	if isJoin(in.Statement) && in.Statement.Kind == sqlparse.Update {
-		if all, err = in.assignedTables(); err != nil {
+		all, err = in.assignedTables()
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -178,7 +179,8 @@ func (in Input) target(st *sqlparse.Statement) (Target, error) {
 // throughView returns the target for the underlying table of a view, with the statement's column names translated. The
 // view must expose the primary key, because AT finds the view's rows in the table by that key.
 func (in Input) throughView(st *sqlparse.Statement, r Relation) (Target, error) {
-	beneath, shown := map[string]string{}, map[string]string{}
+	beneath := map[string]string{}
+	shown := map[string]string{}
 	var all []string
 	for _, c := range r.View.Columns {
 		beneath[strings.ToLower(c.Name)], shown[strings.ToLower(c.Of)], all = c.Of, c.Name, append(all, c.Of)
@@ -204,7 +206,8 @@ func (in Input) throughView(st *sqlparse.Statement, r Relation) (Target, error) 
 			on.KeyLists[i].Columns = append(on.KeyLists[i].Columns, beneath[strings.ToLower(name)])
 		}
 	}
-	if on.Columns, on.Set = rename(st.Columns, beneath), rename(st.Set, beneath); st.Kind == sqlparse.Insert && st.Columns == nil {
+	on.Columns, on.Set = rename(st.Columns, beneath), rename(st.Set, beneath)
+	if st.Kind == sqlparse.Insert && st.Columns == nil {
 		on.Columns = all
 	}
 	t, err := in.target(&on)

@@ -45,7 +45,8 @@ func checkUpsertTriggers(t Target) error {
 // apply to the view's owner.
 func (p Plan) OneWay() bool {
 	return Writes(p.Statement) && slices.ContainsFunc(p.Targets, func(t Target) bool {
-		table, updates := t.Table, t.Statement.Kind == sqlparse.Update
+		table := t.Table
+		updates := t.Statement.Kind == sqlparse.Update
 		return table.Policies && (p.Strategy == WritableCTE || len(t.Cascades()) > 0 || t.View != nil) ||
 			slices.ContainsFunc(t.Cascades(), func(k schema.Reference) bool { return k.Policies }) && t.Updated() == nil ||
 			table.OneWayRows && !updates || table.OneWayUpdates && (updates || t.Statement.Conflict == sqlparse.Change)

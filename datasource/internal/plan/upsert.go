@@ -14,7 +14,8 @@ import (
 func (p Plan) upsert() (_ Plan, err error) {
 	t, caps := p.Targets[0], p.Dialect.Capabilities()
 	st := t.Statement
-	if p.Conflicts, err = p.conflicts(t); err != nil {
+	p.Conflicts, err = p.conflicts(t)
+	if err != nil {
 		if st.Wrapped != nil {
 			return p.writableCTE()
 		}
@@ -31,7 +32,8 @@ func (p Plan) upsert() (_ Plan, err error) {
 	}
 	switch searched := len(p.searchedRows()); {
 	case st.Head != "":
-		if p.Strategy = UpsertReturning; st.Wrapped != nil {
+		p.Strategy = UpsertReturning
+		if st.Wrapped != nil {
 			if cte, err := p.writableCTE(); err == nil {
 				p.Fallback = &cte
 			}
@@ -63,7 +65,8 @@ func (p Plan) searchedRows() map[int]bool {
 // statement if it conflicts with a row that AT has not locked. The upsert must list its rows in VALUES, have only exact
 // searches, and not ignore errors in its assignments.
 func (p Plan) Guardable() bool {
-	st, seen := p.Statement, map[string]int{}
+	st := p.Statement
+	seen := map[string]int{}
 	for _, c := range p.Conflicts {
 		// Normalize the values, because the usual collations ignore letter case and trailing spaces.
 		search := strings.ToLower(strings.ReplaceAll(fmt.Sprintf("%v %#v", c.Columns, c.Values), " ", ""))
@@ -81,7 +84,8 @@ func (p Plan) Guardable() bool {
 // ReplaceableID returns the AUTO_INCREMENT primary key column of an upsert that lets the server generate all its keys.
 // ok is true if giving a row the key of the existing row that it updates would not change the statement's effect.
 func (p Plan) ReplaceableID() (column string, ok bool) {
-	table, st := p.Targets[0].Table, p.Statement
+	table := p.Targets[0].Table
+	st := p.Statement
 	if p.Strategy != Upsert || st.Conflict != sqlparse.Change || len(table.PrimaryKey) != 1 || len(table.Triggers) > 0 ||
 		slices.ContainsFunc(p.Conflicts, func(c Conflict) bool { return c.Primary }) {
 		return "", false

@@ -26,14 +26,16 @@ func TestOnlyHoldersInLimitedPoolsAreObserved(t *testing.T) {
 		"Wrap":               {holds: true, observed: true},
 		"Wrap with MaxConns": {holds: true, maxConns: 1},
 	} {
-		w, x := New(t.Context()), rand.Text()
+		w := New(t.Context())
+		x := rand.Text()
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			ctx = xid.NewContext(ctx, x)
 			db := sql.OpenDB(stub{})
 			defer db.Close()
 			db.SetMaxOpenConns(c.maxOpenConns)
-			if w.MaxConns = c.maxConns; c.opened {
+			w.MaxConns = c.maxConns
+			if c.opened {
 				w.DB.Store(db)
 			}
 			if c.holds {

@@ -125,7 +125,8 @@ func (w *Watch) Admit(xid string, writes bool) error {
 	case now.Sub(w.failedAt) > grace:
 		w.victims = 0
 	case w.holders.has(xid):
-		w.victims, w.confirmed = 0, now
+		w.victims = 0
+		w.confirmed = now
 		if now.Before(w.suspectUntil) {
 			w.suspectUntil = now.Add(memory)
 		}

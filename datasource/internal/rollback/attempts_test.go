@@ -14,7 +14,9 @@ import (
 // the repeated request gets its result.
 func TestARollbackOutlivesItsRequest(t *testing.T) {
 	a := newAttempts()
-	started, finish, runs := make(chan struct{}), make(chan struct{}), 0
+	started := make(chan struct{})
+	finish := make(chan struct{})
+	runs := 0
 	work := func(ctx context.Context) error {
 		runs++
 		close(started)

@@ -115,8 +115,10 @@ func (b *batch) settle(ctx context.Context) error {
 
 // flush sends all queued steps, and then calls the verdicts with their results. A verdict may send further queries.
 func (b *batch) flush(ctx context.Context) error {
-	steps, verdicts := b.steps, b.verdicts
-	b.steps, b.verdicts = nil, nil
+	steps := b.steps
+	verdicts := b.verdicts
+	b.steps = nil
+	b.verdicts = nil
 	var answers [][][]any
 	for b.failure == nil && len(answers) < len(steps) {
 		rest := steps[len(answers):]

@@ -26,7 +26,8 @@ func (tx *transaction) retryBlocked(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			if progress = progress || len(still.rows) < len(b.rows); len(still.rows) > 0 {
+			progress = progress || len(still.rows) < len(b.rows)
+			if len(still.rows) > 0 {
 				left = append(left, still)
 			}
 		}

@@ -32,11 +32,13 @@ func (tx *transaction) rebaseDebit(ctx context.Context, s *step, current image.I
 	}
 	restore := false
 	if len(timestamps) > 0 {
-		if restore, err = tx.wroteEarlier(ctx, s); err != nil {
+		restore, err = tx.wroteEarlier(ctx, s)
+		if err != nil {
 			return err
 		}
 	}
-	if s.Entry, err = counter.Rebase(s.table, s.Entry, current, restore); err != nil {
+	s.Entry, err = counter.Rebase(s.table, s.Entry, current, restore)
+	if err != nil {
 		difference, _ := tx.compare(s, s.After, current)
 		return &DirtyError{Difference: *cmp.Or(difference, &image.Difference{Table: s.table.Name}), Rows: err.Error()}
 	}
@@ -63,7 +65,8 @@ func (tx *transaction) wroteEarlier(ctx context.Context, debit *step) (bool, err
 	}
 	// Later branches have been undone already, so the remaining records belong to earlier branches.
 	records, complete, err := tx.log.Remaining(ctx, tx.Session, tx.xid)
-	if err = cmp.Or(err, tx.enter(ctx, debit.Entry)); err != nil {
+	err = cmp.Or(err, tx.enter(ctx, debit.Entry))
+	if err != nil {
 		return false, fmt.Errorf("look for earlier changes of table %s: %w", debit.table.Name, err)
 	}
 	for _, r := range records {
@@ -78,7 +81,8 @@ func (tx *transaction) wroteEarlier(ctx context.Context, debit *step) (bool, err
 // set if a Java service wrote e. Java's key values may have different types from ours, so its rows are assumed to
 // overlap if the table matches.
 func (s *step) follows(e undo.Entry, java bool) bool {
-	t, name := s.table, e.After.Table
+	t := s.table
+	name := e.After.Table
 	name = strings.Trim(name[strings.LastIndexByte(name, '.')+1:], "`\"")
 	if e.Extension == undo.Debit || !strings.EqualFold(name, t.Name) && !t.Partitioned && t.Root == "" {
 		return false

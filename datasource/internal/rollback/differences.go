@@ -48,9 +48,11 @@ func (tx *transaction) withDifferences(ctx context.Context, steps []*step, dirty
 		}
 		if row.Size() > reportBudget {
 			row, _ = tx.describe(v, cutBytes)
-			row.Columns, row.Manual = row.Columns[:min(len(row.Columns), cutColumns)], true
+			row.Columns = row.Columns[:min(len(row.Columns), cutColumns)]
+			row.Manual = true
 		}
-		if left -= row.Size(); left < 0 {
+		left -= row.Size()
+		if left < 0 {
 			report.More = true
 			break
 		}
@@ -82,13 +84,16 @@ func (tx *transaction) versions(ctx context.Context, steps []*step) (all []*rowV
 		}
 		_, err = tx.alreadyUndone(ctx, s, current)
 		dirty := errors.Is(err, ErrDirty)
-		before, after, found := s.byKey(s.Before), s.byKey(s.After), s.byKey(current)
+		before := s.byKey(s.Before)
+		after := s.byKey(s.After)
+		found := s.byKey(current)
 		for _, row := range rowsOf(s.Entry).Rows {
 			id, key := s.identify(row)
 			v := seen[id]
 			if v == nil {
 				v = &rowVersions{step: s, key: key, before: after[id], after: after[id], found: found[id]}
-				if seen[id] = v; dirty {
+				seen[id] = v
+				if dirty {
 					all = append(all, v)
 				}
 			}
@@ -193,7 +198,8 @@ func (tx *transaction) value(c schema.Column, row image.Row, limit int) (v rowdi
 		v.Cut = !tx.inUTC // otherwise the value's time zone is unknown
 	}
 	if len(v.Text) > limit || !utf8.ValidString(v.Text) {
-		v.Text, v.Cut = strings.ToValidUTF8(v.Text[:min(len(v.Text), cutBytes)], "\ufffd"), true
+		v.Text = strings.ToValidUTF8(v.Text[:min(len(v.Text), cutBytes)], "\ufffd")
+		v.Cut = true
 	}
 	return v
 }

@@ -104,8 +104,11 @@ func scans(rows []*copies, limit int) (batches [][]*copies) {
 	size := 0
 	for _, c := range rows {
 		last := len(batches) - 1
-		if size += len(c.id); last < 0 || len(batches[last]) >= limit || size > scanBytes {
-			batches, last, size = append(batches, nil), last+1, len(c.id)
+		size += len(c.id)
+		if last < 0 || len(batches[last]) >= limit || size > scanBytes {
+			batches = append(batches, nil)
+			last = last + 1
+			size = len(c.id)
 		}
 		batches[last] = append(batches[last], c)
 	}
@@ -133,7 +136,8 @@ func (tx *transaction) deleteUnshared(ctx context.Context, table *schema.Table, 
 	var expected int64
 	for i, c := range batch {
 		if n, err := dialect.Int(found[0][i]); err == nil && n == c.n {
-			unshared, expected = append(unshared, c), expected+n
+			unshared = append(unshared, c)
+			expected = expected + n
 		} else {
 			rest = append(rest, c)
 		}
@@ -169,13 +173,15 @@ func (tx *transaction) whereAny(table *schema.Table, batch []*copies, args []any
 // batch, or "1 = 1" if there is none. An IN list rules out most rows of the table quickly, whereas the database
 // evaluates conditions joined by OR one by one.
 func (tx *transaction) prefilter(table *schema.Table, batch []*copies, args []any) (string, []any) {
-	d, filter := tx.Dialect.ID(), "1 = 1"
+	d := tx.Dialect.ID()
+	filter := "1 = 1"
 	var column schema.Column
 	var values []any
 	for i, f := range batch[0].row {
 		c, _ := table.Column(f.Name)
 		if distinct := simpleValues(c, batch, i); len(distinct) > len(values) {
-			column, values = c, distinct
+			column = c
+			values = distinct
 		}
 	}
 	if len(values) > 0 {
@@ -192,7 +198,8 @@ func (tx *transaction) prefilter(table *schema.Table, batch []*copies, args []an
 // simpleValues returns the distinct values of the i-th field of the rows. It returns nil if an IN list is not certain
 // to match all these values, or would be too long.
 func simpleValues(column schema.Column, batch []*copies, i int) (distinct []any) {
-	seen, size := map[any]bool{}, 0
+	seen := map[any]bool{}
+	size := 0
 	for _, c := range batch {
 		v := c.row[i].Value
 		switch v.(type) {
@@ -254,7 +261,8 @@ func (tx *transaction) deleteCopies(ctx context.Context, table *schema.Table, c 
 func (c *copies) dirty(table *schema.Table, found string) error {
 	values := make([]string, len(c.row))
 	for i, f := range c.row {
-		if values[i] = f.Name + "=NULL"; f.Value != nil {
+		values[i] = f.Name + "=NULL"
+		if f.Value != nil {
 			values[i] = fmt.Sprintf("%s=%.64q", f.Name, image.KeyText(f.Value))
 		}
 	}

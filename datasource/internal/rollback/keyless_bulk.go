@@ -76,7 +76,8 @@ func (tx *transaction) deleteInBulk(ctx context.Context, table *schema.Table, al
 // Several rows may share a tag, so a tag is selected only if all its rows are to be deleted. takeTags returns the
 // selected tags and the number of their rows, and subtracts these rows from the counts in batch.
 func takeTags(batch []*copies, found [][]any, rows image.Image) (tags []string, n int64) {
-	wanted, tagged := map[string]*copies{}, map[string][]*copies{}
+	wanted := map[string]*copies{}
+	tagged := map[string][]*copies{}
 	for _, c := range batch {
 		wanted[c.id] = c
 	}

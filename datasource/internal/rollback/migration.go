@@ -130,7 +130,8 @@ func (tx *transaction) newStep(ctx context.Context, e, utc undo.Entry) (*step, e
 	// recorded key, and it is the only key that every image contains.
 	key := keyOf(s.Entry)
 	isOther := func(column string) bool { return !table.IsKey(column) }
-	if s.rekeyed = len(key) > 0 && (len(key) != len(table.PrimaryKey) || slices.ContainsFunc(key, isOther)); s.rekeyed {
+	s.rekeyed = len(key) > 0 && (len(key) != len(table.PrimaryKey) || slices.ContainsFunc(key, isOther))
+	if s.rekeyed {
 		s.table = new(*table)
 		s.table.PrimaryKey = key
 	}
@@ -138,7 +139,8 @@ func (tx *transaction) newStep(ctx context.Context, e, utc undo.Entry) (*step, e
 		return nil, err
 	}
 	if s.Kind == sqlparse.Update { // Java records whole rows
-		if s.Before, err = image.Narrow(s.table, s.Before, s.After); err != nil {
+		s.Before, err = image.Narrow(s.table, s.Before, s.After)
+		if err != nil {
 			return nil, err
 		}
 	}

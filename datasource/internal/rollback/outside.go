@@ -62,7 +62,8 @@ func (tx *transaction) checkUndone(s *step, current image.Image) error {
 	if err != nil || difference == nil || slices.ContainsFunc(tx.steps[slices.Index(tx.steps, s)+1:], s.mayBeRevertedBy) {
 		return err
 	}
-	if tx.outside.undone = cmp.Or(tx.outside.undone, difference); tx.outside.stopIfUndone {
+	tx.outside.undone = cmp.Or(tx.outside.undone, difference)
+	if tx.outside.stopIfUndone {
 		return fmt.Errorf("%w\n%w", s.dirtyError(difference, current), errUndone)
 	}
 	return nil
@@ -107,7 +108,8 @@ func (s *step) comparesInPart() bool {
 // Rows with outside changes also keep their current last-update timestamp. Otherwise a job that copies rows by that
 // timestamp would miss the outside change.
 func (tx *transaction) adoptOtherColumns(s *step, current image.Image) {
-	before, found := s.byKey(s.Before), s.byKey(current)
+	before := s.byKey(s.Before)
+	found := s.byKey(current)
 	for _, after := range s.After.Rows {
 		id, _ := s.identify(after)
 		adopted := slices.Clone(after)

@@ -27,7 +27,8 @@ func (tx *transaction) checkCount(ctx context.Context, s *step, rows, blocked []
 		return failure
 	}
 	if s.table.Policies {
-		if failure = hidden(s.table); s.Kind == sqlparse.Insert {
+		failure = hidden(s.table)
+		if s.Kind == sqlparse.Insert {
 			// Undeleted rows may have become invisible, so reading them would prove nothing.
 			return failure
 		}
@@ -80,13 +81,15 @@ func (tx *transaction) checkMissing(ctx context.Context, s *step, current image.
 func (tx *transaction) isGone(ctx context.Context, s *step, row image.Row) (gone bool, err error) {
 	rows := image.Image{Rows: []image.Row{row}}
 	insert, err := undo.Inverse(tx.Dialect.ID(), s.table, sqlparse.Delete, rows.Rows)
-	if err = cmp.Or(err, tx.exec(ctx, "SAVEPOINT qiao_gone")); err != nil {
+	err = cmp.Or(err, tx.exec(ctx, "SAVEPOINT qiao_gone"))
+	if err != nil {
 		return false, err
 	}
 	n, refused := tx.Session.Exec(ctx, insert.SQL+tx.how.SkipTakenKey(s.table), insert.Args...)
 	// The database checks other unique indexes and foreign keys after the primary key, so violating them also shows
 	// that the key is free.
-	if gone = tx.Dialect.Classify(refused).Is(dialect.Duplicate | dialect.ForeignKey); n == 1 {
+	gone = tx.Dialect.Classify(refused).Is(dialect.Duplicate | dialect.ForeignKey)
+	if n == 1 {
 		rows, err = tx.Current(ctx, s.table, rows) // a trigger may have changed the new row's key
 		gone = len(rows.Rows) == 1
 	}

@@ -119,7 +119,8 @@ func rowsOfSteps(steps []*step, table *schema.Table, match func(*step) bool) (al
 // A child row normally belongs to the branch if any step has changed it. If s is an INSERT, whose rows are about to be
 // deleted, a child row belongs to the branch only if s or an earlier step inserted it.
 func (tx *transaction) foreignRows(ctx context.Context, s *step, rows image.Image, keys []schema.Reference) (n int, table string, err error) {
-	if keys, err = tx.Referenced(ctx, s.table, rows, keys); err != nil {
+	keys, err = tx.Referenced(ctx, s.table, rows, keys)
+	if err != nil {
 		return 0, "", err
 	}
 	for _, key := range keys {
@@ -139,7 +140,8 @@ func (tx *transaction) foreignRows(ctx context.Context, s *step, rows image.Imag
 			if own.table.FullName() != child.FullName() || s.Kind == sqlparse.Insert && (i > last || own.Kind != sqlparse.Insert) {
 				continue
 			}
-			if _, foreign, err = image.Split(child, foreign, rowsOf(own.Entry)); err != nil {
+			_, foreign, err = image.Split(child, foreign, rowsOf(own.Entry))
+			if err != nil {
 				return 0, "", err
 			}
 		}
@@ -166,7 +168,8 @@ func (tx *transaction) guardHidden(ctx context.Context, s *step, n int, write fu
 	keys := slices.DeleteFunc(s.table.Cascades(nil), func(key schema.Reference) bool { return !isHidden(key) })
 	expected := make([]int64, len(keys))
 	for i, key := range keys {
-		if expected[i], err = tx.how.ChangedRows(ctx, tx.Session, key.Schema, key.Table); err != nil {
+		expected[i], err = tx.how.ChangedRows(ctx, tx.Session, key.Schema, key.Table)
+		if err != nil {
 			return err
 		}
 		if name := schema.FullName(key.Schema, key.Table); name == s.table.FullName() || name == s.table.Root {

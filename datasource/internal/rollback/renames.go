@@ -44,7 +44,8 @@ func (tx *transaction) mapColumns(ctx context.Context, s *step) (map[string]stri
 		// problem.
 		s.doubt = fmt.Errorf("table %s has lost the column %s since the undo record was written; "+
 			"if it was renamed, give it back its name until the transaction is rolled back", s.table.Name, f.Name)
-		if names[f.Name] = s.successor(f.Name); names[f.Name] == "" {
+		names[f.Name] = s.successor(f.Name)
+		if names[f.Name] == "" {
 			return nil, s.doubt
 		}
 	}
@@ -92,7 +93,8 @@ func (s *step) successor(lost string) string {
 	position := func(name string) int {
 		return slices.IndexFunc(s.Shape.Columns, func(c [2]string) bool { return strings.EqualFold(c[0], name) })
 	}
-	i, now := position(lost), s.currentShape().Columns
+	i := position(lost)
+	now := s.currentShape().Columns
 	if i < 0 || i >= len(now) || position(now[i][0]) >= 0 || now[i][1] != s.Shape.Columns[i][1] {
 		return ""
 	}
@@ -134,7 +136,8 @@ func mapFields(img image.Image, change func(image.Field) image.Field) image.Imag
 	rows := make([]image.Row, len(img.Rows))
 	for i, row := range img.Rows {
 		for _, f := range row {
-			if f = change(f); f.Name != "" {
+			f = change(f)
+			if f.Name != "" {
 				rows[i] = append(rows[i], f)
 			}
 		}

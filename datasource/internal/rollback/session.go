@@ -46,7 +46,8 @@ func (tx *transaction) enter(ctx context.Context, e undo.Entry) (err error) {
 	}
 	maps.Copy(wanted, e.Settings)
 	tx.path, err = d.Switch(ctx, tx.Session, tx.path, tx.settings, wanted)
-	tx.settings, tx.switched = wanted, tx.switched || tx.path != ""
+	tx.settings = wanted
+	tx.switched = tx.switched || tx.path != ""
 	return err
 }
 

@@ -161,7 +161,8 @@ func (tx *transaction) undoSteps(ctx context.Context) error {
 		err := tx.undoStep(ctx, s)
 		if waiting && (errors.Is(err, ErrDirty) || errors.Is(err, ErrHidden)) {
 			// A row that seems to be missing may be a blocked row that has not been restored yet.
-			if err = tx.breakCycle(ctx); err == nil {
+			err = tx.breakCycle(ctx)
+			if err == nil {
 				err = tx.undoStep(ctx, s)
 			}
 		} else if waiting && err == nil {

@@ -59,7 +59,8 @@ func (tx *transaction) compareUnstamped(ctx context.Context, s *step, expected, 
 		}
 		table := *s.table
 		table.Columns = slices.Clone(table.Columns)
-		table.Columns[i].Stamped, s.table = true, &table
+		table.Columns[i].Stamped = true
+		s.table = &table
 	}
 }
 
@@ -118,13 +119,15 @@ func (tx *transaction) triggerReplaces(ctx context.Context, table *schema.Table,
 	}
 	wanted.Rows = wanted.Rows[:1]
 	update, err := undo.Inverse(tx.Dialect.ID(), table, sqlparse.Update, wanted.Rows)
-	if err = cmp.Or(err, tx.exec(ctx, "SAVEPOINT qiao_stamp")); err != nil {
+	err = cmp.Or(err, tx.exec(ctx, "SAVEPOINT qiao_stamp"))
+	if err != nil {
 		return false, err
 	}
 	tx.probed++
 	var difference *image.Difference
 	if _, refused := tx.Session.Exec(ctx, update.SQL, update.Args...); refused == nil {
-		if found, err = tx.Current(ctx, table, wanted); err == nil {
+		found, err = tx.Current(ctx, table, wanted)
+		if err == nil {
 			difference, err = image.Diff(table, wanted, found)
 		}
 	}

@@ -43,7 +43,8 @@ func (tx *transaction) write(ctx context.Context, s *step, rows []image.Row) (bl
 		return blocked, err
 	}
 	tx.written.add(s)
-	all, count := rows, 0
+	all := rows
+	count := 0
 	for rows = slices.Clone(rows); len(rows) > 0; rows = blocked.rows {
 		slices.Reverse(rows)
 		blocked = blockedRows{step: s}
@@ -73,7 +74,9 @@ func (tx *transaction) batches(s *step, rows []image.Row) (batches [][]image.Row
 	for i, row := range rows {
 		n := sizeOf(row)
 		if i > first && (i-first == limit || size+n > maxBytes) {
-			batches, first, size = append(batches, rows[first:i]), i, 0
+			batches = append(batches, rows[first:i])
+			first = i
+			size = 0
 		}
 		size += n
 	}
@@ -106,11 +109,13 @@ func (tx *transaction) bisect(ctx context.Context, rows []image.Row, blocked *bl
 	if err == nil {
 		return nil
 	}
-	switch err = fmt.Errorf("undo a change of table %s: %w", s.table.Name, err); {
+	err = fmt.Errorf("undo a change of table %s: %w", s.table.Name, err)
+	switch {
 	case tx.optimistic || !tx.Dialect.Classify(err).Is(dialect.Constraint):
 		return err
 	case len(rows) == 1:
-		blocked.rows, blocked.violation = append(blocked.rows, rows[0]), err
+		blocked.rows = append(blocked.rows, rows[0])
+		blocked.violation = err
 		return nil
 	}
 	if err := tx.bisect(ctx, rows[:len(rows)/2], blocked, count); err != nil {

@@ -41,13 +41,16 @@ func (w *written) add(s *step) {
 	cascades := slices.ContainsFunc(t.References, func(k schema.Reference) bool {
 		return k.OnUpdate != schema.NoAction || k.OnDelete != schema.NoAction && s.Kind == sqlparse.Insert
 	})
-	if w.anything = w.anything || cascades || len(t.Hazards)+len(t.Triggers) > 0 || t.Partitioned || t.Root != ""; w.anything {
+	w.anything = w.anything || cascades || len(t.Hazards)+len(t.Triggers) > 0 || t.Partitioned || t.Root != ""
+	if w.anything {
 		return
 	}
 	if w.rows == nil {
-		w.rows, w.tables = map[rowID]bool{}, map[string]bool{}
+		w.rows = map[rowID]bool{}
+		w.tables = map[string]bool{}
 	}
-	if w.tables[t.FullName()] = true; len(rows) > maxRows {
+	w.tables[t.FullName()] = true
+	if len(rows) > maxRows {
 		// Mark the whole table, because tracking so many rows is not worth the memory.
 		rows = []image.Row{nil}
 	}

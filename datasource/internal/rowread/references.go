@@ -45,8 +45,11 @@ func (r Reader) Referenced(ctx context.Context, table *schema.Table, rows image.
 		for chunk := range slices.Chunk(values, d.Capabilities().MaxKeys) {
 			where, more := d.WhereRefers(table, key, chunk, len(args)+1)
 			parts = append(parts, fmt.Sprintf("SELECT %d AS n FROM %s WHERE %s LIMIT 1", i, d.QuoteTable(key.Schema, key.Table), where))
-			if args = append(args, more...); len(args) >= argsPerQuery {
-				queries, parts, args = append(queries, dialect.Statement{SQL: d.AnyOf(parts), Args: args}), nil, nil
+			args = append(args, more...)
+			if len(args) >= argsPerQuery {
+				queries = append(queries, dialect.Statement{SQL: d.AnyOf(parts), Args: args})
+				parts = nil
+				args = nil
 			}
 		}
 	}

@@ -139,7 +139,8 @@ func (r Reader) Current(ctx context.Context, table *schema.Table, rows image.Ima
 
 // inChunks builds one locking query for each chunk of values. where returns the condition for a chunk.
 func (r Reader) inChunks(table *schema.Table, columns []schema.Column, values [][]any, where func(chunk [][]any) (string, []any)) Lookup {
-	d, lock := r.Dialect, dialect.LockValues
+	d := r.Dialect
+	lock := dialect.LockValues
 	if r.exclusive {
 		lock = dialect.LockRow
 	}

@@ -37,7 +37,9 @@ func (p *Pool) Try(ctx context.Context, work func(dialect.Session) error) error 
 	}
 	// On a timeout, the request is left running in the background instead of being cancelled, because some drivers
 	// block until the server responds to a cancellation.
-	ready, outcome, ended := make(chan dialect.Session, 1), make(chan error, 1), make(chan error, 1)
+	ready := make(chan dialect.Session, 1)
+	outcome := make(chan error, 1)
+	ended := make(chan error, 1)
 	defer close(outcome)
 	go func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abandonedWait)

@@ -69,7 +69,8 @@ func New(inner driver.Connector, d dialect.Dialect, options Options) *Pool {
 	}
 	p := &Pool{dialect: d, options: options}
 	open, cancel := context.WithCancel(context.Background())
-	p.close, p.afterClose = cancel, func(f func()) func() bool { return context.AfterFunc(open, f) }
+	p.close = cancel
+	p.afterClose = func(f func()) func() bool { return context.AfterFunc(open, f) }
 	p.Pool = options.Budget.OpenPool(connector{inner, p}, options.Purpose)
 	return p
 }
@@ -106,9 +107,11 @@ func (c connector) Connect(ctx context.Context) (conn driver.Conn, err error) {
 	if err != nil || c.setup() == "" {
 		return conn, err
 	}
-	if _, err = wrap.ExecText(ctx, conn, c.setup(), nil); errors.Is(err, driver.ErrSkip) {
+	_, err = wrap.ExecText(ctx, conn, c.setup(), nil)
+	if errors.Is(err, driver.ErrSkip) {
 		var stmt driver.Stmt
-		if stmt, err = wrap.Prepare(ctx, conn, c.setup()); err == nil {
+		stmt, err = wrap.Prepare(ctx, conn, c.setup())
+		if err == nil {
 			_, err = wrap.ExecStmt(ctx, stmt, nil)
 			err = wrap.Also(err, stmt.Close())
 		}
@@ -128,7 +131,8 @@ func (p *Pool) Do(ctx context.Context, work func(*Session) error) error {
 	}
 	s := &Session{conn: conn}
 	defer s.release()
-	if err = work(s); sqlerr.ReadOnly(err) {
+	err = work(s)
+	if sqlerr.ReadOnly(err) {
 		s.Discard()
 	}
 	return err
@@ -145,7 +149,8 @@ func (p *Pool) InTransaction(ctx context.Context, work func(dialect.Session) err
 			return err
 		}
 		if err == nil {
-			if err = p.ExecWhenFree(ctx, s, "COMMIT"); err == nil {
+			err = p.ExecWhenFree(ctx, s, "COMMIT")
+			if err == nil {
 				return nil
 			}
 		}

@@ -38,7 +38,8 @@ func (s *Session) inlined(query string, args []any) (string, []any) {
 	_ = s.conn.Raw(func(conn any) error { // the statement fails too if the connection is gone
 		if c, ok := conn.(inliner); ok && len(args) > 0 && len(query) <= longStatement {
 			if text, ok := c.Inline(query, args); ok && len(text) <= longStatement {
-				query, args = text, nil
+				query = text
+				args = nil
 			}
 		}
 		return nil

@@ -123,11 +123,14 @@ func (d *deleter) gather() (batch []*deletion) {
 		case now := <-linger:
 			// If records stopped arriving early, the sender may have no more transactions open, and waiting would only
 			// throttle it.
-			if want = 0; last.Sub(first) < maxLinger/3 {
+			want = 0
+			if last.Sub(first) < maxLinger/3 {
 				d.lingerFrom = now.Add(lingerBackoff)
 			}
 		case w := <-d.queue:
-			if batch, last = append(batch, w), time.Now(); len(batch) == 1 && last.After(d.lingerFrom) {
+			batch = append(batch, w)
+			last = time.Now()
+			if len(batch) == 1 && last.After(d.lingerFrom) {
 				first, want, linger = last, lingerBatch, time.After(maxLinger)
 			}
 		}

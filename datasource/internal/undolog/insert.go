@@ -33,12 +33,14 @@ func (l *Log) Insert(ctx context.Context, s dialect.Session, record undo.Record)
 			return last, fmt.Errorf("compress the undo record: %w", err)
 		}
 		if len(compressed) < len(content) {
-			content, format.Compressor = compressed, strings.ToUpper(l.options.Compressor)
+			content = compressed
+			format.Compressor = strings.ToUpper(l.options.Compressor)
 		}
 	}
 	if limit := l.table.MaxContent(); limit > 0 && len(content) > limit {
 		parts := slices.Collect(slices.Chunk(content, limit))
-		if format, err = l.insertParts(ctx, s, key, format, parts[1:]); err != nil {
+		format, err = l.insertParts(ctx, s, key, format, parts[1:])
+		if err != nil {
 			return last, err
 		}
 		content = parts[0]

@@ -36,7 +36,8 @@ func (l *Log) Take(ctx context.Context, s dialect.Session, key Key) (*Stored, er
 		return nil, err
 	}
 	if len(keys) == 0 {
-		if err = l.insertTombstone(ctx, s, key); l.dialect.Classify(err).Is(dialect.Duplicate) {
+		err = l.insertTombstone(ctx, s, key)
+		if l.dialect.Classify(err).Is(dialect.Duplicate) {
 			err = ErrLateRecord
 		}
 		return nil, err
@@ -64,12 +65,15 @@ func (l *Log) Read(ctx context.Context, s dialect.Session, key Key) (*Stored, []
 		return nil, []Key{key}, err
 	}
 	format, err := undo.ParseContext(dialect.Text(rows[0][0]))
-	if err = cmp.Or(err, format.Readable()); err != nil {
+	err = cmp.Or(err, format.Readable())
+	if err != nil {
 		return nil, nil, err
 	}
-	content, parts := []byte(dialect.Text(rows[0][1])), partKeys(key.XID, format)
+	content := []byte(dialect.Text(rows[0][1]))
+	parts := partKeys(key.XID, format)
 	for _, part := range parts {
-		if rows, err = l.lockRows(ctx, s, "rollback_info", []Key{part}); err != nil {
+		rows, err = l.lockRows(ctx, s, "rollback_info", []Key{part})
+		if err != nil {
 			return nil, nil, fmt.Errorf("read the parts of the undo record: %w", err)
 		}
 		if len(rows) == 0 {
@@ -93,7 +97,8 @@ func (l *Log) decode(format undo.Context, content []byte) (*Stored, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w; set client.undo.compress.type=zip in the Java services on this database", undo.ErrForeign, err)
 		}
-		if content, err = l.compressors.Expand(nil, id, content, undo.MaxSize); err != nil {
+		content, err = l.compressors.Expand(nil, id, content, undo.MaxSize)
+		if err != nil {
 			return nil, fmt.Errorf("%w: %w", undo.ErrUndecodable, err)
 		}
 	}

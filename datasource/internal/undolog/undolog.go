@@ -74,7 +74,8 @@ type Log struct {
 func Open(ctx context.Context, pool *sidepool.Pool, d dialect.Dialect, options Options) (_ *Log, err error) {
 	l := &Log{dialect: d, pool: pool, options: options}
 	l.codec = undo.Codec{Zone: options.Zone, Dialect: d.ID(), Package: options.JavaPackage}
-	if l.compressor, err = compress.ByName(options.Compressor); err != nil {
+	l.compressor, err = compress.ByName(options.Compressor)
+	if err != nil {
 		return nil, fmt.Errorf("datasource: UndoCompressor: %w", err)
 	}
 	err = pool.Do(ctx, func(s *sidepool.Session) (err error) {
@@ -125,13 +126,15 @@ func (l *Log) CheckRestorable(table *schema.Table, before image.Image) error {
 // leaves unchanged. It tests this on undo_log, because in any other table a trigger could change the row. The error may
 // be of class dialect.Denied.
 func (l *Log) CountsFound(ctx context.Context, pool *sidepool.Pool) (bool, error) {
-	keys, found := []Key{{XID: "how rows are counted", BranchID: rand.Int64()}}, int64(0)
+	keys := []Key{{XID: "how rows are counted", BranchID: rand.Int64()}}
+	found := int64(0)
 	err := pool.Try(ctx, func(s dialect.Session) (err error) {
 		if err := l.insertTombstone(ctx, s, keys[0]); err != nil {
 			return err
 		}
 		where, args := l.table.Where(keys)
-		if found, err = s.Exec(ctx, "UPDATE undo_log SET xid = xid WHERE "+where, args...); err != nil {
+		found, err = s.Exec(ctx, "UPDATE undo_log SET xid = xid WHERE "+where, args...)
+		if err != nil {
 			return err
 		}
 		return l.deleteRows(ctx, s, keys)

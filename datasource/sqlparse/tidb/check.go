@@ -56,7 +56,8 @@ func (v *whereVisitor) Enter(n ast.Node) (ast.Node, bool) {
 		// between.
 		v.again = false
 	case *ast.VariableExpr:
-		if v.assigns = v.assigns || e.Value != nil; e.Value != nil {
+		v.assigns = v.assigns || e.Value != nil
+		if e.Value != nil {
 			v.refused = sqlparse.Refuse("an assignment to a user variable in WHERE", sqlparse.RemedyArgument)
 		}
 	case *ast.FuncCallExpr:

@@ -44,7 +44,8 @@ func joined(src *sqlparse.Source, st *sqlparse.Statement, refs *ast.TableRefsCla
 	}
 	st.Joined.Tables = v.tables
 	if len(v.tables) > 0 {
-		st.Schema, st.Table = v.tables[0].Schema, v.tables[0].Table
+		st.Schema = v.tables[0].Schema
+		st.Table = v.tables[0].Table
 	} else if st.Kind != sqlparse.SelectForUpdate {
 		return sqlparse.Refuse("a change of a derived table", "name the table itself")
 	}
@@ -98,9 +99,11 @@ func mysqlJoinedUpdate(src *sqlparse.Source, st *sqlparse.Statement, n *ast.Upda
 		return err
 	}
 	for _, assignment := range n.List {
-		column, target := assignment.Column, st
+		column := assignment.Column
+		target := st
 		if column.Table.L != "" {
-			if target = named(st, column.Schema.L, column.Table.L); target == nil {
+			target = named(st, column.Schema.L, column.Table.L)
+			if target == nil {
 				return sqlparse.Refuse("an assignment to "+column.Table.O+"."+column.Name.O+", which is no column of a joined table", "assign to the columns of tables")
 			}
 		}
@@ -155,7 +158,8 @@ func mysqlJoinedSelect(src *sqlparse.Source, st *sqlparse.Statement, n *ast.Sele
 		st.Kind = sqlparse.Read // the rows of subqueries are not locked
 		return nil
 	}
-	if st.ForUpdateSuffix = src.Lock(); st.ForUpdateSuffix == "" {
+	st.ForUpdateSuffix = src.Lock()
+	if st.ForUpdateSuffix == "" {
 		return disagree("locking clause")
 	}
 	if !groups(n) {

@@ -38,7 +38,8 @@ func reduce(src *sqlparse.Source, st *sqlparse.Statement) error {
 	if err != nil {
 		src.Quote(namesSomewhere)
 		if again, failed := judge(src); failed == nil {
-			node, err = again, nil
+			node = again
+			err = nil
 		}
 	}
 	if err != nil {
@@ -135,7 +136,8 @@ func mysqlInsert(src *sqlparse.Source, st *sqlparse.Statement, n *ast.InsertStmt
 	case n.IsReplace:
 		st.Conflict = sqlparse.Replace
 	case len(n.OnDuplicate) > 0:
-		st.Conflict, st.Ignores = sqlparse.Change, n.IgnoreErr
+		st.Conflict = sqlparse.Change
+		st.Ignores = n.IgnoreErr
 	case n.IgnoreErr:
 		st.Conflict = sqlparse.Skip
 	}
@@ -209,7 +211,8 @@ func negated(v sqlparse.Value) sqlparse.Value {
 }
 
 func mysqlUpdate(src *sqlparse.Source, st *sqlparse.Statement, n *ast.UpdateStmt) error {
-	st.Kind, st.Ignores = sqlparse.Update, n.IgnoreErr
+	st.Kind = sqlparse.Update
+	st.Ignores = n.IgnoreErr
 	switch {
 	case joins(n.TableRefs, n.With):
 		return mysqlJoinedUpdate(src, st, n)
@@ -255,7 +258,8 @@ func ownTable(st *sqlparse.Statement, qualifier string) bool {
 }
 
 func mysqlDelete(src *sqlparse.Source, st *sqlparse.Statement, n *ast.DeleteStmt) error {
-	st.Kind, st.Ignores = sqlparse.Delete, n.IgnoreErr
+	st.Kind = sqlparse.Delete
+	st.Ignores = n.IgnoreErr
 	switch {
 	case n.IsMultiTable, joins(n.TableRefs, n.With):
 		return mysqlJoinedDelete(src, st, n)
@@ -333,7 +337,9 @@ func mysqlTable(st *sqlparse.Statement, refs *ast.TableRefsClause) error {
 	if len(table.PartitionNames) > 0 || table.TableSample != nil || table.AsOf != nil {
 		return refusedSample()
 	}
-	st.Schema, st.Table, st.Alias = table.Schema.O, table.Name.O, from.AsName.O
+	st.Schema = table.Schema.O
+	st.Table = table.Name.O
+	st.Alias = from.AsName.O
 	return nil
 }
 

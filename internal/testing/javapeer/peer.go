@@ -101,7 +101,8 @@ func Launch(t testing.TB, program Program) *Peer {
 		program.Options, []string{program.Main}, program.Args)...)
 	p.cmd.Stderr = &p.log
 	var err error
-	if p.stdin, err = p.cmd.StdinPipe(); err != nil {
+	p.stdin, err = p.cmd.StdinPipe()
+	if err != nil {
 		t.Fatal(err)
 	}
 	stdout, err := p.cmd.StdoutPipe()
@@ -118,7 +119,8 @@ func Launch(t testing.TB, program Program) *Peer {
 		}
 		p.stop()
 	})
-	if p.Ready = p.readWithin(testenv.StartTimeout); !p.Ready.Ready {
+	p.Ready = p.readWithin(testenv.StartTimeout)
+	if !p.Ready.Ready {
 		t.Fatalf("the Java client did not get ready: %+v", p.Ready)
 	}
 	return p

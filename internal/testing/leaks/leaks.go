@@ -23,7 +23,8 @@ func VerifyTestMain(m *testing.M, allowed ...goleak.Option) { os.Exit(Run(m, all
 // Run is like VerifyTestMain, but returns the exit code instead of exiting. Use it in a TestMain that has more to do
 // afterwards.
 func Run(m *testing.M, allowed ...goleak.Option) (code int) {
-	if code = m.Run(); code != 0 {
+	code = m.Run()
+	if code != 0 {
 		return code
 	}
 	err := goleak.Find(allowed...)

@@ -152,7 +152,8 @@ func (r *Relay) accept() {
 			return
 		}
 		r.mu.Lock()
-		upstream, dialer := r.upstream, r.dialer
+		upstream := r.upstream
+		dialer := r.dialer
 		r.mu.Unlock()
 		server, err := dialer.Dial("tcp", upstream)
 		if err != nil { // the coordinator is down, so the relay should appear down too
@@ -251,7 +252,8 @@ func (r *Relay) spring(whole []byte) *Trap {
 		if t.Message != m.TypeCode() {
 			continue
 		}
-		if t.Nth--; t.Nth == 0 {
+		t.Nth--
+		if t.Nth == 0 {
 			r.traps = append(r.traps[:i:i], r.traps[i+1:]...)
 			return t
 		}

@@ -149,7 +149,8 @@ func (s *EtcdServer) Start() {
 		_ = cmd.Wait() // the log shows why it ended
 		close(ended)
 	}()
-	s.cmd, s.ended = cmd, ended
+	s.cmd = cmd
+	s.ended = ended
 	if err := s.await(before); err != nil {
 		text, _ := os.ReadFile(s.logName())
 		s.t.Fatalf("start etcd: %v\n%s", err, tail(text, 4000))

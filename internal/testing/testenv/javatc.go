@@ -224,7 +224,8 @@ func (c *JavaCoordinator) launch() error {
 		_ = cmd.Wait() // the log shows why it ended
 		close(ended)
 	}()
-	c.cmd, c.ended = cmd, ended
+	c.cmd = cmd
+	c.ended = ended
 	if err := c.await(); err != nil {
 		length := 4000
 		if errors.Is(err, errStandsStill) {
@@ -244,11 +245,13 @@ func (c *JavaCoordinator) launch() error {
 func (c *JavaCoordinator) await() error {
 	ctx, cancel := context.WithTimeout(c.t.Context(), StartTimeout)
 	defer cancel()
-	worked, since := time.Duration(0), time.Now()
+	worked := time.Duration(0)
+	since := time.Now()
 	for {
 		if now := wantedTime(c.cmd.Process.Pid); now > worked+time.Second || now < worked {
 			// the sum drops when a thread ends
-			worked, since = now, time.Now()
+			worked = now
+			since = time.Now()
 		} else if time.Since(since) > time.Minute {
 			return errStandsStill
 		}

@@ -174,7 +174,8 @@ func (s *Server) start() {
 			s.t.Fatal(err)
 		}
 		s.cmd = cmd
-		if err = s.await(&process{cmd, s.dir}); err == nil {
+		err = s.await(&process{cmd, s.dir})
+		if err == nil {
 			return
 		}
 		s.Kill()

@@ -66,7 +66,8 @@ func configurePolaris(released, file, address string) error {
 	settings["store"] = section{"name": "boltdbStore", "option": section{"path": "polaris.bolt"}}
 	bootstrap, _ := settings["bootstrap"].(section)
 	bootstrap["polaris_service"] = section{"enable_register": false, "self_address": host}
-	if text, err = yaml.Marshal(settings); err != nil {
+	text, err = yaml.Marshal(settings)
+	if err != nil {
 		return err
 	}
 	return os.WriteFile(file, text, 0o600)

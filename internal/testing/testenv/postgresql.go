@@ -117,7 +117,8 @@ func startPostgreSQL(newest bool) (*url.URL, error) {
 // preparePostgreSQL creates a data directory under dir, and returns the command line that starts the server. The
 // executables are in home. Both initdb and postgres refuse to run as root, so root runs them as an unprivileged user.
 func preparePostgreSQL(home, dir string) (command []string, err error) {
-	initdb, server := filepath.Join(home, "initdb"), filepath.Join(home, "postgres")
+	initdb := filepath.Join(home, "initdb")
+	server := filepath.Join(home, "postgres")
 	for _, program := range []string{initdb, server} {
 		if _, err := os.Stat(program); err != nil {
 			return nil, fmt.Errorf("%s: %w", program, errNotInstalled)
@@ -190,7 +191,8 @@ func unprivileged(dir string) ([]string, error) {
 	}
 	u, err := user.Lookup("postgres")
 	if err != nil {
-		if u, err = user.Lookup("nobody"); err != nil {
+		u, err = user.Lookup("nobody")
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -13,7 +13,8 @@ import (
 )
 
 func TestEachTestGetsAnEmptyPostgreSQLDatabase(t *testing.T) {
-	first, second := testenv.PostgreSQL(t), testenv.PostgreSQL(t)
+	first := testenv.PostgreSQL(t)
+	second := testenv.PostgreSQL(t)
 	a, err := url.Parse(first)
 	require.NoError(t, err)
 	b, err := url.Parse(second)

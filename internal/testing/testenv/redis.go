@@ -109,7 +109,8 @@ func ClusterOf(t testing.TB, start func(t testing.TB, options ...string) *RedisS
 	servers := make([]*RedisServer, primaries)
 	for i := range servers {
 		servers[i] = start(t, "--cluster-enabled", "yes")
-		first, last := 16384*i/primaries, 16384*(i+1)/primaries-1
+		first := 16384 * i / primaries
+		last := 16384*(i+1)/primaries - 1
 		servers[i].Do(t, fmt.Sprintf("CLUSTER ADDSLOTSRANGE %d %d", first, last))
 		servers[i].Do(t, fmt.Sprintf("CLUSTER SET-CONFIG-EPOCH %d", i+1))
 	}

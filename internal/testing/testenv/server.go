@@ -246,7 +246,8 @@ func launch(command []string, dir string) (cfg *mysql.Config, err error) {
 		if err != nil {
 			return err
 		}
-		if cfg, err = awaitServer(p, dir, port); err != nil {
+		cfg, err = awaitServer(p, dir, port)
+		if err != nil {
 			return p.failed(err)
 		}
 		return nil
@@ -260,7 +261,9 @@ func awaitServer(p *process, dir string, port int) (*mysql.Config, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), StartTimeout)
 	defer cancel()
 	root := mysql.NewConfig()
-	root.User, root.Net, root.Addr = "root", "unix", filepath.Join(dir, "socket")
+	root.User = "root"
+	root.Net = "unix"
+	root.Addr = filepath.Join(dir, "socket")
 	cfg := mysql.NewConfig()
 	cfg.User, cfg.Passwd = testUser, testPassword
 	cfg.Net, cfg.Addr = "tcp", net.JoinHostPort("127.0.0.1", fmt.Sprint(port))

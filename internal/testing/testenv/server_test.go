@@ -30,7 +30,8 @@ func TestEachTestGetsAnEmptyDatabaseOnTheSharedServer(t *testing.T) {
 }
 
 func testEmptyDatabases(t *testing.T, server testenv.MySQLServer) {
-	first, second := server.Database(t), server.Database(t)
+	first := server.Database(t)
+	second := server.Database(t)
 	a, err := mysql.ParseDSN(first)
 	require.NoError(t, err)
 	b, err := mysql.ParseDSN(second)

@@ -24,7 +24,8 @@ func TestSessionsAreSeenAtOnce(t *testing.T) {
 }
 
 func sessionsAreSeen(t *testing.T, driver, dsn, otherDSN string) {
-	db, other := opened(t, driver, dsn), opened(t, driver, otherDSN)
+	db := opened(t, driver, dsn)
+	other := opened(t, driver, otherDSN)
 	sees := func(db *sql.DB, transactions, waits int) bool {
 		open, err := testenv.OpenTransactions(t.Context(), db)
 		require.NoError(t, err)

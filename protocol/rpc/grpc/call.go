@@ -52,7 +52,8 @@ func (c *Carrier) call(f *http2.MetaHeadersFrame) error {
 // status and an explanation. Otherwise status is "". A request with the header :status comes from Java's client, which
 // names no method.
 func validateCall(f *http2.MetaHeadersFrame) (status string, why code, text string) {
-	path, java := f.PseudoValue("path"), f.PseudoValue("status") != ""
+	path := f.PseudoValue("path")
+	java := f.PseudoValue("status") != ""
 	var kind, encoding string
 	for _, h := range f.RegularFields() {
 		switch h.Name {

@@ -366,7 +366,8 @@ func (c *Carrier) updateWindow(f *http2.WindowUpdateFrame) error {
 
 // data passes a DATA frame to its stream, and replenishes the connection's receive window. The caller must hold c.mu.
 func (c *Carrier) data(f *http2.DataFrame) error {
-	if c.owed += f.Header().Length; c.owed >= connWindow/4 {
+	c.owed += f.Header().Length
+	if c.owed >= connWindow/4 {
 		owed := c.owed
 		c.owed = 0
 		c.put(func() error { return c.framer.WriteWindowUpdate(0, owed) })

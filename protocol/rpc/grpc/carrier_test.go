@@ -226,7 +226,8 @@ func TestSmallWindowOfTheConnection(t *testing.T) {
 	for got, unread := 0, 0; got < len(key); {
 		data := len(b.next().(*http2.DataFrame).Data())
 		got += data
-		if unread += data; unread > defaultWindow/2 { // as late as a client may
+		unread += data
+		if unread > defaultWindow/2 { // as late as a client may
 			require.NoError(t, b.WriteWindowUpdate(0, uint32(unread)))
 			unread = 0
 		}

@@ -78,13 +78,15 @@ func TestDamagedConversations(t *testing.T) {
 		serve(t, b)
 		for i := len(http2.ClientPreface); i < len(b); i++ {
 			for bit := range 8 {
-				if n++; n%every == 0 {
+				n++
+				if n%every == 0 {
 					b[i] ^= 1 << bit
 					serve(t, b)
 					b[i] ^= 1 << bit
 				}
 			}
-			if n++; n%every == 0 {
+			n++
+			if n%every == 0 {
 				serve(t, b[:i])
 			}
 		}

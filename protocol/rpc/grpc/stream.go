@@ -85,7 +85,8 @@ func (s *stream) message(b []byte) error {
 	if err != nil {
 		return err
 	}
-	if s.in = in; frameType(in[start:]) == frame.Request {
+	s.in = in
+	if frameType(in[start:]) == frame.Request {
 		s.waiting++
 	}
 	return nil
@@ -141,8 +142,10 @@ func (s *stream) Read(p []byte) (int, error) {
 		return 0, io.EOF
 	}
 	n := copy(p, s.in[s.taken:])
-	if s.taken += n; s.taken == len(s.in) {
-		s.in, s.taken = s.in[:0], 0
+	s.taken += n
+	if s.taken == len(s.in) {
+		s.in = s.in[:0]
+		s.taken = 0
 		if cap(s.in) > streamWindow {
 			s.in = nil
 		}
@@ -171,7 +174,8 @@ func (s *stream) Write(p []byte) (int, error) {
 		if err := s.send(b, f.MessageType); err != nil {
 			return 0, err
 		}
-		if s.scratch = b; cap(b) > largestFrame {
+		s.scratch = b
+		if cap(b) > largestFrame {
 			s.scratch = nil
 		}
 		rest = rest[n:]

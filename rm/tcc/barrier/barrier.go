@@ -101,7 +101,8 @@ func read(values func(name string) []string) (b Barrier, err error) {
 	if len(b.Action) > maxAction {
 		return b, fmt.Errorf("%w: %s has %d bytes: want at most %d", ErrNoBarrier, HeaderAction, len(b.Action), maxAction)
 	}
-	if b.Branch, err = strconv.ParseInt(texts[HeaderBranch], 10, 64); err != nil {
+	b.Branch, err = strconv.ParseInt(texts[HeaderBranch], 10, 64)
+	if err != nil {
 		return b, fmt.Errorf("%w: %s %q is no number", ErrNoBarrier, HeaderBranch, texts[HeaderBranch])
 	}
 	if b.Op != Try && b.Op != Confirm && b.Op != Cancel {

@@ -235,7 +235,8 @@ func (f *Fence) cancel(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) err
 		}
 		// A try that was under way may have committed meanwhile.
 		var lookErr error
-		if s, lookErr = f.readStatus(ctx, b); lookErr != nil || s == absent {
+		s, lookErr = f.readStatus(ctx, b)
+		if lookErr != nil || s == absent {
 			return errors.Join(err, lookErr)
 		}
 	}
@@ -291,7 +292,8 @@ func remedied(err error) error {
 
 func (f *Fence) insert(ctx context.Context, tx *sql.Tx, b rm.Branch, s status) error {
 	at := now()
-	columns, values := "xid, branch_id, action_name, status, gmt_create, gmt_modified", "?, ?, ?, ?, @, @"
+	columns := "xid, branch_id, action_name, status, gmt_create, gmt_modified"
+	values := "?, ?, ?, ?, @, @"
 	args := []any{b.XID, b.ID, b.ResourceID, s, at, at}
 	if f.sharded {
 		columns, values, args = columns+", "+shardColumn, values+", ?", append(args, f.shardKey)

@@ -166,7 +166,8 @@ func TestCallSequences(t *testing.T) {
 		f := newFence(t, db)
 		phases := map[rune]func(context.Context, rm.Branch, func(*sql.Tx) error) error{'t': f.Try, 'c': f.Confirm, 'x': f.Cancel}
 		for i, c := range fencetest.Sequences(errBusiness) {
-			b, before := branch(int64(i+1)), frozen(t, db)
+			b := branch(int64(i + 1))
+			before := frozen(t, db)
 			c.Play(t, func(phase rune, amount int, fails bool) error {
 				fn := add(amount)
 				if fails {
@@ -389,7 +390,8 @@ func TestATryThatIsCancelledBeforeItBegins(t *testing.T) {
 // Its try fails where the database refuses a name that does not fit. The rollback must not fail, too: it would never end.
 func TestABranchWithALongNameIsCancelled(t *testing.T) {
 	onEachDatabase(t, func(t *testing.T, db *sql.DB) {
-		f, b := newFence(t, db), branch(1)
+		f := newFence(t, db)
+		b := branch(1)
 		b.ResourceID = strings.Repeat("é", 65)
 		require.NoError(t, f.Cancel(t.Context(), b, add(1)))
 		require.ErrorContains(t, f.Try(t.Context(), b, add(1)), "try of branch 1")

@@ -29,7 +29,8 @@ func changeAndFail(_ context.Context, tx *sql.Tx) error {
 
 func TestStepAndCompensationActOnce(t *testing.T) {
 	onEachDatabase(t, func(t *testing.T, db *sql.DB) {
-		f, ctx := newFence(t, db), t.Context()
+		f := newFence(t, db)
+		ctx := t.Context()
 		require.ErrorIs(t, f.Step(ctx, "a", "charge", changeAndFail), errBusiness)
 		for range 2 {
 			require.NoError(t, f.Step(ctx, "a", "charge", change(5)))
@@ -67,7 +68,8 @@ func TestStepKeysOfAnyFormAreDistinct(t *testing.T) {
 
 func TestWrongStepKeysAreRefused(t *testing.T) {
 	onEachDatabase(t, func(t *testing.T, db *sql.DB) {
-		f, ctx := newFence(t, db), t.Context()
+		f := newFence(t, db)
+		ctx := t.Context()
 		require.NoError(t, f.Step(ctx, "order:1", "charge", change(1)))
 		assert.ErrorContains(t, f.Step(ctx, "", "charge", change(10)), "Idempotency-Key")
 		assert.ErrorContains(t, f.Step(ctx, "order:1", "reserve", change(10)), `already used for the step "charge"`)
@@ -144,7 +146,8 @@ func TestStepsRaceWithTheirCompensations(t *testing.T) {
 func TestStepRecordsAreDeletedOnlyOnRequest(t *testing.T) {
 	const year = 365 * 24 * time.Hour
 	onEachDatabase(t, func(t *testing.T, db *sql.DB) {
-		f, ctx := newFence(t, db), t.Context()
+		f := newFence(t, db)
+		ctx := t.Context()
 		fence.GuardCall(f, fence.Call[int, int]{Name: "charge"})
 		for _, key := range []string{"refunded", "never refunded"} {
 			require.NoError(t, f.Step(ctx, key, "charge", change(1)))

@@ -39,7 +39,8 @@ func (p *Participants) invokeGRPC(ctx context.Context, u *url.URL, b barrier.Bar
 	}
 	if u.Scheme == "grpc" && !p.cfg.DirectGRPC {
 		var err error
-		if ctx, err = proxied(ctx, u); err != nil {
+		ctx, err = proxied(ctx, u)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -70,7 +71,8 @@ func (p *Participants) invokeGRPC(ctx context.Context, u *url.URL, b barrier.Bar
 // grpcStatus converts the response's gRPC status to an error, or to nil for OK. The status is normally in the trailers,
 // but a response without a body has it in the headers.
 func grpcStatus(r *http.Response) error {
-	text, message := r.Trailer.Get("Grpc-Status"), r.Trailer.Get("Grpc-Message")
+	text := r.Trailer.Get("Grpc-Status")
+	message := r.Trailer.Get("Grpc-Message")
 	if text == "" {
 		text, message = r.Header.Get("Grpc-Status"), r.Header.Get("Grpc-Message")
 	}

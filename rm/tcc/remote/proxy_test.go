@@ -22,7 +22,8 @@ var theProxy net.Listener
 
 func TestMain(m *testing.M) {
 	var err error
-	if theProxy, err = net.Listen("tcp", "127.0.0.1:0"); err == nil {
+	theProxy, err = net.Listen("tcp", "127.0.0.1:0")
+	if err == nil {
 		err = os.Setenv("HTTP_PROXY", "http://shop:secret@"+theProxy.Addr().String())
 	}
 	if err != nil {

@@ -135,7 +135,8 @@ func (p *Participants) connect() {
 	}
 	p.grpc = own(func(t *http.Transport) {
 		t.Protocols.SetUnencryptedHTTP2(true)
-		t.Proxy, t.DialContext = proxyOf, dial
+		t.Proxy = proxyOf
+		t.DialContext = dial
 	})
 	if p.cfg.Client != nil {
 		theirs := *p.cfg.Client

@@ -193,7 +193,8 @@ const theXID = "tc:8091:42"
 func TestParticipantsWithoutAClient(t *testing.T) {
 	for name, call := range map[string]func(*stock, int) remote.Call{"HTTP": overHTTP, "gRPC": overGRPC} {
 		t.Run(name, func(t *testing.T) {
-			s, reg := newStock(t), &registry{}
+			s := newStock(t)
+			reg := &registry{}
 			p, err := remote.Register(t.Context(), reg, remote.Config{Name: "orders"})
 			require.NoError(t, err)
 			defer p.Close()
@@ -246,8 +247,11 @@ func TestParticipantsWithoutAClient(t *testing.T) {
 }
 
 func TestATryThatComesLateIsRefused(t *testing.T) {
-	s, reg := newStock(t), &registry{}
-	held, arrived, late := make(chan struct{}), make(chan struct{}, 3), make(chan int, 3)
+	s := newStock(t)
+	reg := &registry{}
+	held := make(chan struct{})
+	arrived := make(chan struct{}, 3)
+	late := make(chan int, 3)
 	slow := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { // a network that holds the try back
 		body, _ := io.ReadAll(r.Body)
 		if r.Header.Get(barrier.HeaderOp) == "try" {
@@ -272,7 +276,8 @@ func TestATryThatComesLateIsRefused(t *testing.T) {
 	require.NoError(t, err)
 	defer p.Close()
 	call := overHTTP(s, 3)
-	call.Try, call.Cancel = slow.URL+"/try", slow.URL+"/cancel"
+	call.Try = slow.URL + "/try"
+	call.Cancel = slow.URL + "/cancel"
 	failed := make(chan error, 1)
 	go func() {
 		_, err := p.Call(xid.NewContext(context.Background(), theXID), call)
@@ -312,7 +317,8 @@ func TestRepetitionTimeAndPermission(t *testing.T) {
 			}
 			return http.StatusOK, nil, nil
 		})
-		reg, forbidden := &registry{}, ""
+		reg := &registry{}
+		forbidden := ""
 		p, err := remote.Register(t.Context(), reg, remote.Config{
 			Name: "orders", Client: &http.Client{Transport: flaky}, TryTimeout: time.Minute,
 			Retry: tcc.Retry{Attempts: 3, Wait: time.Millisecond},

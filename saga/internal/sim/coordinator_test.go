@@ -179,7 +179,8 @@ func (p *process) handle(request protocol.Message, answer func(protocol.Message,
 		}
 		return
 	}
-	verb, order := "commit", protocol.BranchOrder{}
+	verb := "commit"
+	order := protocol.BranchOrder{}
 	switch r := request.(type) {
 	case *protocol.BranchCommit:
 		order = r.BranchOrder

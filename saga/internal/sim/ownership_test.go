@@ -92,7 +92,8 @@ func (w *world) watchLeases() {
 // checkLease fails if a replica's lease has expired although no fault has hit the replica since it renewed the lease.
 // A slow log is no excuse.
 func (w *world) checkLease(p *process) {
-	watch, now := &p.leaseWatch, time.Now()
+	watch := &p.leaseWatch
+	now := time.Now()
 	faults := p.pauses + p.logErrors
 	sharesName := slices.ContainsFunc(w.processes, func(other *process) bool { return other != p && other.node == p.node && !other.dead() })
 	watch.sharedName = watch.sharedName || sharesName

@@ -144,7 +144,8 @@ func (p *process) main() {
 }
 
 func (p *process) serve(db *sql.DB) error {
-	w, ctx := p.world, p.life
+	w := p.world
+	ctx := p.life
 	store, err := sagalog.OpenSQL(ctx, sagalog.Config{DB: db, Node: p.node, Location: time.UTC, Lease: lease})
 	if err != nil {
 		return err

@@ -97,7 +97,8 @@ func (l *logLines) WithGroup(string) slog.Handler      { return l }
 
 func (l *logLines) Handle(_ context.Context, r slog.Record) error {
 	w := l.p.world
-	text, subject := r.Level.String()+" "+r.Message, r.Message
+	text := r.Level.String() + " " + r.Message
+	subject := r.Message
 	for a := range r.Attrs {
 		text += " " + a.String()
 		if a.Key == "saga" || a.Key == "xid" || a.Key == "for" && a.Value.Kind() == slog.KindString { // "for" names a saga, or is a duration

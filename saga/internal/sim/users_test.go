@@ -47,7 +47,8 @@ func (w *world) requestOn(p *process, o *order, what string, call func(context.C
 func (p *process) timed(what string, timeout time.Duration, call func(context.Context, *process) error) error {
 	ctx, cancel := context.WithTimeout(p.life, timeout)
 	defer cancel()
-	began, pauses := time.Now(), p.pauses
+	began := time.Now()
+	pauses := p.pauses
 	err := call(ctx, p)
 	if !p.turn(named(what)) {
 		return errDead
@@ -128,7 +129,8 @@ func (w *world) rollBack(o *order) {
 func (w *world) compensate(o *order) {
 	o.askedToUndo = true
 	o.compensated = true
-	id, reversals := o.id, o.reversals
+	id := o.id
+	reversals := o.reversals
 	w.request(o, "Compensate", func(ctx context.Context, p *process) error {
 		_, err := p.engine.Compensate(ctx, id, nil)
 		return err
@@ -166,7 +168,9 @@ func (p *process) mustAccept(i *instance) func() bool {
 		return func() bool { return false }
 	}
 	o := i.order
-	pauses, logErrors, reversals := p.pauses, p.logErrors, o.reversals
+	pauses := p.pauses
+	logErrors := p.logErrors
+	reversals := o.reversals
 	return func() bool {
 		return p.ready && p.pauses == pauses && p.logErrors == logErrors && o.reversals == reversals && i.live && !o.pastPivot() && !p.takenOver()
 	}

@@ -17,7 +17,8 @@ import (
 // ones.
 func (s Suite[DB]) debit(t *testing.T, server string) {
 	e := New(t)
-	e.postgreSQL, e.counters = cmp.Or(s.PostgreSQL, e.postgreSQL), s.Counter
+	e.postgreSQL = cmp.Or(s.PostgreSQL, e.postgreSQL)
+	e.counters = s.Counter
 	d := e.Database(t, server)
 	handle, err := s.Open(d.DB, server)
 	require.NoError(t, err)

@@ -76,7 +76,9 @@ func (s Suite[DB]) on(t *testing.T, server string) {
 	}
 	// Each call runs on three databases. The first is never part of a global transaction. On the second, every global
 	// transaction commits, and on the third, every one rolls back.
-	plain, commits, rollsBack := open(e.Plain(t, server)), open(e.Database(t, server)), open(e.Database(t, server))
+	plain := open(e.Plain(t, server))
+	commits := open(e.Database(t, server))
+	rollsBack := open(e.Database(t, server))
 	for _, call := range s.Calls {
 		if call.On != "" && !among(call.On, server) {
 			continue

@@ -46,7 +46,8 @@ func (d *Database) Rows(t *testing.T) string {
 func (d *Database) list(t *testing.T) (tables []string) {
 	t.Helper()
 	for _, name := range d.query(t, tableNames[d.dialect]) {
-		if name = strings.Trim(name, `"`); name != "undo_log" && !strings.HasPrefix(name, "qiao_") {
+		name = strings.Trim(name, `"`)
+		if name != "undo_log" && !strings.HasPrefix(name, "qiao_") {
 			tables = append(tables, name)
 		}
 	}
@@ -63,7 +64,8 @@ func (d *Database) query(t *testing.T, query string) (lines []string) {
 	defer rows.Close()
 	columns, err := rows.Columns()
 	require.NoError(t, err)
-	row, into := make([]any, len(columns)), make([]any, len(columns))
+	row := make([]any, len(columns))
+	into := make([]any, len(columns))
 	for i := range row {
 		into[i] = &row[i]
 	}

@@ -19,7 +19,8 @@ import (
 
 // The program runs as it stands, and again on the same files.
 func TestTheProgram(t *testing.T) {
-	coordinator, dir := servertest.Start(t), t.TempDir()
+	coordinator := servertest.Start(t)
+	dir := t.TempDir()
 	for range 2 {
 		require.NoError(t, run(t.Context(), coordinator, dir))
 	}
@@ -35,7 +36,8 @@ func TestShop(t *testing.T) {
 
 func testShop(t *testing.T, forOrders, forStock string) {
 	e := ormtest.New(t)
-	orders, stock := e.Database(t, forOrders), e.Database(t, forStock)
+	orders := e.Database(t, forOrders)
+	stock := e.Database(t, forStock)
 	s := &shop{tm: e.TM(), orders: orderService{handle(t, orders, forOrders)}, stock: stockService{handle(t, stock, forStock)}}
 	require.NoError(t, s.prepare(t.Context()))
 
@@ -87,7 +89,8 @@ func handle(t *testing.T, d *ormtest.Database, server string) *gorm.DB {
 // Customers who buy at the same time get what they pay for.
 func TestManyCustomers(t *testing.T) {
 	e := ormtest.New(t)
-	orders, stock := e.Database(t, ormtest.PostgreSQL), e.Database(t, ormtest.MariaDB)
+	orders := e.Database(t, ormtest.PostgreSQL)
+	stock := e.Database(t, ormtest.MariaDB)
 	s := &shop{tm: e.TM(), orders: orderService{handle(t, orders, ormtest.PostgreSQL)}, stock: stockService{handle(t, stock, ormtest.MariaDB)}}
 	require.NoError(t, s.prepare(t.Context()))
 	var (

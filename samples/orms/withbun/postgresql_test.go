@@ -66,7 +66,9 @@ var articles = []call{
 		if err := db.NewSelect().Model(&a).Where("title = ?", "a").Scan(ctx); err != nil {
 			return nil, err
 		}
-		a.Price, a.Ratings, a.Published = "7.5", nil, old
+		a.Price = "7.5"
+		a.Ratings = nil
+		a.Published = old
 		return affected(db.NewUpdate().Model(&a).WherePK().Exec(ctx))
 	}},
 	{Name: "upsert of a unique column", Do: func(ctx context.Context, db *bun.DB) (any, error) {

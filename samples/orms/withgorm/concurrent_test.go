@@ -21,7 +21,8 @@ import (
 
 // GORM writes associations as upserts: here with generated keys, and with ascending ones.
 func TestConcurrentCreatesWithAssociations(t *testing.T) {
-	e, declined := ormtest.New(t), errors.New("declined")
+	e := ormtest.New(t)
+	declined := errors.New("declined")
 	for _, server := range []string{ormtest.MariaDB, ormtest.MySQL} {
 		t.Run(server, func(t *testing.T) {
 			db, err := withgorm.Open(e.Database(t, server).DB, server)

@@ -52,7 +52,8 @@ func TestNoWriteDropsOut(t *testing.T) {
 		},
 	} {
 		for _, mode := range []datasource.Mode{datasource.AT, datasource.XA} {
-			orm, site := traced(t, e, mode, open), ""
+			orm := traced(t, e, mode, open)
+			site := ""
 			err := e.Run(t, func(ctx context.Context) error {
 				require.NoError(t, orm.WithContext(ctx).Save(&balance{1, 11}).Error)
 				_, file, line, _ := runtime.Caller(0)

@@ -80,7 +80,8 @@ func testReplicas(t *testing.T, server, driver, primaryDSN, replicaDSN, isReplic
 		db.Logger = logger.Discard
 		return db
 	}
-	plainPrimary, plainReplica := toGORM(sql.Open(driver, primaryDSN)), toGORM(sql.Open(driver, replicaDSN))
+	plainPrimary := toGORM(sql.Open(driver, primaryDSN))
+	plainReplica := toGORM(sql.Open(driver, replicaDSN))
 	dialect, err := datasource.DialectOf(driver)
 	require.NoError(t, err)
 	require.NoError(t, datasource.CreateUndoTable(t.Context(), plainPrimary.ConnPool.(*sql.DB), dialect))
@@ -159,7 +160,8 @@ func (s splitService) testDeposits(t *testing.T, plainReplica *gorm.DB) {
 
 // testRouting relies on guardedReplica to refuse each query that was not routed to the primary.
 func (s splitService) testRouting(t *testing.T, guardedReplica *gorm.DB, isReplicaQuery string) {
-	unrouted, routed := s.withReplica(t, guardedReplica), s.withReplica(t, guardedReplica)
+	unrouted := s.withReplica(t, guardedReplica)
+	routed := s.withReplica(t, guardedReplica)
 	require.NoError(t, RouteToPrimary(routed))
 	for name, read := range replicaReads {
 		t.Run(name+" goes to the primary", func(t *testing.T) {

@@ -188,7 +188,8 @@ var associations = []call{
 	{Name: "FullSaveAssociations", Do: func(ctx context.Context, db *gorm.DB) (any, error) {
 		var c Customer
 		err := db.WithContext(ctx).Preload(clause.Associations, byKey).First(&c, 1).Error
-		c.Orders[0].Price, c.Profile.Language = 1, "it"
+		c.Orders[0].Price = 1
+		c.Profile.Language = "it"
 		return nil, errors.Join(err, db.WithContext(ctx).Session(&gorm.Session{FullSaveAssociations: true}).Save(&c).Error)
 	}},
 	{Name: "Association Append", Do: func(ctx context.Context, db *gorm.DB) (any, error) {

@@ -31,7 +31,8 @@ func TestXorm(t *testing.T) {
 }
 
 func open(db *sql.DB, server string) (*xorm.Engine, error) {
-	driver, dsn := "mysql", "user@tcp(127.0.0.1:3306)/test"
+	driver := "mysql"
+	dsn := "user@tcp(127.0.0.1:3306)/test"
 	switch server {
 	case ormtest.PostgreSQL:
 		driver, dsn = "pgx", "postgres://127.0.0.1/test"

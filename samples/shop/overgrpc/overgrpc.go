@@ -64,11 +64,14 @@ func (Transport) Dial(_ context.Context, to service.Addresses) (service.Calls, f
 	}
 	for i, address := range []string{to.Stock, to.Account, to.Points} {
 		var err error
-		if conns[i], err = grpc.NewClient(address, options...); err != nil {
+		conns[i], err = grpc.NewClient(address, options...)
+		if err != nil {
 			return service.Calls{}, hangUp, errors.Join(err, hangUp())
 		}
 	}
-	stock, account, points := shoppb.NewStockClient(conns[0]), shoppb.NewAccountClient(conns[1]), shoppb.NewPointsClient(conns[2])
+	stock := shoppb.NewStockClient(conns[0])
+	account := shoppb.NewAccountClient(conns[1])
+	points := shoppb.NewPointsClient(conns[2])
 	return service.Calls{
 		Take: calling(stock.Take, taking), PutBack: calling(stock.PutBack, taking),
 		Debit: calling(account.Debit, debiting), Refund: calling(account.Refund, debiting),

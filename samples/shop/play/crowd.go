@@ -79,7 +79,9 @@ func RunCrowd(ctx context.Context, cfg Crowd) (err error) {
 		RPC: "http", Mode: cmp.Or(cfg.Mode, service.AT), MySQL: cfg.MySQL, Programs: cfg.Programs, coordinators: cfg.Coordinators, via: cfg.Via,
 	}
 	if cfg.Programs.Spring != nil {
-		wanted.RPC, wanted.Java, wanted.Host = "dubbo", inSpring, child.IsolatedAddress
+		wanted.RPC = "dubbo"
+		wanted.Java = inSpring
+		wanted.Host = child.IsolatedAddress
 	}
 	c.shop, err = openShop(ctx, wanted, first, nil)
 	if err != nil {
@@ -224,7 +226,8 @@ func (c *crowd) progress(done <-chan struct{}) {
 
 func (c *crowd) report() {
 	c.mu.Lock()
-	n, total := c.counts, c.total
+	n := c.counts
+	total := c.total
 	text := fmt.Sprintf("%5d of %d orders: %d committed, %d refused, %d rolled back, %d without an answer", total, c.cfg.Orders,
 		n[placed], n[noStock]+n[noMoney], n[failed], n[unknown])
 	c.mu.Unlock()

@@ -44,13 +44,15 @@ func openDatabases(ctx context.Context, dir, dsn string) (d *databases, err erro
 			err = errors.Join(err, d.close(false))
 		}
 	}()
-	driver, dialect := "sqlite", schema.SQLite
+	driver := "sqlite"
+	dialect := schema.SQLite
 	if dsn == "" {
 		for name := range service.Tables() {
 			d.forGo[name] = "file:" + filepath.Join(dir, name+".db") + "?_pragma=journal_mode(WAL)&_pragma=busy_timeout(5000)"
 		}
 	} else {
-		driver, dialect = "mysql", schema.MySQL
+		driver = "mysql"
+		dialect = schema.MySQL
 		if err := d.createOnServer(ctx, dsn); err != nil {
 			return d, err
 		}
@@ -81,7 +83,8 @@ func (d *databases) createOnServer(ctx context.Context, dsn string) error {
 		return fmt.Errorf("--mysql: %w; want user:password@tcp(host:port)/", err)
 	}
 	cfg.DBName = ""
-	if d.server, err = sql.Open("mysql", cfg.FormatDSN()); err != nil {
+	d.server, err = sql.Open("mysql", cfg.FormatDSN())
+	if err != nil {
 		return fmt.Errorf("--mysql: %w", err)
 	}
 	run := strings.ToLower(rand.Text()[:6])

@@ -74,7 +74,9 @@ func TestTutorial(t *testing.T) {
 	var out bytes.Buffer
 	bash := func(ctx context.Context, script string) *exec.Cmd {
 		cmd := exec.CommandContext(ctx, "bash", "-ec", script)
-		cmd.Dir, cmd.Stdout, cmd.Stderr = root, &out, &out
+		cmd.Dir = root
+		cmd.Stdout = &out
+		cmd.Stderr = &out
 		cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "QIAO_") })
 		cmd.Env = append(cmd.Env, "TMPDIR="+t.TempDir(), "JAVA_TOOL_OPTIONS="+testenv.MavenOptions)
 		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }

@@ -41,11 +41,13 @@ func startFleet(ctx context.Context, cfg Config, dir string, d *databases, w *wa
 		}
 	}()
 	at := map[string]string{} // listen addresses, by process name
-	if at[coordinator], err = f.ports.Free(loopback); err != nil {
+	at[coordinator], err = f.ports.Free(loopback)
+	if err != nil {
 		return f, err
 	}
 	for _, name := range service.Names {
-		if at[name], err = f.ports.Free(cmp.Or(cfg.Host, loopback)); err != nil {
+		at[name], err = f.ports.Free(cmp.Or(cfg.Host, loopback))
+		if err != nil {
 			return f, err
 		}
 	}
@@ -54,7 +56,8 @@ func startFleet(ctx context.Context, cfg Config, dir string, d *databases, w *wa
 		through[name] = cmp.Or(strings.Join(cfg.coordinators, ","), at[coordinator])
 	}
 	if w != nil {
-		if through, err = f.startProxies(ctx, at[coordinator], w); err != nil {
+		through, err = f.startProxies(ctx, at[coordinator], w)
+		if err != nil {
 			return f, err
 		}
 	}
@@ -96,12 +99,14 @@ func startFleet(ctx context.Context, cfg Config, dir string, d *databases, w *wa
 
 // serviceCommand returns the command line of a service. at maps each process name to its listen address.
 func serviceCommand(cfg Config, name, coordinator string, d *databases, at map[string]string) []string {
-	program, dsn := cfg.Programs.Go, d.forGo[name]
+	program := cfg.Programs.Go
+	dsn := d.forGo[name]
 	if cfg.overDubbo() {
 		program = cfg.Programs.GoOverDubbo
 	}
 	if cfg.language(name) == "java" {
-		program, dsn = cfg.Programs.Java, d.forJava[name]
+		program = cfg.Programs.Java
+		dsn = d.forJava[name]
 	}
 	command := slices.Concat(program, []string{
 		"--coordinator", coordinator, "--listen", at[name],

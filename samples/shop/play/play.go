@@ -73,7 +73,8 @@ func (s *show) run(ctx context.Context, cfg Config) (Report, error) {
 		told = append(told, answered{o.order, o.Answer, o.Outcome})
 	}
 	var err error
-	if report.Books, err = s.audit(ctx, initialGoods, told); err != nil {
+	report.Books, err = s.audit(ctx, initialGoods, told)
+	if err != nil {
 		return report, err
 	}
 	printBooks(s.out, report.Books)

@@ -30,7 +30,8 @@ var binaries string // the directory of what is built
 func TestMain(m *testing.M) {
 	testenv.UsesTree()
 	var err error
-	if binaries, err = os.MkdirTemp("", "qiao-shop-test-"); err != nil {
+	binaries, err = os.MkdirTemp("", "qiao-shop-test-")
+	if err != nil {
 		panic(err)
 	}
 	if err := os.Setenv("MAVEN_OPTS", testenv.MavenOptions+" "+os.Getenv("MAVEN_OPTS")); err != nil {

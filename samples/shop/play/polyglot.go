@@ -76,7 +76,8 @@ func setOverHTTP(p *child.Process, command []string, dir, coordinator string) {
 		p.Command = append(p.Command, values.Replace(word))
 	}
 	// gunicorn does not exit when its standard input closes, and it forks a worker. So signal the whole process group.
-	p.Signal, p.Group = syscall.SIGTERM, true
+	p.Signal = syscall.SIGTERM
+	p.Group = true
 }
 
 const secretFile = "secret"
@@ -87,7 +88,8 @@ func allowCalls(p Programs, dir string, at map[string]string) ([]string, error) 
 	if len(p.OverHTTP) == 0 {
 		return nil, nil
 	}
-	allow, secret := "", filepath.Join(dir, secretFile)
+	allow := ""
+	secret := filepath.Join(dir, secretFile)
 	for name := range p.OverHTTP {
 		allow += "http://" + at[name] + "/tcc,"
 	}

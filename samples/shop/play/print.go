@@ -14,7 +14,8 @@ func printOrder(w io.Writer, o Order) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "  service\tin\tbranch\tmode\tphase one\tphase two\n")
 	for _, b := range o.Path.Branches {
-		id, two := fmt.Sprint(b.ID), fmt.Sprintf("%s +%d ms", b.PhaseTwo, b.TwoMillis)
+		id := fmt.Sprint(b.ID)
+		two := fmt.Sprintf("%s +%d ms", b.PhaseTwo, b.TwoMillis)
 		if b.ID == 0 {
 			id, two = "-", "-"
 		}

@@ -46,15 +46,18 @@ func openShop(ctx context.Context, cfg Config, first goods, w *watch) (s *shop, 
 			err = s.close(err)
 		}
 	}()
-	if s.dir, err = os.MkdirTemp("", "qiao-shop-"); err != nil {
+	s.dir, err = os.MkdirTemp("", "qiao-shop-")
+	if err != nil {
 		return s, err
 	}
 	if cfg.MySQL == "" && cfg.needsServer() {
-		if s.mariadb, cfg.MySQL, err = startMariaDB(ctx, s.dir); err != nil {
+		s.mariadb, cfg.MySQL, err = startMariaDB(ctx, s.dir)
+		if err != nil {
 			return s, err
 		}
 	}
-	if s.databases, err = openDatabases(ctx, s.dir, cfg.MySQL); err != nil {
+	s.databases, err = openDatabases(ctx, s.dir, cfg.MySQL)
+	if err != nil {
 		return s, err
 	}
 	if cfg.Programs.Spring != nil {

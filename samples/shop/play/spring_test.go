@@ -118,7 +118,8 @@ func (r *springRun) inspect(t *testing.T, coordinator, dir string) {
 		r.hazards[h.Kind] += h.Count
 	}
 	findings, err := exec.CommandContext(t.Context(), r.programs.Coordinator[0], "doctor", "--server", coordinator).CombinedOutput()
-	r.doctor, r.diagnosis = string(findings), err
+	r.doctor = string(findings)
+	r.diagnosis = err
 	log, err := os.ReadFile(filepath.Join(dir, "order.log"))
 	assert.NoError(t, err)
 	blamed := map[string]string{} // by XID: Seata logs each refusal several times

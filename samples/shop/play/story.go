@@ -127,7 +127,8 @@ func (s *show) place(ctx context.Context, sc scene) (Order, error) {
 	default:
 		s.watch.at("account", func() { kill <- s.fleet.services[sc.victim].Kill() })
 	}
-	if o.Answer, o.Reason, err = s.post(ctx, http.DefaultClient, o.order); err != nil {
+	o.Answer, o.Reason, err = s.post(ctx, http.DefaultClient, o.order)
+	if err != nil {
 		if sc.victim != "order" || ctx.Err() != nil {
 			return o, err
 		}

@@ -265,7 +265,8 @@ func (w *watch) since(n int) ([]Path, <-chan struct{}, error) {
 	var copies []Path
 	for _, p := range w.paths[n:] {
 		c := *p
-		c.Branches, c.Reported = slices.Clone(p.Branches), slices.Clone(p.Reported)
+		c.Branches = slices.Clone(p.Branches)
+		c.Reported = slices.Clone(p.Reported)
 		copies = append(copies, c)
 	}
 	return copies, w.changed, errors.Join(w.errs...)

@@ -37,7 +37,8 @@ type testShop struct {
 func startShop(t *testing.T, coordinator string) *testShop {
 	s := &testShop{databases: map[string]*sql.DB{}}
 	start := func(cfg service.Config) string {
-		cfg.Coordinator, cfg.Open = coordinator, databases.Open
+		cfg.Coordinator = coordinator
+		cfg.Open = databases.Open
 		cfg.DSN = "file:" + filepath.Join(t.TempDir(), cfg.Name+".db") + "?_pragma=journal_mode(wal)&_pragma=busy_timeout(10000)"
 		db, err := sql.Open("sqlite", cfg.DSN)
 		require.NoError(t, err)

@@ -94,11 +94,13 @@ func publish[T any](mux *http.ServeMux, path string, do func(context.Context, T)
 
 // answer writes the HTTP response for an error.
 func answer(w http.ResponseWriter, err error) {
-	text, status := err.Error(), StatusFailed
+	text := err.Error()
+	status := StatusFailed
 	if refusal := RefusalIn(err); refusal != nil && !errors.Is(err, tm.ErrHeuristic) {
 		// A refusal promises that the order is undone. The condition excludes ErrHeuristic, which means that a part of
 		// the order remains.
-		text, status = refusal.Error(), StatusRefused
+		text = refusal.Error()
+		status = StatusRefused
 	} else if unknown(err) {
 		status = StatusUnknown
 	}

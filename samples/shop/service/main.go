@@ -44,7 +44,8 @@ func Main(ctx context.Context, args []string, in io.Reader, transports map[strin
 		transport = &slowTransport{Transport: transport, every: *slowEvery}
 	}
 	var err error
-	if cfg.Mode, err = ParseMode(*mode); err != nil {
+	cfg.Mode, err = ParseMode(*mode)
+	if err != nil {
 		return fmt.Errorf("%w: --mode: %w", ErrUsage, err)
 	}
 	ctx, cancel := context.WithCancel(ctx)

@@ -39,7 +39,8 @@ func TestCheck(t *testing.T) {
 func TestWhatIsAllowedStaysBelowThePrefix(t *testing.T) {
 	list, _ := Parse("http://a.test/b/")
 	pieces := strings.Fields(`/b /b/ / . .. %2e %2f \ ; @ : ? # a.test c 80 [ ]`)
-	random, allowed := rand.New(rand.NewPCG(1, 2)), 0
+	random := rand.New(rand.NewPCG(1, 2))
+	allowed := 0
 	for range 50_000 {
 		target := "http://a.test"
 		for range random.IntN(7) {

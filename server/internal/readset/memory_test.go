@@ -162,7 +162,8 @@ func TestTheQueueEndsSoonAfterTheSaves(t *testing.T) {
 func TestAnEndpointThatNeverSavesDoesNotQueue(t *testing.T) {
 	m := New(0, 1<<20)
 	for n := int64(1); n <= 100; n++ {
-		saver, viewer := visit(t, m, 2*n, "deposit", true), visit(t, m, 2*n+1, "view", false)
+		saver := visit(t, m, 2*n, "deposit", true)
+		viewer := visit(t, m, 2*n+1, "view", false)
 		if n > 4 {
 			require.Equal(t, []bool{true, false}, []bool{saver, viewer})
 		}

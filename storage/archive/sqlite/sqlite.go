@@ -115,7 +115,8 @@ func (f *file) Spare(ctx context.Context) (int64, error) {
 // Close implements archive.Store.
 func (f *file) Close() error {
 	db := f.db
-	if f.db = nil; db == nil {
+	f.db = nil
+	if db == nil {
 		return nil
 	}
 	return db.Close()

@@ -109,7 +109,8 @@ func (d *Disk) Crash(random *rand.Rand) {
 	for _, name := range slices.Sorted(maps.Keys(d.files)) {
 		c := d.files[name]
 		for _, s := range slices.Sorted(maps.Keys(c.dirty)) {
-			from, to := s*sector, min((s+1)*sector, len(c.now))
+			from := s * sector
+			to := min((s+1)*sector, len(c.now))
 			if c.dirty[s] && random.IntN(2) == 0 {
 				copy(c.durable[from:to], c.now[from:to])
 			} else {
@@ -204,7 +205,8 @@ func (f *file) Sync() error {
 			f.content.dirty[s] = false
 			continue
 		}
-		from, to := s*sector, min((s+1)*sector, len(f.content.now))
+		from := s * sector
+		to := min((s+1)*sector, len(f.content.now))
 		copy(f.content.durable[from:to], f.content.now[from:to])
 		delete(f.content.dirty, s)
 	}

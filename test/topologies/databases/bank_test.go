@@ -126,7 +126,8 @@ var errRefused = errors.New("the transfer is refused")
 func (b *bank) transfer(first, second service) {
 	low := rand.IntN(accounts - 1)
 	high := low + 1 + rand.IntN(accounts-1-low) // in the order of their keys, so that transfers do not deadlock
-	amount, refuse := 1+rand.IntN(50), rand.IntN(3) == 0
+	amount := 1 + rand.IntN(50)
+	refuse := rand.IntN(3) == 0
 	err := first.tm.Run(b.t.Context(), tm.Options{Name: "transfer", Retries: 20}, func(ctx context.Context) error {
 		if err := first.book(ctx, low, -amount); err != nil {
 			return err

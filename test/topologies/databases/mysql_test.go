@@ -86,7 +86,8 @@ func (c cluster) transfers(t *testing.T, resourceID string, hazards []string) {
 // conflicts has plain writers at one node race global transactions at the other, which lose at any step.
 func (c cluster) conflicts(t *testing.T) {
 	b := c.empty(t)
-	s, far := b.open("east", datasource.Config{DSN: c.dsns[0]}), b.plain(c.dsns[1])
+	s := b.open("east", datasource.Config{DSN: c.dsns[0]})
+	far := b.plain(c.dsns[1])
 	const writers = 4
 	var running sync.WaitGroup
 	var conflicts atomic.Int64
@@ -175,7 +176,8 @@ func (c cluster) abortedByApplier(t *testing.T, statement string) {
 // failedCertification holds up the first member's applier, so that the member learns of a conflict only from the group.
 func (c cluster) failedCertification(t *testing.T, mode datasource.Mode) error {
 	b := c.empty(t)
-	near, far := b.plain(c.dsns[0]), b.plain(c.dsns[1])
+	near := b.plain(c.dsns[0])
+	far := b.plain(c.dsns[1])
 	lock, err := near.Conn(t.Context())
 	require.NoError(t, err)
 	defer lock.Close()

@@ -22,7 +22,8 @@ func TestASynchronousStandbyTakesOver(t *testing.T) {
 	require.NoError(t, err)
 	both.Host += "," + second.Host
 	cfg := datasource.Config{DSN: both.String() + "&target_session_attrs=read-write", ResourceID: "jdbc:postgresql://bank:5432/bank"}
-	east, west := b.open("east", cfg), b.open("west", cfg)
+	east := b.open("east", cfg)
+	west := b.open("west", cfg)
 
 	b.round(func() {
 		server.Kill()

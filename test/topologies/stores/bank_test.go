@@ -107,7 +107,8 @@ func (b *bank) transfer(id int64) {
 		if len(b.committed) > 0 {
 			b.longestPause = max(b.longestPause, time.Since(b.lastCommit))
 		}
-		b.committed, b.lastCommit = append(b.committed, id), time.Now()
+		b.committed = append(b.committed, id)
+		b.lastCommit = time.Now()
 	case errors.Is(err, errDeclined):
 		b.declined = append(b.declined, id)
 	default:

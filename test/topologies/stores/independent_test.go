@@ -42,7 +42,8 @@ func connect(t *testing.T, servers ...*testenv.Coordinator) (*qiao.App, *syncbuf
 // startCluster starts the nodes of one cluster.
 func startCluster(t *testing.T, names ...string) (nodes []*testenv.Coordinator) {
 	t.Helper()
-	addresses, list := make([]string, len(names)), ""
+	addresses := make([]string, len(names))
+	list := ""
 	for i, name := range names {
 		addresses[i] = testenv.FreeAddress(t)
 		list += "," + name + "=" + addresses[i]
@@ -111,7 +112,8 @@ func TestServersOnOneStoreAreOneCoordinator(t *testing.T) {
 // A client stays open while its servers move from one store to another, under their addresses.
 func TestAMoveToAnotherStoreIsNoSecondCoordinator(t *testing.T) {
 	requireLong(t)
-	oldFlags, newFlags := testenv.Redis(t).StoreFlags(), testenv.StoreFlags(t, testenv.PostgreSQL(t))
+	oldFlags := testenv.Redis(t).StoreFlags()
+	newFlags := testenv.StoreFlags(t, testenv.PostgreSQL(t))
 	servers := []*testenv.Coordinator{testenv.Qiao(t, oldFlags...), testenv.Qiao(t, oldFlags...)}
 	app, log := connect(t, servers...)
 	awaitEach(t, app, servers...)

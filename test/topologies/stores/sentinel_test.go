@@ -119,7 +119,9 @@ func TestSentinelStaleReplicaReturns(t *testing.T) {
 	requireLong(t)
 	g := startSentinelGroup(t)
 	b := openBank(t, g.flags("all")...)
-	old, stale, current := g.nodes[0], g.nodes[1], g.nodes[2]
+	old := g.nodes[0]
+	stale := g.nodes[1]
+	current := g.nodes[2]
 	stale.Freeze()
 	b.awaitCommits()
 	old.Do(t, "CLIENT KILL TYPE replica") // or the frozen replica would find the writes in its socket

@@ -210,7 +210,8 @@ func abandonedAttemptCases() (cases []namedCase) {
 // late only because of the queue.
 func (s *withStarter) lateReplyCases() (cases []namedCase) {
 	const hold = 700 * time.Millisecond
-	slow, dubbo := work(1500*time.Millisecond), firstJava.dubbo+twoSeconds
+	slow := work(1500 * time.Millisecond)
+	dubbo := firstJava.dubbo + twoSeconds
 	gotRow := func(tr *trial) bool { return len(tr.reports()) > 0 && tr.reports()[0].err == "" }
 	rolledBack := expectation{"get its row, and then fail", func(tr *trial) bool { return gotRow(tr) && tr.err != nil }}
 	repeated := expectation{"get its row, and succeed by a retry", func(tr *trial) bool { return gotRow(tr) && tr.err == nil && len(tr.reports()) == 2 }}

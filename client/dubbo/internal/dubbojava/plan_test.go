@@ -374,7 +374,8 @@ type outcome struct {
 // play carries out a plan in a transaction of m, or in none if m is nil.
 func (n *neighbours) play(t *testing.T, m *tm.Manager, steps ...step) (outcome, error) {
 	s := n.runner.beginStory()
-	before, rows := n.hazards(t), n.rows(t)
+	before := n.hazards(t)
+	rows := n.rows(t)
 	run := func(ctx context.Context) error {
 		_, err := n.runner.Run(ctx, plan(steps...))
 		return err

@@ -163,7 +163,8 @@ func (s *withStarter) testAll(t *testing.T) {
 
 // fromJava has each way in which Java calls a service in Go, or one in Java.
 func fromJava(web string, ports map[string]int) []string {
-	dubbo, triple := address("dubbo", ports), address("tri", ports)
+	dubbo := address("dubbo", ports)
+	triple := address("tri", ports)
 	return []string{web, "feign+" + web, "restclient+" + web, dubbo, triple, "async+" + dubbo, "async+" + triple}
 }
 
@@ -193,7 +194,8 @@ func (s *withStarter) warmUp(t *testing.T) {
 
 func (s *withStarter) testJavaAtTheEnd(t *testing.T) {
 	for _, java := range []string{javaHTTP, javaHTTP + "/later", javaHTTP + "/politely", address("dubbo", javaPorts), address("tri", javaPorts)} {
-		succeeds, breaks := call(java, write), optional(call(java, write, fail))
+		succeeds := call(java, write)
+		breaks := optional(call(java, write, fail))
 		successes := []step{succeeds, optional(call(java, fail)), succeeds}
 		if strings.HasSuffix(java, "/politely") {
 			s.expectHiddenError(t, 2, successes...)
@@ -278,7 +280,8 @@ func (s *withStarter) testSuspended(t *testing.T) {
 }
 
 func (s *withStarter) testLostXID(t *testing.T) {
-	before, rows := s.hazards(t)["lost-xid"], s.rows(t)
+	before := s.hazards(t)["lost-xid"]
+	rows := s.rows(t)
 	err := s.by.checked.Run(t.Context(), tm.Options{Name: "lost"}, func(ctx context.Context) error {
 		request := s.request(ctx, t, javaHTTP, write)
 		request.Header.Set(carry.KeyCall, ext.Call{XID: xid.FromContext(ctx), Path: "1.", Checked: true}.String())

@@ -269,13 +269,16 @@ func (w *world) end(t *testing.T, f *transfer) {
 // check waits until a transfer has its end everywhere.
 func (w *world) check(t *testing.T, f *transfer) {
 	t.Helper()
-	payer, payee, want := "home", "java", balance
+	payer := "home"
+	payee := "java"
+	want := balance
 	if f.by == "java" {
 		payer, payee = "java", "go"
 	}
 	status := protocol.StatusRollbacked
 	if f.commit {
-		status, want = protocol.StatusCommitted, balance-amount
+		status = protocol.StatusCommitted
+		want = balance - amount
 	}
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
 		got, err := w.app.TM().Status(t.Context(), f.xid)

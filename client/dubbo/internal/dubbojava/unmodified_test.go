@@ -73,7 +73,9 @@ func (n *neighbours) testFacade(t *testing.T) {
 	by := n.initiators(t)
 	for in := range javaPorts {
 		for out := range goPorts {
-			java, behind, name := address(in, javaPorts), address(out, goPorts), in+", then "+out
+			java := address(in, javaPorts)
+			behind := address(out, goPorts)
+			name := in + ", then " + out
 			n.expectOfEach(t, by, name+": two calls", committed(3), committed(3), call(java, call(behind, write), write, call(behind, write)))
 			n.expectOfEach(t, by, name+": a suspended call", committed(1), committed(1), call(java, call(behind, write), suspend(call(behind))))
 			n.expectOfEach(t, by, name+": then a failed call", committed(2), committed(2),
@@ -109,7 +111,9 @@ func (n *neighbours) testJavaGivesUp(t *testing.T) {
 func (n *neighbours) testFailedCalls(t *testing.T) {
 	by := n.initiators(t)
 	for _, java := range []string{javaHTTP, address("dubbo", javaPorts), address("tri", javaPorts)} {
-		succeeds, refuses, breaks := call(java, write), optional(call(java, fail)), optional(call(java, write, fail))
+		succeeds := call(java, write)
+		refuses := optional(call(java, fail))
+		breaks := optional(call(java, write, fail))
 		n.expectOfEach(t, by, java+": a fallback", reported(2), refused, breaks, write)
 		n.expectOfEach(t, by, java+": a second attempt", reported(2), refused, breaks, succeeds)
 		n.expectOfEach(t, by, java+": after a success", committed(2), refused, succeeds, breaks)

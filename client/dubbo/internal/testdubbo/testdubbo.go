@@ -25,10 +25,12 @@ func Prepare() {
 		panic(err)
 	}
 	server := getty.GetDefaultServerConfig()
-	server.HeartbeatPeriod, server.GettySessionParam.TcpReadTimeout = heartbeat, readTimeout
+	server.HeartbeatPeriod = heartbeat
+	server.GettySessionParam.TcpReadTimeout = readTimeout
 	getty.SetServerConfig(*server)
 	client := getty.GetDefaultClientConfig()
-	client.HeartbeatPeriod, client.GettySessionParam.TcpReadTimeout = heartbeat, readTimeout
+	client.HeartbeatPeriod = heartbeat
+	client.GettySessionParam.TcpReadTimeout = readTimeout
 	client.ConnectionNum = 2
 	getty.SetClientConf(*client)
 }

@@ -139,7 +139,8 @@ func subscribe(servers []string, topic, tag string, handle func()) {
 				handle()
 				return consumer.ConsumeSuccess, nil
 			}))
-		if err = c.Start(); err == nil {
+		err = c.Start()
+		if err == nil {
 			return
 		}
 		select {

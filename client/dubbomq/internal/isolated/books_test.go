@@ -21,7 +21,8 @@ var outcomeLine = regexp.MustCompile(`outcome of (\S+) (` + committed + `|` + ro
 
 // outcomes returns the last outcome that a caller has logged for each XID, and how often each occurs.
 func outcomes(caller *process) (byXID map[string]string, counts map[string]int) {
-	byXID, counts = map[string]string{}, map[string]int{}
+	byXID = map[string]string{}
+	counts = map[string]int{}
 	for _, line := range outcomeLine.FindAllStringSubmatch(caller.log(), -1) {
 		byXID[line[1]] = line[2]
 	}
@@ -40,7 +41,8 @@ type books struct {
 
 func (b books) awaitCommits(t *testing.T, after string) {
 	commits := func(caller *process) int { _, counts := outcomes(caller); return counts[committed] }
-	ofGo, ofJava := commits(b.goCaller), commits(b.javaCaller)
+	ofGo := commits(b.goCaller)
+	ofJava := commits(b.javaCaller)
 	await(t, "Go and Java commit together after "+after, func() bool { return commits(b.goCaller) >= ofGo+5 })
 	await(t, "Java commits on its own", func() bool { return commits(b.javaCaller) >= ofJava+5 })
 }
@@ -55,7 +57,8 @@ func (b books) requireBalance(t *testing.T) {
 		return value[int](b.billing, "SELECT COUNT(*) FROM charges WHERE state = 'reserved'") == 0 &&
 			slices.Equal(ids(b.billing, "invoices"), ids(b.billing, "charges WHERE state = 'paid'"))
 	})
-	orders, invoices := ids(b.orders, "orders"), ids(b.billing, "invoices")
+	orders := ids(b.orders, "orders")
+	invoices := ids(b.billing, "invoices")
 	require.Equal(t, orders, ids(b.stock, "deliveries"))
 	require.Len(t, orders, value[int](b.stock, "SELECT granted FROM points"))
 	require.Equal(t, orders, requireTrueOutcomes(t, b.goCaller, invoices), "each order has an invoice")

@@ -45,11 +45,13 @@ func TestBooksBalanceAcrossTwoNetworks(t *testing.T) {
 			relayVariable+"="+buildRelay(t), javaVariable+"="+buildJava(t))
 		return
 	}
-	self, a := must(os.Executable()), testenv.NewAuthority(t)
+	self := must(os.Executable())
+	a := testenv.NewAuthority(t)
 	t.Chdir(a.Path(""))
 	a.Issue("server")
 	a.Issue(javaCertificate)
-	central, remote := newNetwork(t, 1), newNetwork(t, 2)
+	central := newNetwork(t, 1)
+	remote := newNetwork(t, 2)
 	broker := testenv.RocketMQ(t, "brokerIP1="+testenv.NamespaceAddress)
 	nodes := startCluster(t, central)
 	relay := func(flags string) []string {

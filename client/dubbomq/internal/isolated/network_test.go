@@ -40,7 +40,9 @@ func (p *process) Restart() {
 	require.NoError(p.t, err)
 	defer log.Close()
 	p.cmd = exec.Command("setpriv", append([]string{"--pdeathsig", "KILL"}, p.command...)...)
-	p.cmd.Env, p.cmd.Stdout, p.cmd.Stderr = []string{"PATH=" + os.Getenv("PATH"), "HOME=."}, log, log
+	p.cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=."}
+	p.cmd.Stdout = log
+	p.cmd.Stderr = log
 	require.NoError(p.t, p.cmd.Start())
 }
 

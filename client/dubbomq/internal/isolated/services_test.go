@@ -46,7 +46,9 @@ func TestMain(m *testing.M) {
 		os.Exit(m.Run())
 	}
 	dubbo.Register(dubbo.Config{})
-	ctx, name, dsn := context.Background(), os.Args[2], os.Args[3]
+	ctx := context.Background()
+	name := os.Args[2]
+	dsn := os.Args[3]
 	cfg := client.Config{Addresses: os.Args[4:], ApplicationID: name, Token: client.TokenFile(name + ".token")}
 	c, err := client.Open(ctx, cfg)
 	for ; err != nil; c, err = client.Open(ctx, cfg) {

@@ -58,7 +58,8 @@ type stream struct {
 func (s *stream) run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	read, write := make(chan []byte), make(chan []byte)
+	read := make(chan []byte)
+	write := make(chan []byte)
 	attach := func() {
 		context.AfterFunc(ctx, func() { _ = s.conn.Close() })
 		go readChunks(ctx, s.conn, read)
@@ -81,7 +82,8 @@ func (s *stream) run(ctx context.Context) {
 			to = nil
 		} else if s.conn == nil {
 			var err error
-			if s.conn, err = s.dial(ctx); err != nil {
+			s.conn, err = s.dial(ctx)
+			if err != nil {
 				return
 			}
 			attach()
@@ -92,7 +94,8 @@ func (s *stream) run(ctx context.Context) {
 		case to <- next:
 			delete(s.received, s.expected)
 			s.expected++
-			if s.ackOwed++; s.ackOwed >= window/2 {
+			s.ackOwed++
+			if s.ackOwed >= window/2 {
 				s.send(kindAck, 0, nil)
 			}
 		case p := <-s.inbox:
@@ -121,7 +124,9 @@ func (s *stream) receive(p packet) {
 	}
 	s.heardAt = time.Now()
 	if p.Ack > s.acked && p.Ack-s.acked <= uint64(len(s.unacked)) {
-		s.unacked, s.acked, s.progressAt = s.unacked[p.Ack-s.acked:], p.Ack, s.heardAt
+		s.unacked = s.unacked[p.Ack-s.acked:]
+		s.acked = p.Ack
+		s.progressAt = s.heardAt
 		s.retries = 0
 	}
 	switch {
@@ -157,14 +162,16 @@ func (s *stream) retransmitAfter() time.Duration { return retransmit << min(s.re
 
 func (s *stream) sendData(chunk []byte) {
 	s.send(kindData, s.acked+uint64(len(s.unacked)), chunk)
-	if s.unacked = append(s.unacked, chunk); len(s.unacked) == 1 {
+	s.unacked = append(s.unacked, chunk)
+	if len(s.unacked) == 1 {
 		s.progressAt = s.sentAt
 	}
 }
 
 func (s *stream) send(kind uint8, seq uint64, payload []byte) {
 	s.endpoint.send(header{Kind: kind, To: s.peer, Stream: s.id, Seq: seq, Ack: s.expected}, payload)
-	s.ackOwed, s.sentAt = 0, time.Now()
+	s.ackOwed = 0
+	s.sentAt = time.Now()
 }
 
 // readChunks reads from conn and sends the data to chunks. It sends an empty chunk when conn ends.

@@ -106,7 +106,8 @@ func (e *Endpoint) Dial(target string) (net.Conn, error) {
 func (e *Endpoint) Deliver(message []byte) {
 	var p packet
 	n, err := binary.Decode(message, binary.BigEndian, &p.header)
-	if p.payload = message[n:]; err != nil || len(p.payload) > maxPayload || p.From == Acceptors {
+	p.payload = message[n:]
+	if err != nil || len(p.payload) > maxPayload || p.From == Acceptors {
 		return
 	}
 	opens := p.Kind == kindOpen && p.To == Acceptors && e.accept != nil
@@ -129,7 +130,9 @@ func (e *Endpoint) Deliver(message []byte) {
 
 // start registers s and runs it in a new goroutine. e.mu must be held.
 func (e *Endpoint) start(s *stream) {
-	s.endpoint, s.inbox, s.received = e, make(chan packet, 2*window), map[uint64][]byte{}
+	s.endpoint = e
+	s.inbox = make(chan packet, 2*window)
+	s.received = map[uint64][]byte{}
 	s.ended, e.streams[s.id] = make(chan struct{}), s
 	go func() {
 		defer close(s.ended)

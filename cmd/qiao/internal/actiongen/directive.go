@@ -56,7 +56,8 @@ func (s *source) directiveOf(m *ast.Field) (d directive, ok bool) {
 			s.problems.add(s.at(c), "the method has another annotation in line %d", d.at.Line)
 			continue
 		}
-		d, ok = s.readDirective(s.at(c), text), true
+		d = s.readDirective(s.at(c), text)
+		ok = true
 	}
 	return d, ok && len(s.problems) == known
 }

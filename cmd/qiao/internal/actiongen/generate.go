@@ -93,7 +93,8 @@ func (w *writer) writeInterface(i *annotated) {
 	fence, also := "", ""
 	if fenced {
 		w.used["fence"] = true
-		fence, also = "f *fence.Fence, ", "; f fences them"
+		fence = "f *fence.Fence, "
+		also = "; f fences them"
 	}
 	w.f("\n// Register%s makes the actions of s known to the coordinator%s. Call it once,\n", exported(i.name), also)
 	w.f("// when the process starts, also where it never calls them.\n")
@@ -195,13 +196,17 @@ func (w *writer) writeRegistration(i *annotated, a action) {
 	}
 	switch {
 	case a.kind == kindTCC && a.fenced:
-		open, end = "tcc.Register(ctx, c, fence.Guard(f, fence.Action["+arg+"]{", "}))"
+		open = "tcc.Register(ctx, c, fence.Guard(f, fence.Action[" + arg + "]{"
+		end = "}))"
 	case a.kind == kindTCC:
-		open, end = "tcc.Register(ctx, c, tcc.Action["+arg+"]{", "})"
+		open = "tcc.Register(ctx, c, tcc.Action[" + arg + "]{"
+		end = "})"
 	case a.fenced:
-		open, end = "compensation.Register(ctx, c, fence.GuardCall(f, fence.Call["+arg+", "+cmp.Or(a.result, "struct{}")+"]{", "}))"
+		open = "compensation.Register(ctx, c, fence.GuardCall(f, fence.Call[" + arg + ", " + cmp.Or(a.result, "struct{}") + "]{"
+		end = "}))"
 	default:
-		open, end = "compensation.Register(ctx, c, compensation.Action["+arg+", "+cmp.Or(a.result, "struct{}")+"]{", "})"
+		open = "compensation.Register(ctx, c, compensation.Action[" + arg + ", " + cmp.Or(a.result, "struct{}") + "]{"
+		end = "})"
 	}
 	w.f("\ta.%s, err = %s\n\t\tName: %q,\n", handleOf(a), open, a.name)
 	phaseTwo := func(field, method string) {

@@ -131,7 +131,9 @@ func (s *source) readAction(methods map[string]*ast.Field, m *ast.Field, d direc
 	if !ok {
 		return a
 	}
-	a.params, a.fenced, a.result = first.params, first.fenced, first.result
+	a.params = first.params
+	a.fenced = first.fenced
+	a.result = first.result
 	if a.result != "" && d.kind == kindTCC {
 		s.problems.add(s.at(m), "%s returns a %s: the try of a TCC action returns only error", a.method, a.result)
 	}

@@ -17,7 +17,8 @@ type signature struct {
 // signatureOf parses and validates the signature of an action's method. If ok is false, the mistakes have been added to
 // s.problems.
 func (s *source) signatureOf(m *ast.Field) (sig signature, ok bool) {
-	name, fn := m.Names[0].Name, m.Type.(*ast.FuncType)
+	name := m.Names[0].Name
+	fn := m.Type.(*ast.FuncType)
 	known := len(s.problems)
 	flat := flatten(fn.Params)
 	switch {
@@ -26,7 +27,8 @@ func (s *source) signatureOf(m *ast.Field) (sig signature, ok bool) {
 	default:
 		flat = flat[1:]
 		if len(flat) > 0 && flat[0].typ == "*sql.Tx" {
-			sig.fenced, flat = true, flat[1:]
+			sig.fenced = true
+			flat = flat[1:]
 		}
 	}
 	sig.params = flat

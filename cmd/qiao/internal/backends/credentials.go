@@ -47,7 +47,8 @@ func passwordReader(file, first string) func() string {
 
 // readCredentials reads the password and the TLS files for a registry or a configuration centre.
 func readCredentials(passwordFile string, s config.Secure, logger *slog.Logger) (password string, secure *tls.Config, err error) {
-	if password, err = readPassword("password-file", passwordFile); err != nil {
+	password, err = readPassword("password-file", passwordFile)
+	if err != nil {
 		return "", nil, err
 	}
 	if password == "" && passwordFile != "" {

@@ -111,7 +111,8 @@ func (r *reloadingRegistry) reopen() bool {
 		return false
 	}
 	_ = r.current.Close() // the old client has no listing to lose
-	r.current, r.password = next, password
+	r.current = next
+	r.password = password
 	if grouped, wants := next.(naming.Grouped); wants && r.groups != nil {
 		grouped.ServeGroups(r.groups)
 	}

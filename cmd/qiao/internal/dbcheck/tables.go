@@ -59,7 +59,8 @@ func Tables(ctx context.Context, db *sql.DB, d schema.Dialect, s Survey) (findin
 		return nil, err
 	}
 	defer func() { _ = session.Close() }()
-	conn, catalogue := meta.Survey(queryer{session}), meta.New(d)
+	conn := meta.Survey(queryer{session})
+	catalogue := meta.New(d)
 	catalogue.AcceptTriggers(s.TrustedTriggers)
 	rows, err := conn.Query(ctx, listTables[d])
 	if err != nil {
@@ -195,7 +196,8 @@ func (q queryer) Query(ctx context.Context, query string, args ...any) (all [][]
 		return nil, err
 	}
 	for rows.Next() {
-		values, into := make([]any, len(columns)), make([]any, len(columns))
+		values := make([]any, len(columns))
+		into := make([]any, len(columns))
 		for i := range values {
 			into[i] = &values[i]
 		}

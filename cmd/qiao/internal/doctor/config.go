@@ -26,7 +26,8 @@ func (d *doctor) checkConfiguration() {
 	reserve := int64(loaded.DiskReserveMiB)
 	dir := nearestExisting(loaded.Data)
 	free, err := disk.FreeBytes(dir)
-	switch free >>= 20; {
+	free >>= 20
+	switch {
 	case err != nil:
 		d.problem("disk", fmt.Sprintf("the data directory %s cannot be examined: %v", loaded.Data, err), "run this command on the server's machine, as the server's user")
 	case free < disk.NearReserve*reserve:

@@ -160,18 +160,21 @@ func (d *doctor) checkLocks(ctx context.Context, db *sql.DB) {
 	for rows.Next() {
 		var session, waiting, seconds int64
 		var what string
-		if err = rows.Scan(&session, &waiting, &seconds, &what); err != nil {
+		err = rows.Scan(&session, &waiting, &seconds, &what)
+		if err != nil {
 			break
 		}
 		found = true
-		who, remedy := fmt.Sprintf("session %d", session), "if its program has forgotten it, end it: "+fmt.Sprintf(ask.end, session)
+		who := fmt.Sprintf("session %d", session)
+		remedy := "if its program has forgotten it, end it: " + fmt.Sprintf(ask.end, session)
 		if session == 0 {
 			who, remedy = "a prepared branch of XA", "it ends with its global transaction"+d.oldestPrepared(ctx, db)
 		}
 		d.problem("locks", fmt.Sprintf("%s keeps others waiting for its locks in the database: %d, the longest for %s, with %s",
 			who, waiting, time.Duration(seconds)*time.Second, clip.EllipsisRunes(what, 200)), remedy)
 	}
-	switch err = cmp.Or(err, rows.Err()); {
+	err = cmp.Or(err, rows.Err())
+	switch {
 	case err != nil:
 		d.problem("locks", err.Error(), "run the command again")
 	case !found:

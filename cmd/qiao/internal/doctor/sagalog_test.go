@@ -16,7 +16,8 @@ import (
 
 func TestOrphansAreAProblemAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, dsn := bubble.NewServer(t), bubble.NewDatabase(t)
+		s := bubble.NewServer(t)
+		dsn := bubble.NewDatabase(t)
 		r := startShop(t, s, dsn, 0)
 		time.Sleep(time.Second)
 		r.stop()
@@ -33,7 +34,8 @@ func TestOrphansAreAProblemAtOnce(t *testing.T) {
 
 func TestAnOldOrphanDoesNotMakeADeploymentLookStuck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, dsn := bubble.NewServer(t), bubble.NewDatabase(t)
+		s := bubble.NewServer(t)
+		dsn := bubble.NewDatabase(t)
 		r := startShop(t, s, dsn, 0)
 		time.Sleep(time.Hour)
 		r.stop()
@@ -47,7 +49,8 @@ func TestAnOldOrphanDoesNotMakeADeploymentLookStuck(t *testing.T) {
 // The notice that schedules these retries is the same as that of an end which the coordinator has not acknowledged.
 func TestRetriesAfterASuccessAreNoUnreportedEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, dsn := bubble.NewServer(t), bubble.NewDatabase(t)
+		s := bubble.NewServer(t)
+		dsn := bubble.NewDatabase(t)
 		r := startShop(t, s, dsn, 0)
 		for _, id := range r.ids {
 			require.NoError(t, r.engine.Signal(t.Context(), id, "paid", 1, saga.SignalOptions{}))

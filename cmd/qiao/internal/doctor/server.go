@@ -118,7 +118,8 @@ func (d *doctor) checkNode(ctx context.Context, address string) (o operator.Over
 	defer cancel()
 	asked := time.Now()
 	o, err = c.Overview(ctx)
-	if err = certs.Explain(err); err != nil {
+	err = certs.Explain(err)
+	if err != nil {
 		found, remedy := diagnose(err)
 		d.problem(check, found, remedy)
 		return o, false

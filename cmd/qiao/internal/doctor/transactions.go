@@ -104,7 +104,8 @@ func Describe(g *operator.ProblemGroup) string {
 
 // Remedy returns advice, with the commands to run, for a group of stuck transactions.
 func Remedy(g *operator.ProblemGroup) string {
-	t, selection := &g.Example, "--problem "+g.ID
+	t := &g.Example
+	selection := "--problem " + g.ID
 	if g.Count == 1 {
 		selection = t.XID
 	}

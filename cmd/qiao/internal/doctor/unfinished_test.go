@@ -128,7 +128,8 @@ func startShop(t *testing.T, s *bubble.Server, dsn string, halts int32) *shop {
 // To the coordinator, a saga that a retried commit has resumed is being committed for as long as it waits.
 func TestResumedSagasThatWaitAreNoProblem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, dsn := bubble.NewServer(t), bubble.NewDatabase(t)
+		s := bubble.NewServer(t)
+		dsn := bubble.NewDatabase(t)
 		r := startShop(t, s, dsn, 5)
 		time.Sleep(10 * time.Minute)
 		details, err := s.Operator().Transaction(t.Context(), r.ids[0])
@@ -148,7 +149,8 @@ func TestResumedSagasThatWaitAreNoProblem(t *testing.T) {
 
 func TestSagasOfALog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, dsn := bubble.NewServer(t), bubble.NewDatabase(t)
+		s := bubble.NewServer(t)
+		dsn := bubble.NewDatabase(t)
 		require.Empty(t, check(t, s, dsn, "saga log"), "there is none")
 		r := startShop(t, s, dsn, 0)
 		time.Sleep(6 * time.Minute)
@@ -172,7 +174,8 @@ func TestSagasOfALog(t *testing.T) {
 // The coordinator does not know of it, because its transaction has ended. The engine retries by itself.
 func TestAFailedCompensationAfterASuccess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, dsn := bubble.NewServer(t), bubble.NewDatabase(t)
+		s := bubble.NewServer(t)
+		dsn := bubble.NewDatabase(t)
 		r := startShop(t, s, dsn, 0)
 		id := r.ids[0]
 		require.NoError(t, r.engine.Signal(t.Context(), id, "paid", 1, saga.SignalOptions{}))

@@ -54,7 +54,8 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 			return nil, err
 		}
 		sent := r.Clone(r.Context())
-		if sent.URL, err = url.Parse(t.Servers[i] + "/" + path); err != nil {
+		sent.URL, err = url.Parse(t.Servers[i] + "/" + path)
+		if err != nil {
 			return nil, err
 		}
 		sent.Host = sent.URL.Host
@@ -92,7 +93,8 @@ func (t *Transport) Choose(ctx context.Context, authorization string) (int, erro
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	n, first := len(t.Servers), int(t.current.Load())
-	probes, failures := make(chan probe, n), make([]string, n)
+	probes := make(chan probe, n)
+	failures := make([]string, n)
 	unready := -1
 	for started, finished := 0, 0; finished < n; {
 		if started < n {

@@ -71,7 +71,9 @@ func current() *client.Client {
 // holder returns the source code of the holder package. names are the driver names that it must register, because
 // frameworks in the module open databases by these names.
 func holder(names map[string]bool) []byte {
-	imports, source, register := "", "", ""
+	imports := ""
+	source := ""
+	register := ""
 	if len(names) > 0 {
 		imports = "\n\t\"github.com/go-sql-driver/mysql\"\n"
 		source = "\t\"github.com/qiao-tx/qiao/datasource\"\n"

@@ -68,14 +68,17 @@ func (r *rewriter) finish() ([]byte, error) {
 
 // replaced reports whether an edit replaces the whole node.
 func (r *rewriter) replaced(n ast.Node) bool {
-	start, end := r.tok.Offset(n.Pos()), r.tok.Offset(n.End())
+	start := r.tok.Offset(n.Pos())
+	end := r.tok.Offset(n.End())
 	return slices.ContainsFunc(r.edits, func(e edit) bool { return e.start <= start && end <= e.end })
 }
 
 // unused returns the imports to remove. These are the imports that the edits leave without any use, and blank imports
 // of seata-go. If it cannot determine whether a dot import is still needed, it adds a manual task.
 func (r *rewriter) unused() map[*ast.ImportSpec]bool {
-	lost, used, dotted := map[string]int{}, map[string]int{}, map[string]int{}
+	lost := map[string]int{}
+	used := map[string]int{}
+	dotted := map[string]int{}
 	unknown := false
 	r.eachName(func(id *ast.Ident, target string) {
 		found := r.info.Uses[id]
@@ -332,7 +335,8 @@ func (r *rewriter) importLines(beside *ast.ImportSpec, lines []string) string {
 
 // removeLines deletes the lines of an import spec or declaration, including its comments.
 func (r *rewriter) removeLines(n ast.Node) {
-	start, end := r.tok.Offset(n.Pos()), r.tok.Offset(n.End())
+	start := r.tok.Offset(n.Pos())
+	end := r.tok.Offset(n.End())
 	if spec, ok := n.(*ast.ImportSpec); ok && spec.Doc != nil {
 		start = r.tok.Offset(spec.Doc.Pos())
 	}

@@ -111,7 +111,8 @@ func (p *Plan) take(r *rewriter) (configured []string, err error) {
 		l := Left{File: r.source.name, Line: 1, Do: "unchanged, since it does not parse; correct it and run this again"}
 		var errs scanner.ErrorList
 		if errors.As(r.broken, &errs) && len(errs) > 0 {
-			l.Line, l.What = errs[0].Pos.Line, errs[0].Msg
+			l.Line = errs[0].Pos.Line
+			l.What = errs[0].Msg
 		}
 		p.Left = append(p.Left, l)
 		return nil, nil

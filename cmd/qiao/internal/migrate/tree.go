@@ -223,7 +223,8 @@ func (t *tree) units() []*unit {
 		}
 		u.sources = append(u.sources, s)
 	}
-	concerned, paths := map[*unit]bool{}, map[string]bool{}
+	concerned := map[*unit]bool{}
+	paths := map[string]bool{}
 	concerns := func(u *unit) bool {
 		return slices.ContainsFunc(u.sources, func(s *source) bool {
 			return slices.ContainsFunc(s.imports(), func(p string) bool {

@@ -95,7 +95,8 @@ func (f *classicFile) next() (packet, error) {
 	if _, err := io.ReadFull(f.in, header[:]); err != nil {
 		return packet{}, endOf(err, "the header of a packet")
 	}
-	seconds, fraction := f.order.Uint32(header[:]), f.order.Uint32(header[4:])
+	seconds := f.order.Uint32(header[:])
+	fraction := f.order.Uint32(header[4:])
 	if !f.nano {
 		fraction *= 1000
 	}

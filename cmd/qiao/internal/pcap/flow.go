@@ -151,7 +151,8 @@ func (a *assembler) take(f *flow, s segment) {
 	}
 	f.next = s.seq + uint32(whole)
 	if missing := whole - max(old, len(s.data)); missing > 0 {
-		f.gap, f.cut = true, f.cut+int64(missing)
+		f.gap = true
+		f.cut = f.cut + int64(missing)
 	}
 }
 
@@ -159,11 +160,14 @@ func (a *assembler) take(f *flow, s segment) {
 func (a *assembler) hand(f *flow, b []byte, end bool) {
 	d := Data{At: f.at, From: f.from, To: f.to, Bytes: b, End: end}
 	d.Start = f.syn && !f.started
-	d.Gap, d.Missing = f.gap, f.cut
+	d.Gap = f.gap
+	d.Missing = f.cut
 	if !f.syn && !f.started { // the capture began in mid-connection
 		d.Gap = true
 	}
-	f.started, f.gap, f.cut = true, false, 0
+	f.started = true
+	f.gap = false
+	f.cut = 0
 	a.emit(d)
 }
 
@@ -192,7 +196,8 @@ func (a *assembler) catchUp(f *flow) {
 // skip gives up on the missing bytes before the first buffered segment, and records the gap.
 func (a *assembler) skip(f *flow) {
 	first := f.waiting[0].seq
-	f.gap, f.cut = true, f.cut+int64(first-f.next)
+	f.gap = true
+	f.cut = f.cut + int64(first-f.next)
 	f.next = first
 }
 

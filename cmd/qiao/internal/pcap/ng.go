@@ -114,7 +114,8 @@ func (f *ngFile) describe(body []byte) error {
 	}
 	described := ngInterface{link: uint32(f.order.Uint16(body)), perSecond: 1e6}
 	for options := body[8:]; len(options) >= 4; {
-		code, n := f.order.Uint16(options), int(f.order.Uint16(options[2:]))
+		code := f.order.Uint16(options)
+		n := int(f.order.Uint16(options[2:]))
 		padded := (n + 3) &^ 3
 		if code == 0 || len(options) < 4+padded {
 			break

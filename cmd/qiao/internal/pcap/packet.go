@@ -130,7 +130,8 @@ func parseIPv6(b []byte) (p internet, ok bool) {
 	}
 	p = internet{from: netip.AddrFrom16([16]byte(b[8:])), to: netip.AddrFrom16([16]byte(b[24:])), protocol: b[6]}
 	length := int(binary.BigEndian.Uint16(b[4:]))
-	rest, whole := b[40:], length
+	rest := b[40:]
+	whole := length
 	for p.protocol == 0 || p.protocol == 43 || p.protocol == 60 { // skip option and routing headers
 		if len(rest) < 8 {
 			return p, false
@@ -139,7 +140,9 @@ func parseIPv6(b []byte) (p internet, ok bool) {
 		if n > len(rest) {
 			return p, false
 		}
-		p.protocol, rest, length = rest[0], rest[n:], length-n
+		p.protocol = rest[0]
+		rest = rest[n:]
+		length = length - n
 	}
 	return p.limit(rest, length, whole == 0)
 }

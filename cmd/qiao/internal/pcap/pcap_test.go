@@ -21,7 +21,8 @@ import (
 // missing.
 func streams(tb testing.TB, file []byte) (map[string]string, Counts, error) {
 	tb.Helper()
-	got, open := map[string]string{}, map[direction]bool{}
+	got := map[string]string{}
+	open := map[direction]bool{}
 	counts, err := Read(bytes.NewReader(file), func(d Data) {
 		key := direction{d.From, d.To}
 		name := fmt.Sprintf("%d>%d", d.From.Port(), d.To.Port())

@@ -46,10 +46,12 @@ type watcher struct {
 func Watch(ctx context.Context, sources config.Sources, loaded **config.Loaded, parts *daemon.Parts) (log *slog.Logger, done func(), err error) {
 	w := &watcher{sources: sources, loaded: *loaded, started: (*loaded).Config}
 	done = func() {}
-	if w.log, err = NewLogger(&w.loaded.Config, &w.level); err != nil {
+	w.log, err = NewLogger(&w.loaded.Config, &w.level)
+	if err != nil {
 		return nil, nil, err
 	}
-	parts.Follow, parts.Warnings = w.follow, w.warnings
+	parts.Follow = w.follow
+	parts.Warnings = w.warnings
 	if w.loaded.Centre.Address == "" {
 		return w.log, done, nil
 	}
@@ -97,7 +99,8 @@ func (w *watcher) load(sources config.Sources) error {
 		return err
 	}
 	before := w.loaded
-	w.loaded, w.sources = next, sources
+	w.loaded = next
+	w.sources = sources
 	if w.change == nil {
 		return nil
 	}
@@ -115,7 +118,8 @@ func (w *watcher) load(sources config.Sources) error {
 		if config.FromCentre(s.Key) != config.AtOnce {
 			message = "a setting has changed; the next start of this server uses it"
 		}
-		was, is := protocol.HideCredentials(old[i].String()), protocol.HideCredentials(s.String())
+		was := protocol.HideCredentials(old[i].String())
+		is := protocol.HideCredentials(s.String())
 		w.log.Info(message, "setting", s.Key, "old", was, "new", is, "from", next.Origin(s.Key))
 	}
 	w.change(daemon.Change{Config: next.Config, Origin: next.Origin})

@@ -27,7 +27,8 @@ func (d *Dialect) Function(ctx context.Context, q meta.Queryer, scratch dialect.
 	for _, one := range stored {
 		writes, calls := sqlparse.Body(schema.MySQL, one.Body)
 		if one.Hidden && !one.Writes {
-			if writes, err = d.hiddenWrites(ctx, q, scratch, call); err != nil {
+			writes, err = d.hiddenWrites(ctx, q, scratch, call)
+			if err != nil {
 				return f, fmt.Errorf("%w (%w)", sqlparse.Refuse("the database does not show the function's text to this user, "+
 					"and did not say whether it changes rows", f.Remedy), wrap.NotRepeatable(err))
 			}
@@ -61,7 +62,8 @@ func (d *Dialect) hiddenWrites(ctx context.Context, q meta.Queryer, scratch dial
 	ctx, cancel := context.WithTimeout(ctx, probeWait)
 	defer cancel()
 	err = scratch(ctx, func(s dialect.Session) (err error) {
-		if _, err = s.Exec(ctx, "START TRANSACTION READ ONLY"); err == nil {
+		_, err = s.Exec(ctx, "START TRANSACTION READ ONLY")
+		if err == nil {
 			_, err = s.Query(ctx, "SELECT "+name+"("+args+") FROM DUAL WHERE FALSE")
 		}
 		return err

@@ -63,7 +63,8 @@ func convert(table *schema.Table, c schema.Column, v any) any {
 }
 
 func convertNumber(c schema.Column, v any) any {
-	text, base := strings.Trim(dialect.Text(v), " "), baseType(c)
+	text := strings.Trim(dialect.Text(v), " ")
+	base := baseType(c)
 	if !number.MatchString(text) {
 		return nil
 	}
@@ -84,7 +85,8 @@ func convertNumber(c schema.Column, v any) any {
 	case base != "decimal" && double && !exact.IsInt(): // a half is rounded to even, unless the driver sends it as text
 		return cast{sql: "CAST(ROUND(?) AS SIGNED)", arg: v, uses: 1}
 	}
-	if text = exact.FloatString(scale); strings.Trim(text, "-0.") == "" {
+	text = exact.FloatString(scale)
+	if strings.Trim(text, "-0.") == "" {
 		return strings.TrimPrefix(text, "-")
 	}
 	return text
@@ -142,7 +144,8 @@ func convertString(table *schema.Table, c schema.Column, v any) any {
 // prefix returns how many bytes the first n characters take.
 func prefix(text string, n int) int {
 	for i := range text {
-		if n--; n < 0 {
+		n--
+		if n < 0 {
 			return i
 		}
 	}

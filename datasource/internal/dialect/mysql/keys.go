@@ -57,7 +57,8 @@ func (*Dialect) Evaluate(expression string) string {
 }
 
 func (*Dialect) Evaluated(c schema.Column, v any) (value any, literal string, err error) {
-	kind, digits := dialect.Text(v)[0], dialect.Text(v)[1:]
+	kind := dialect.Text(v)[0]
+	digits := dialect.Text(v)[1:]
 	raw, err := hex.DecodeString(digits)
 	switch {
 	case kind == 'b':

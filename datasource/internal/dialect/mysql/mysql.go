@@ -74,7 +74,8 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 	if err != nil {
 		return "", fmt.Errorf("ask for the current database: %w", err)
 	}
-	if d.database = dialect.Text(rows[0][1]); d.database == "" {
+	d.database = dialect.Text(rows[0][1])
+	if d.database == "" {
 		return "", errors.New("the data source names no database: put it behind the address, …)/database")
 	}
 	d.foldsNames = dialect.Text(rows[0][0]) != "0"
@@ -88,7 +89,8 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 	// caller's dialect.ProbeSession reports the transient ones.
 	galera, _ := dialect.QueryText(ctx, s, "SELECT @@wsrep_on")
 	native, _ := dialect.QueryText(ctx, s, "SELECT @@innodb_native_foreign_keys")
-	d.caps.Pipelining, d.caps.ReplaceKeepsReferences = galera != "1", native == "0"
+	d.caps.Pipelining = galera != "1"
+	d.caps.ReplaceKeepsReferences = native == "0"
 	d.caps.XA = galera != "1"
 	// This includes a group with a single primary, because a new primary may accept writes while it still applies the
 	// former primary's writes.

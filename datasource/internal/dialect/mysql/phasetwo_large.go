@@ -58,14 +58,17 @@ func (d *Dialect) stage(ctx context.Context, s dialect.Session, st dialect.State
 	}
 	var text strings.Builder
 	var args []any
-	next, quoted := 0, false
+	next := 0
+	quoted := false
 	for _, b := range []byte(st.SQL) {
-		if quoted = quoted != (b == '`'); quoted || b != '?' {
+		quoted = quoted != (b == '`')
+		if quoted || b != '?' {
 			text.WriteByte(b)
 			continue
 		}
 		arg, variable := st.Args[next], "@qiao_"+strconv.Itoa(next)
-		if next++; image.Size(arg) < stagedSize {
+		next++
+		if image.Size(arg) < stagedSize {
 			args = append(args, arg)
 			text.WriteByte('?')
 			continue

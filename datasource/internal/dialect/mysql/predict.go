@@ -21,7 +21,8 @@ const castsPerQuery = 500
 // values whose syntax or rounding depends on the session.
 func (d *Dialect) PredictRows(ctx context.Context, s dialect.Session, table *schema.Table, columns []schema.Column, rows [][]any) (strict bool, err error) {
 	var mode, charset any = cast{sql: "@@sql_mode"}, cast{sql: "@@character_set_client"}
-	open, ascii := []*any{&mode, &charset}, true
+	open := []*any{&mode, &charset}
+	ascii := true
 	for _, row := range rows {
 		for i, c := range columns {
 			if base := baseType(c); row[i] == nil && !c.Nullable && base == "enum" {
@@ -30,7 +31,8 @@ func (d *Dialect) PredictRows(ctx context.Context, s dialect.Session, table *sch
 				continue
 			}
 			ascii = ascii && (image.IsBinary(c) || isASCII(dialect.Text(row[i])))
-			if row[i] = convert(table, c, row[i]); row[i] == nil {
+			row[i] = convert(table, c, row[i])
+			if row[i] == nil {
 				return false, unpredictable(table, c.Name)
 			}
 			if k, ok := row[i].(cast); ok {

@@ -17,7 +17,8 @@ func (*Dialect) IsReplica(ctx context.Context, s dialect.Session) (bool, error) 
 	}
 	return slices.ContainsFunc(rows, func(row []any) bool {
 		// Aurora's readers may set only innodb_read_only. Newer versions of MariaDB have several values besides ON.
-		name, value := dialect.Text(row[0]), dialect.Text(row[1])
+		name := dialect.Text(row[0])
+		value := dialect.Text(row[1])
 		return (name == "read_only" || name == "innodb_read_only") && value != "OFF" && value != "0"
 	}), nil
 }

@@ -51,7 +51,8 @@ func (*Dialect) PhantomLevel(ctx context.Context, s dialect.Session, requested s
 		}
 		level = dialect.Text(rows[0][1])
 	}
-	if level = strings.ToUpper(strings.ReplaceAll(level, "-", " ")); level == "REPEATABLE READ" || level == "SERIALIZABLE" {
+	level = strings.ToUpper(strings.ReplaceAll(level, "-", " "))
+	if level == "REPEATABLE READ" || level == "SERIALIZABLE" {
 		return "", nil
 	}
 	return level, nil
@@ -60,9 +61,11 @@ func (*Dialect) PhantomLevel(ctx context.Context, s dialect.Session, requested s
 func (*Dialect) ForeignKeysAct(context.Context, dialect.Session) (bool, error) { return true, nil }
 
 func (*Dialect) ScriptArgs(ctx context.Context, s dialect.Session, withArgs bool) (bool, error) {
-	query, args := "DO 0; DO 0", []any(nil)
+	query := "DO 0; DO 0"
+	args := []any(nil)
 	if withArgs {
-		query, args = "DO 0; DO ?", []any{int64(0)}
+		query = "DO 0; DO ?"
+		args = []any{int64(0)}
 	}
 	if _, err := s.Exec(ctx, query, args...); err != nil {
 		return false, fmt.Errorf("several statements in one text need multiStatements=true in the data source name, "+
@@ -79,7 +82,8 @@ func (*Dialect) Written(ctx context.Context, s dialect.Session) (sum dialect.Wri
 		"'Com_update', 'Com_update_multi', 'Com_delete', 'Com_delete_multi')")
 	for _, row := range rows {
 		n, failed := dialect.Int(row[1])
-		if err = cmp.Or(err, failed); strings.HasPrefix(dialect.Text(row[0]), "Com_") {
+		err = cmp.Or(err, failed)
+		if strings.HasPrefix(dialect.Text(row[0]), "Com_") {
 			sum.Statements += int(n)
 		} else {
 			sum.Rows += int(n)

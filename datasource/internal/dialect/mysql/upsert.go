@@ -31,7 +31,8 @@ func (d *Dialect) FailUnless(qualifier string, table *schema.Table, keys [][]any
 	column := d.Quote(qualifier) + "." + d.Quote(guardColumn(table))
 	// This condition is always false, but is not a constant. The server would evaluate a constant, and fail, even if no
 	// row conflicts.
-	known, args := "LENGTH("+column+") < 0", []any(nil)
+	known := "LENGTH(" + column + ") < 0"
+	args := []any(nil)
 	if len(keys) > 0 {
 		known, args = d.WhereKeys(qualifier, table, keys)
 	}

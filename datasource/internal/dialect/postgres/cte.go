@@ -25,7 +25,9 @@ const (
 func (*Dialect) CTE(statement *sqlparse.Wrapped, tables []*schema.Table) dialect.CTE {
 	var with []string
 	selects := []string{"SELECT m.*, '', NULL, NULL, NULL, NULL, NULL FROM " + mainQuery + " AS m"}
-	extra, number, visible := reportColumns, 0, -1
+	extra := reportColumns
+	number := 0
+	visible := -1
 	for i, q := range statement.Queries {
 		main := i == len(statement.Queries)-1
 		if q.Changes == nil {
@@ -35,11 +37,13 @@ func (*Dialect) CTE(statement *sqlparse.Wrapped, tables []*schema.Table) dialect
 			with = append(with, q.Text)
 			continue
 		}
-		w, name := writer{q, tables[number]}, mainQuery
+		w := writer{q, tables[number]}
+		name := mainQuery
 		if !main {
 			name = fmt.Sprintf(`"qiao:%d"`, number)
 		}
-		added, report := w.added(), w.report(number)+" FROM "+name+" AS m"+w.joinOld()
+		added := w.added()
+		report := w.report(number) + " FROM " + name + " AS m" + w.joinOld()
 		with = append(with, name+" AS ("+q.Changes[0].Head+strings.Join(added, ", ")+")")
 		if main {
 			extra, visible, selects[0] = extra+len(added), number, "SELECT m.*, "+report
@@ -76,13 +80,16 @@ func decodeReport(tables []*schema.Table, visible int, report []any) (dialect.Ch
 	switch action := dialect.Text(report[1]); {
 	case err != nil:
 	case action == "INSERT":
-		changed.Kind, changed.After = sqlparse.Insert, row
+		changed.Kind = sqlparse.Insert
+		changed.After = row
 	case action == "DELETE":
-		changed.Kind, changed.Before = sqlparse.Delete, row
+		changed.Kind = sqlparse.Delete
+		changed.Before = row
 	case dialect.Text(report[5]) != "yes":
 		err = fmt.Errorf("table %s: %w", table.Name, errReplaced)
 	default:
-		changed.Kind, changed.After = sqlparse.Update, row
+		changed.Kind = sqlparse.Update
+		changed.After = row
 		changed.Before, err = image.FromJSON(table, image.Columns(table), dialect.Text(report[4]))
 	}
 	return changed, err

@@ -25,7 +25,8 @@ func (*Dialect) Classify(err error) (class dialect.Class) {
 	if err == nil {
 		return 0
 	}
-	state, message := sqlerr.SQLState(err), err.Error()
+	state := sqlerr.SQLState(err)
+	message := err.Error()
 	if state != "" && !strings.HasPrefix(state, "08") && !strings.HasPrefix(state, "57P") {
 		// the excluded classes end the session
 		class = dialect.Recoverable

@@ -53,7 +53,8 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 		return "", fmt.Errorf("ask for the server's settings: %w", err)
 	}
 	version, err := dialect.Int(rows[0][0])
-	switch version /= 10000; {
+	version /= 10000
+	switch {
 	case err != nil:
 		return "", fmt.Errorf("ask for the server's version: %w", err)
 	case version < oldestVersion:
@@ -65,7 +66,8 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 		return "", fmt.Errorf("the database is encoded in %s: AT needs UTF8", dialect.Text(rows[0][2]))
 	}
 	d.own = newOwnSession(dialect.Text(rows[0][3]), version)
-	d.caps.MergeReturns, d.caps.ReturnsOld = version >= 17, version >= 18
+	d.caps.MergeReturns = version >= 17
+	d.caps.ReturnsOld = version >= 18
 	// Turn pipelining off behind Pgpool-II, which routes the statements of a batch to different servers and may then
 	// hang. Only Pgpool-II accepts this command.
 	_, unknown := s.Exec(ctx, "SHOW pool_version")

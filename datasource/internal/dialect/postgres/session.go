@@ -66,7 +66,8 @@ func (d *Dialect) Recorded(path string, table *schema.Table) map[string]string {
 }
 
 func (*Dialect) TableSettings(ctx context.Context, s dialect.Session, table *schema.Table) (map[string]string, error) {
-	list, args := make([]string, len(table.Settings)), make([]any, len(table.Settings))
+	list := make([]string, len(table.Settings))
+	args := make([]any, len(table.Settings))
 	for i, name := range table.Settings {
 		list[i], args[i] = fmt.Sprintf("current_setting($%d, true)", i+1), name
 	}

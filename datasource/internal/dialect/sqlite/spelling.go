@@ -12,7 +12,8 @@ import (
 // column's type affinity does not change the value's storage class. For example, an INTEGER column keeps 42, but
 // converts the text "42".
 func (*Dialect) CanonicalKey(c schema.Column, given any) (any, bool) {
-	value, affinity := dialect.Plain(given), affinityOf(c)
+	value := dialect.Plain(given)
+	affinity := affinityOf(c)
 	switch v := value.(type) {
 	case []byte:
 		return value, true

@@ -147,7 +147,8 @@ func (d *dependency) storedNames(ctx context.Context, read reader) ([]image.Row,
 // convert asks the database how it would store the values of fields, and replaces each value with the result. A value
 // that its column cannot hold becomes impossibleValue.
 func (d *dependency) convert(ctx context.Context, read reader, fields []*image.Field) error {
-	syntax, table := d.step.Session.Dialect, d.target.Table
+	syntax := d.step.Session.Dialect
+	table := d.target.Table
 	columns := make([]schema.Column, len(fields))
 	list := make([]string, len(fields))
 	var args []any

@@ -25,7 +25,8 @@ var errNoList = errors.New("the names do not form a list")
 
 // findListed returns the primary keys of the rows that have the names. stored holds the result of storedNames.
 func (d *dependency) findListed(ctx context.Context, read reader, stored []image.Row) (image.Image, error) {
-	table, session := d.target.Table, d.step.Session
+	table := d.target.Table
+	session := d.step.Session
 	index, values := d.asList(stored)
 	columns := rowread.KeyColumns(table)
 	if len(values) <= strategy.SearchesPerQuery || len(columns) == 0 {

@@ -25,7 +25,8 @@ func timeLeft(s *Situation)  { s.MayWait = true }
 const explicit, autocommit = txstate.Explicit, txstate.AutocommitStatement
 
 func TestDecide(t *testing.T) {
-	fail, failAndReload := Decision{}, Decision{Reload: true}
+	fail := Decision{}
+	failAndReload := Decision{Reload: true}
 	for name, c := range map[string]struct {
 		in      Situation
 		failure Failure

@@ -21,7 +21,8 @@ func TestAdviceIsOnlyForContendedRowsOfTheStatement(t *testing.T) {
 	l.SetPlan(&plan.Plan{Input: plan.Input{Statement: st}, Targets: []plan.Target{{Table: table, Statement: st}}})
 	l.shared.advisor.checks = map[tableAdvice]*adviceCheck{{table, "stock.n"}: {begun: true, allowed: true}}
 
-	own, batch := lockkey.Exclusive("stock:1"), lockkey.Exclusive("account:1;stock:1")
+	own := lockkey.Exclusive("stock:1")
+	batch := lockkey.Exclusive("account:1;stock:1")
 	assert.Empty(t, l.advice(own))
 	assert.Zero(t, testing.AllocsPerRun(10, func() { l.advice(own) }))
 

@@ -24,7 +24,8 @@ func TestFenceSharesThePgxTransaction(t *testing.T) {
 	ctx := t.Context()
 	config, err := pgxpool.ParseConfig(testenv.PostgreSQL(t))
 	require.NoError(t, err)
-	config.MaxConns, config.ConnConfig.DefaultQueryExecMode = 1, pgx.QueryExecModeExec
+	config.MaxConns = 1
+	config.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec
 	pool, err := pgxpool.NewWithConfig(ctx, config)
 	require.NoError(t, err)
 	defer pool.Close()
@@ -47,7 +48,8 @@ func TestFenceSharesThePgxTransaction(t *testing.T) {
 		return err
 	})
 	run := func(name string) func(*sql.Tx) error { return func(tx *sql.Tx) error { return phase(ctx, tx, name) } }
-	first, second := rm.Branch{XID: "x", ID: 1, ResourceID: "a"}, rm.Branch{XID: "x", ID: 2, ResourceID: "a"}
+	first := rm.Branch{XID: "x", ID: 1, ResourceID: "a"}
+	second := rm.Branch{XID: "x", ID: 2, ResourceID: "a"}
 	assert.ErrorIs(t, f.Try(ctx, first, run("fail")), assert.AnError)
 	assert.Panics(t, func() { _ = f.Try(ctx, first, run("panic")) })
 	short, cancel := context.WithCancel(ctx)

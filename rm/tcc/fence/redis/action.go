@@ -35,7 +35,9 @@ func Register[T any](ctx context.Context, c rm.Coordinator, f *Fence, a Action[T
 	if a.Keys == nil || a.Try == "" || a.Cancel == "" {
 		return nil, fmt.Errorf("register TCC action %q: Keys, Try and Cancel are all required", a.Name)
 	}
-	try, confirm, cancel := NewScript(a.Try), NewScript(a.Confirm), NewScript(a.Cancel)
+	try := NewScript(a.Try)
+	confirm := NewScript(a.Confirm)
+	cancel := NewScript(a.Cancel)
 	for phase, s := range map[string]*Script{"Try": try, "Confirm": confirm, "Cancel": cancel} {
 		if err := s.fenced.Load(ctx, f.client).Err(); err != nil {
 			return nil, fmt.Errorf("register TCC action %q: load the script %s: %w", a.Name, phase, explain(err))

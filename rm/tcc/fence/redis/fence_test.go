@@ -83,7 +83,8 @@ func TestFence(t *testing.T) {
 
 func (e env) sequences(t *testing.T) {
 	for _, c := range fencetest.Sequences(fenceredis.ErrRefused) {
-		b, key := newBranch(), "frozen:"+c.Calls
+		b := newBranch()
+		key := "frozen:" + c.Calls
 		c.Play(t, func(phase rune, amount int, fails bool) error {
 			script := map[bool]*fenceredis.Script{false: add, true: addRefuse}[fails]
 			return map[rune]func(context.Context, rm.Branch, *fenceredis.Script, []string, ...any) error{
@@ -134,7 +135,8 @@ func (e env) failingScripts(t *testing.T, more ...string) {
 		"HSET K M N M M,hincrby K M N,HDEL K M M,SADD K M M,SREM K M M,SPOP K,SMOVE K K M,ZADD K NX N M,ZINCRBY K 0.1 M,ZREM K M M,"+
 		"LPUSH K M M,RPUSH K K,LPOP K,LPOP K 2,RPOP K 2,SPOP K 2,ZPOPMIN K,ZPOPMAX K 2,RPOPLPUSH K K,LREM K 0 M,LSET K 0 M", ",")
 	commands = append(commands, more...)
-	keys, random := []string{"{k}1", "{k}2", "{k}3"}, rand.New(rand.NewPCG(1, 2))
+	keys := []string{"{k}1", "{k}2", "{k}3"}
+	random := rand.New(rand.NewPCG(1, 2))
 	choices := map[string][]string{"K": keys, "M": {"a", "b", "7"}, "N": {"1", "-7", "9007199254740993"}}
 	writes := func(n int) (lua string) {
 		for range n {
@@ -159,7 +161,8 @@ func (e env) failingScripts(t *testing.T, more ...string) {
 	}
 	for i := range 600 {
 		require.NoError(t, e.Try(t.Context(), newBranch(), fenceredis.NewScript(writes(3)), keys))
-		before, ending := contents(), endings[i%len(endings)]
+		before := contents()
+		ending := endings[i%len(endings)]
 		source := writes(8) + ending[0]
 		require.ErrorContains(t, e.Try(t.Context(), newBranch(), fenceredis.NewScript(source), keys), ending[1])
 		require.Equal(t, before, contents(), source)

@@ -52,7 +52,8 @@ type result struct {
 // BenchmarkReads compares the modes on each workload and prints a Markdown table: see make reads.
 func BenchmarkReads(b *testing.B) {
 	require.True(b, *duration > 0 && *rounds > 0 && *callers > 0, "--duration, --rounds and --callers must be positive")
-	chosenWorkloads, chosenModes := choose(b, workloads, *workloadNames), choose(b, modes, *modeNames)
+	chosenWorkloads := choose(b, workloads, *workloadNames)
+	chosenModes := choose(b, modes, *modeNames)
 	coordinator := testenv.Qiao(b).Address()
 	var results []*result
 	for _, db := range []database{mariaDB, mySQL, postgreSQL} {

@@ -96,9 +96,11 @@ func deploy(t testing.TB, coordinator string, db database, m mode, w workload) *
 
 func (d *deployment) prepareDatabase() {
 	t := d.t
-	dialect, analyze := datasource.PostgreSQL, "ANALYZE "
+	dialect := datasource.PostgreSQL
+	analyze := "ANALYZE "
 	if d.config.Driver == "mysql" {
-		dialect, analyze = datasource.MySQL, "ANALYZE TABLE "
+		dialect = datasource.MySQL
+		analyze = "ANALYZE TABLE "
 		cfg, err := mysql.ParseDSN(d.config.DSN)
 		require.NoError(t, err)
 		cfg.ParseTime = true
